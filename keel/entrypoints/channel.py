@@ -1,6 +1,7 @@
 """keel-channel.service: answers the other members on the sockets that systemd passes to it.
 
 The service parses untrusted input, so it has few privileges. The worker does the privileged work.
+The same process searches paths to the members (keel.mesh.reach.path_finder).
 """
 
 import contextlib
@@ -20,6 +21,8 @@ from keel.mesh.channel import worker_api
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import spec_file, store
+from keel.mesh.reach.path_finder import PathFinder
+from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.mesh.wireguard.firewall import invite_range
 from keel.ports import Host, Units, WorkerCall
 from keel.record_types import replace
@@ -43,18 +46,37 @@ def run() -> int:
     def handle(path: str, source: IPv6Address, body: bytes) -> tuple[int, bytes]:
         return dispatch.receive(host, spec_file.load(host), handlers, path, source, body)
 
+    finder = PathFinder(host, spec_file.load(host).network.wireguard.interface, node.prefix)
     server = ChannelServer(
         inherited_sockets(os.environ), handle, clock=host.clock, temporary=invite_range(node.prefix)
     )
     serving = threading.Thread(target=server.run, name="channel")
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
+    threading.Thread(target=find_paths, args=(serving, finder.check), name="paths").start()
     host.worker(worker_api.WorkerRequest.READY)
     close_dead_connections = partial(
         dead_tcp.close_dead_connections, host.proc, node.prefix, etcd_ids.PEER_PORT
     )
     watch(serving, close_dead_connections, name_of=partial(member_at, host))
     return 0
+
+
+def find_paths(
+    serving: threading.Thread, check: Callable[[], None], *, every: float = CHECK_SECONDS
+) -> None:
+    """Check the paths for as long as the server runs. A series of failures is logged once."""
+    warned = False
+    while serving.is_alive():
+        try:
+            check()
+        except KeelError as error:
+            if not warned:
+                log.warning("Cannot search for paths to the members: %s", error.summary())
+            warned = True
+        else:
+            warned = False
+        serving.join(every)
 
 
 def watch(

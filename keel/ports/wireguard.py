@@ -2,7 +2,7 @@
 
 from datetime import datetime
 from enum import StrEnum
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from typing import Protocol
 
 from msgspec import Struct
@@ -18,6 +18,7 @@ class WgBackend(StrEnum):
 class WgPeer(Struct, frozen=True, kw_only=True):
     key: WgKey
     allowed: IPv6Address
+    relay_networks: tuple[IPv4Network, ...] = ()  # allowed in addition to the overlay address
     endpoint: Endpoint | None = None
     keepalive_seconds: int = 10
     preshared: Secret | None = None
@@ -56,8 +57,26 @@ class WireGuard(Protocol):
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
         """Create or update the interface and bring it up. Returns its state before the update."""
 
-    def set_address(self, interface: str, address: IPv6Address, prefix: IPv6Network) -> None:
-        """Make this the interface's only overlay address, and route the prefix to the interface."""
+    def set_address(
+        self,
+        interface: str,
+        address: IPv6Address,
+        prefix: IPv6Network,
+        relay_address: IPv4Address | None = None,
+    ) -> None:
+        """Make this the interface's only overlay address, and route the prefix to the interface.
+
+        With `relay_address`, do the same for that address and the relay network.
+        """
+
+    def peers(self, interface: str) -> tuple[WgPeerState, ...]:
+        """The peers, or nothing if the interface does not exist. This is cheaper than `show`."""
+
+    def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
+        """Change only a peer's endpoint. If the peer does not exist, WireGuard adds it."""
+
+    def send_datagram(self, address: IPv6Address) -> None:
+        """Send an empty datagram to an overlay address, which makes that peer respond."""
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         """Add or change a peer. A peer without an endpoint keeps its current endpoint."""

@@ -4,22 +4,32 @@ Peers are changed one at a time. Secret keys are passed on standard input, never
 """
 
 import base64
-from ipaddress import IPv6Address, IPv6Interface, IPv6Network
+import contextlib
+import socket
+from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path
 
 from keel.errors import DeadlinePassed, PortTaken, ProcFailed, Refused
 from keel.mesh.membership.key_pairs import wg_pair
-from keel.mesh.wireguard.wgconf import LinkFacts, find_peer, parse_dump, parse_link
-from keel.ports import Clock, Deadline, Processes, Units, WgBackend, WgDevice, WgPeer
+from keel.mesh.wireguard.wgconf import (
+    RELAYED_PACKET,
+    LinkFacts,
+    allowed_ips,
+    find_peer,
+    parse_dump,
+    parse_link,
+)
+from keel.ports import Clock, Deadline, Processes, Units, WgBackend, WgDevice, WgPeer, WgPeerState
 from keel.spec.model import MIN_MTU
 from keel.system.files import disk_errors
-from keel.types import Secret, WgKey
+from keel.types import RELAY_NETWORK, Endpoint, Secret, WgKey
 
 STDIN = "/dev/stdin"
 NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key
 USERSPACE_SECONDS = 10.0
 """wireguard-go usually creates its interface at once, but a busy machine may take longer."""
 POLL_SECONDS = 0.1
+DISCARD_PORT = 9
 IN_USE = "Address already in use"
 """wireguard-go reports this error when the port is set. The kernel reports it when the link comes
 up."""
@@ -40,6 +50,10 @@ class WireGuardTools:
     def show(self, interface: str) -> WgDevice | None:
         link = self._link(interface)
         return None if link is None else self._device(interface, link)
+
+    def peers(self, interface: str) -> tuple[WgPeerState, ...]:
+        done = self._proc.run(["wg", "show", interface, "dump"], check=False)
+        return () if done.returncode else parse_dump(done.stdout.decode("utf-8", "replace"))[2]
 
     def _device(self, interface: str, link: LinkFacts) -> WgDevice:
         done = self._proc.run(["wg", "show", interface, "dump"])
@@ -80,7 +94,13 @@ class WireGuardTools:
             raise
         return device
 
-    def set_address(self, interface: str, address: IPv6Address, prefix: IPv6Network) -> None:
+    def set_address(
+        self,
+        interface: str,
+        address: IPv6Address,
+        prefix: IPv6Network,
+        relay_address: IPv4Address | None = None,
+    ) -> None:
         """Set the address as a /128 and route the prefix, then remove any other overlay address."""
         link = self._link(interface)
         wanted = IPv6Interface((address, 128))
@@ -90,7 +110,13 @@ class WireGuardTools:
                 self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
         if wanted not in current:
             self._proc.run(["ip", "-6", "address", "add", str(wanted), "dev", interface, "nodad"])
-        self._proc.run(["ip", "-6", "route", "replace", str(prefix), "dev", interface])
+        commands = [f"route replace {prefix} dev {interface}"]
+        if relay_address is not None:
+            present = link.relay_addresses if link is not None else ()
+            commands += _relay_commands(interface, IPv4Interface(relay_address), present)
+        # Every sync runs these commands, so they share one process.
+        script = "".join(f"{command}\n" for command in commands)
+        self._proc.run(["ip", "-batch", "-"], stdin=script.encode())
         for other in current:
             if other.ip != address:
                 self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
@@ -106,9 +132,18 @@ class WireGuardTools:
         if peer.endpoint is not None:
             argv += ["endpoint", str(peer.endpoint)]
         argv += ["persistent-keepalive", str(peer.keepalive_seconds)]
-        argv += ["allowed-ips", f"{peer.allowed.compressed}/128"]
+        argv += ["allowed-ips", ",".join(allowed_ips(peer))]
         secret = _key_file(peer.preshared) if peer.preshared is not None else b""
         self._proc.run(argv, stdin=secret)
+
+    def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
+        self._proc.run(["wg", "set", interface, "peer", key, "endpoint", str(endpoint)])
+
+    def send_datagram(self, address: IPv6Address) -> None:
+        """The receiver's kernel responds with an ICMP error, or its WireGuard with a keepalive."""
+        # Sending fails while the peer has no endpoint, or while the interface is down.
+        with contextlib.suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as udp:
+            udp.sendto(b"", socket.MSG_DONTWAIT, (str(address), DISCARD_PORT))
 
     def remove_peer(self, interface: str, key: WgKey) -> None:
         self._proc.run(["wg", "set", interface, "peer", key, "remove"])
@@ -176,6 +211,21 @@ class WireGuardTools:
             if deadline.passed(self._clock):
                 raise DeadlinePassed(f"bringing up {interface}", _unit(interface))
             self._clock.sleep(POLL_SECONDS)
+
+
+def _relay_commands(
+    interface: str, wanted: IPv4Interface, present: tuple[IPv4Interface, ...]
+) -> list[str]:
+    """Return the commands for `ip -batch` that set the relay address and route the relay network.
+
+    A relayed packet is larger than the interface's MTU. With the locked MTU of the route, the
+    kernel passes it to WireGuard without fragments.
+    """
+    return [
+        *(() if wanted in present else (f"address add {wanted} dev {interface}",)),
+        *(f"address del {other} dev {interface}" for other in present if other != wanted),
+        f"route replace {RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}",
+    ]
 
 
 def _unit(interface: str) -> str:

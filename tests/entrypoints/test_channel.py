@@ -1,9 +1,9 @@
-"""The channel's watch for dead TCP connections."""
+"""The channel's watch for dead TCP connections, and its loop for the path finder."""
 
 import logging
 import threading
 
-from keel.entrypoints.channel import watch
+from keel.entrypoints.channel import find_paths, watch
 from keel.errors import DeadlinePassed
 from keel.system.dead_tcp import Connection
 
@@ -32,3 +32,23 @@ def test_dead_connections_are_closed_while_the_channel_serves(caplog):
     first, second = caplog.messages
     assert first.startswith("Cannot check for dead etcd connections: ss timed out")
     assert second == "Closed a dead etcd connection with [fd00::2]:2380."
+
+
+def test_paths_are_checked_while_the_channel_serves(caplog):
+    """Each series of failures is logged once."""
+    done = threading.Event()
+    serving = threading.Thread(target=done.wait, daemon=True)
+    failures = [True, True, False, True]
+
+    def check():
+        if not failures:
+            done.set()
+            serving.join()
+        elif failures.pop(0):
+            raise DeadlinePassed("wg", "the kernel")
+
+    serving.start()
+    find_paths(serving, check, every=0.0)
+    assert failures == []
+    assert len(caplog.messages) == 2
+    assert caplog.messages[0].startswith("Cannot search for paths to the members: wg timed out")

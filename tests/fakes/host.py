@@ -1,11 +1,12 @@
 """A fake node: a keel.ports.Host in a scratch directory, which can crash and reboot."""
 
+import itertools
 import shutil
 from collections.abc import Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
-from typing import NoReturn
+from typing import Literal, NoReturn
 
 from keel.errors import EtcdError, KeelError
 from keel.mesh.channel.refusals import plain
@@ -35,6 +36,10 @@ from tests.fakes.machine import (
 from tests.fakes.wireguard import FakeWireGuard
 
 Handler = Callable[[str, IPv6Address, bytes], tuple[int, bytes]]
+
+Nat = Literal["open", "masquerade", "random"]
+"""An open router forwards its port to the node. The other two accept packets only from where the
+node has sent to. A random router also uses another port for each destination."""
 
 NAT_PORT = 40000
 VOLATILE = "run"
@@ -66,6 +71,9 @@ class FakeNode:
         self.outside = outside
         """The address that other nodes see. Behind a NAT it differs from `inside`."""
         self.inside = inside
+        self.nat: Nat = "open"
+        self.nat_ports: dict[Endpoint, int] = {}
+        """The router's port for each destination that the node has sent to."""
         self.alive = True
         self.handler: Handler = _deaf
         """The channel's handler of (path, source, body)."""
@@ -141,13 +149,29 @@ class FakeNode:
         nat = self.inside != self.outside
         return Endpoint(host=self.outside, port=NAT_PORT if nat else port)
 
-    def listens_at(self, endpoint: Endpoint, port: int) -> bool:
-        """Whether a packet to `endpoint` reaches its socket on `port`."""
-        return endpoint == self.endpoint(port)
+    def source_towards(self, destination: Endpoint, port: int) -> Endpoint:
+        """Send a packet from `port`, and return its source as the destination sees it."""
+        if self.nat == "open":
+            return self.endpoint(port)
+        unused = NAT_PORT + (len(self.nat_ports) + 1 if self.nat == "random" else 0)
+        return Endpoint(host=self.outside, port=self.nat_ports.setdefault(destination, unused))
+
+    def accepts(self, destination: Endpoint, source: Endpoint, port: int) -> bool:
+        """Whether a packet from `source` to `destination` reaches the socket on `port`."""
+        if self.nat == "open":
+            return destination == self.endpoint(port)
+        return destination.host == self.outside and self.nat_ports.get(source) == destination.port
+
+    @property
+    def is_relay(self) -> bool:
+        """Whether nftables has accepted the relay's rule in the last load of keel's tables."""
+        loads = (call for call in reversed(self.proc.calls) if call.argv[0] == "nft")
+        return any(b"fwd to" in call.stdin for call in itertools.islice(loads, 1))
 
     def move(self, outside: IPv4Address) -> None:
         """Change the node's underlay address."""
         nat = self.inside != self.outside
+        self.nat_ports.clear()
         self.outside = outside
         self.inside = self.inside if nat else outside
         self.machine.hosts = (Endpoint(host=self.inside, port=1),)

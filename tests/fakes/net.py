@@ -4,27 +4,34 @@ A request reaches the node that has the address only if cryptokey routing allows
 have the other's key as a peer, with the other's address allowed. The preshared keys must be equal,
 one side must know the other's endpoint, and the link must not be cut. The temporary peers of
 invites follow the same rules. The handler gets the source address that WireGuard has verified.
+
+An endpoint works if the receiver's NAT router lets the packet in. A relayed endpoint works if the
+sender and the receiver both have a direct path to the relay. Nothing searches for paths unless a
+test runs the path finders (World.find_paths).
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Literal
 
 from keel.errors import PeerError
 from keel.ports import Meanwhile
-from keel.types import Endpoint
+from keel.types import RELAY_NETWORK, Endpoint
 from tests.fakes.clock import VirtualClock
 from tests.fakes.effects import Crash
-from tests.fakes.host import FakeNode
+from tests.fakes.host import FakeNode, Nat
 from tests.fakes.wireguard import Device, Peer
 
 CONNECT_SECONDS = 10.0
 KEEPALIVE_SECONDS = 10.0
 KEEPALIVE_BYTES = 32
 HANDSHAKE_BYTES = 148
+DATAGRAM_BYTES = 80
+RESPONSE_SECONDS = 0.05
 SMALL_BYTES = 1100
 """The largest message on a path that carries small packets only."""
 
@@ -80,6 +87,11 @@ class _Session:
     far_device: Device
     far_peer: Peer
 
+    def reversed(self) -> "_Session":
+        return _Session(
+            self.far, self.far_device, self.far_peer, self.near, self.near_device, self.near_peer
+        )
+
 
 class FakeNet:
     """Creates the nodes and carries their requests."""
@@ -102,9 +114,9 @@ class FakeNet:
         self._narrow: set[frozenset[str]] = set()
         self.clock.every(KEEPALIVE_SECONDS, self._keepalives)
 
-    def node(self, name: str, *, behind_nat: bool = False) -> FakeNode:
-        """Add a node to the underlay. A node behind a NAT is reachable only after it has sent
-        first."""
+    def node(self, name: str, *, behind_nat: bool = False, nat: Nat | None = None) -> FakeNode:
+        """Add a node to the underlay. A node behind a NAT has a private address. `behind_nat`
+        stands for an open router."""
         number = len(self.nodes) + 1
         outside = IPv4Address(f"203.0.113.{number}")
         node = FakeNode(
@@ -113,8 +125,10 @@ class FakeNet:
             clock=self.clock,
             seed=f"0/{name}",
             outside=outside,
-            inside=IPv4Address(f"192.168.0.{number}") if behind_nat else outside,
+            inside=IPv4Address(f"192.168.0.{number}") if behind_nat or nat else outside,
         )
+        node.nat = nat or "open"
+        node.wireguard.on_datagram = partial(self._send_datagram, node)
         node.connect(FakeChannel(self, node))
         self.nodes[name] = node
         return node
@@ -252,6 +266,14 @@ class FakeNet:
         return None
 
     def _far_end(self, near: FakeNode, device: Device, peer: Peer) -> _Session | None:
+        """Return the session if one of its two sides can start a handshake."""
+        for session in self._pairings(near, device, peer):
+            if self._begins(session) or self._begins(session.reversed()):
+                return session
+        return None
+
+    def _pairings(self, near: FakeNode, device: Device, peer: Peer) -> Iterator[_Session]:
+        """Yield the running nodes whose configuration matches the peer's, whatever the paths."""
         for far in self.nodes.values():
             if not far.alive or not near.alive or far is near:
                 continue
@@ -259,17 +281,84 @@ class FakeNet:
                 if far_device.key != peer.wanted.key:
                     continue
                 far_peer = far_device.peers.get(device.key)
-                if far_peer is None or self.is_cut(near.name, far.name):
+                if far_peer is None:
                     continue
                 session = _Session(near, device, peer, far, far_device, far_peer)
                 if _agrees(session):
-                    return session
+                    yield session
+
+    def _begins(self, session: _Session) -> Endpoint | None:
+        """Send a handshake from the near end. Return its source if the far end accepts it."""
+        endpoint = session.near_peer.endpoint
+        latest = session.far_peer.latest_time
+        if endpoint is None or (latest is not None and session.near.clock.now() < latest):
+            return None
+        if endpoint.host in RELAY_NETWORK:
+            return self._relay(session, IPv4Address(endpoint.host))
+        source = session.near.source_towards(endpoint, session.near_device.port)
+        if self.is_cut(session.near.name, session.far.name):
+            return None
+        return source if session.far.accepts(endpoint, source, session.far_device.port) else None
+
+    def _relay(self, session: _Session, destination: IPv4Address) -> Endpoint | None:
+        """Follow a packet through the allowed addresses and the relay's rule to the far end."""
+        sender = session.near_device.relay_address
+        first = self._direct_hop(session.near, session.near_device, sender, destination)
+        if first is None or sender is None or not first.far.is_relay:
+            return None
+        assert first.far_device.relay_address is not None
+        relay_bits = (int(first.far_device.relay_address) & 0xFFF) << 12
+        if int(destination) & 0xFFF000 != relay_bits:
+            return None
+        source = IPv4Address(int(sender) | relay_bits)
+        receiver = IPv4Address(int(destination) & ~0xFFF000)
+        second = self._direct_hop(first.far, first.far_device, source, receiver)
+        if second is None or second.far is not session.far:
+            return None
+        is_delivered = session.far_device.relay_address == receiver
+        return Endpoint(host=source, port=session.near_device.port) if is_delivered else None
+
+    def _direct_hop(
+        self, node: FakeNode, device: Device, source: IPv4Address | None, destination: IPv4Address
+    ) -> _Session | None:
+        """Return the session that carries an IPv4 packet without a further relay."""
+        for peer in device.peers.values():
+            is_direct = peer.endpoint is not None and peer.endpoint.host not in RELAY_NETWORK
+            if is_direct and _allows(peer, destination):
+                for hop in self._pairings(node, device, peer):
+                    if self._begins(hop) and _allows(hop.far_peer, source):
+                        return hop
         return None
+
+    def _roam(self, session: _Session) -> None:
+        """The side that a handshake reaches takes the handshake's source as its endpoint."""
+        for direction in (session, session.reversed()):
+            if source := self._begins(direction):
+                direction.far_peer.endpoint = source
+                self._begins(direction.reversed())  # the response passes the NAT router
+                return
+
+    def _send_datagram(self, near: FakeNode, address: IPv6Address, *, respond: bool = True) -> None:
+        """Unlike a request, a datagram takes only the sender's endpoint. The response comes a
+        moment later."""
+        for device in near.wireguard.devices.values():
+            for peer in device.peers.values():
+                if peer.wanted.allowed != address:
+                    continue
+                for session in self._pairings(near, device, peer):
+                    if source := self._begins(session):
+                        session.far_peer.endpoint = source
+                        session.far_peer.received += DATAGRAM_BYTES
+                        session.far_peer.latest_handshake = session.far.clock.now()
+                        if respond and device.address is not None:
+                            response = partial(
+                                self._send_datagram, session.far, device.address, respond=False
+                            )
+                            self.clock.after(RESPONSE_SECONDS, response)
 
     def _learn(self, session: _Session) -> None:
         """Update endpoints, counters and handshake times after packets went both ways."""
-        session.near_peer.endpoint = session.far.endpoint(session.far_device.port)
-        session.far_peer.endpoint = session.near.endpoint(session.near_device.port)
+        self._roam(session)
         ends = (
             (session.near, session.near_peer, session.far),
             (session.far, session.far_peer, session.near),
@@ -290,7 +379,7 @@ class FakeNet:
                     if session is not None and peer.wanted.keepalive_seconds:
                         session.far_peer.received += KEEPALIVE_BYTES
                         peer.latest_handshake = node.clock.now()
-                        peer.endpoint = session.far.endpoint(session.far_device.port)
+                        self._roam(session)
 
     def _arrives(self, node: FakeNode, device: Device, peer: Peer) -> None:
         """Deliver handshakes over one-way paths."""
@@ -358,25 +447,14 @@ def _failed(address: IPv6Address, reason: str, text: str, *, shut: bool = False)
 
 
 def _agrees(session: _Session) -> bool:
-    """Whether the allowed addresses and preshared keys match, and one side can start a
-    handshake."""
+    """Whether the allowed addresses and the preshared keys match."""
     near, far = session.near_device, session.far_device
     if near.address is None or session.far_peer.wanted.allowed != near.address:
         return False
     if session.near_peer.wanted.allowed != far.address:
         return False
-    if session.near_peer.wanted.preshared != session.far_peer.wanted.preshared:
-        return False
-    return _begins(session.near, session.near_peer, session.far, far, session.far_peer) or _begins(
-        session.far, session.far_peer, session.near, near, session.near_peer
-    )
+    return session.near_peer.wanted.preshared == session.far_peer.wanted.preshared
 
 
-def _begins(node: FakeNode, peer: Peer, other: FakeNode, device: Device, mine: Peer) -> bool:
-    """Whether `other` accepts a handshake from `node`. `mine` is the peer for `node` on `other`."""
-    forward = mine.latest_time is None or node.clock.now() >= mine.latest_time
-    return forward and _finds(peer.endpoint, other, device)
-
-
-def _finds(endpoint: Endpoint | None, node: FakeNode, device: Device) -> bool:
-    return endpoint is not None and node.listens_at(endpoint, device.port)
+def _allows(peer: Peer, address: IPv4Address | None) -> bool:
+    return address is not None and any(address in each for each in peer.wanted.relay_networks)

@@ -2,9 +2,10 @@
 
 import base64
 import functools
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -48,6 +49,7 @@ class Device:
     backend: WgBackend
     address: IPv6Address | None = None
     prefix: IPv6Network | None = None
+    relay_address: IPv4Address | None = None
     peers: dict[WgKey, Peer] = field(default_factory=dict)
 
     @property
@@ -78,6 +80,8 @@ class FakeWireGuard:
         self.taken: set[str] = set()
         """Names of existing interfaces that are not WireGuard interfaces."""
         self.ports_taken: set[int] = set()
+        self.on_datagram: Callable[[IPv6Address], None] | None = None
+        """The network, which carries the datagrams."""
 
     def show(self, interface: str) -> WgDevice | None:
         self._refuse_taken(interface)
@@ -98,10 +102,32 @@ class FakeWireGuard:
         device.port, device.mtu, device.private = port, mtu, private
         return before
 
-    def set_address(self, interface: str, address: IPv6Address, prefix: IPv6Network) -> None:
+    def set_address(
+        self,
+        interface: str,
+        address: IPv6Address,
+        prefix: IPv6Network,
+        relay_address: IPv4Address | None = None,
+    ) -> None:
         self.effects.happen(f"wg address {interface} {address}")
         device = self._device(interface)
         device.address, device.prefix = address, prefix
+        device.relay_address = relay_address or device.relay_address
+
+    def peers(self, interface: str) -> tuple[WgPeerState, ...]:
+        device = self.devices.get(interface)
+        return device.shown().peers if device is not None else ()
+
+    def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
+        peers = self._device(interface).peers
+        assert key in peers, "the kernel would add a peer"
+        self._refuse(key)
+        self.effects.happen(f"wg endpoint {interface} {key} {endpoint}")
+        peers[key].endpoint = endpoint
+
+    def send_datagram(self, address: IPv6Address) -> None:
+        if self.on_datagram is not None:
+            self.on_datagram(address)
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         device = self._device(interface)
@@ -147,7 +173,7 @@ def _shown_peer(key: WgKey, peer: Peer) -> WgPeerState:
     return WgPeerState(
         key=key,
         endpoint=peer.endpoint,
-        allowed=(f"{peer.wanted.allowed.compressed}/128",),
+        allowed=(f"{peer.wanted.allowed.compressed}/128", *map(str, peer.wanted.relay_networks)),
         latest_handshake=peer.latest_handshake,
         received_bytes=peer.received,
         keepalive_seconds=peer.wanted.keepalive_seconds,

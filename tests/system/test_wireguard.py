@@ -3,7 +3,7 @@
 import base64
 import json
 import shutil
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 import pytest
 
@@ -44,7 +44,12 @@ def _link(*, kind="wireguard", mtu=1280, up=True, addresses=()):
         "mtu": mtu,
         "linkinfo": {"info_kind": kind},
         "addr_info": [
-            {"family": "inet6", "local": host, "prefixlen": int(length), "scope": "global"}
+            {
+                "family": "inet6" if ":" in host else "inet",
+                "local": host,
+                "prefixlen": int(length),
+                "scope": "global",
+            }
             for host, length in pairs
         ],
     }
@@ -187,7 +192,7 @@ def test_another_error_is_not_mistaken_for_a_missing_kernel_module(played):
     assert played.units.effects.done == []
 
 
-ROUTE = "ip -6 route replace fd00:1:2::/64 dev keel0"
+ROUTE = "ip -batch -"
 ADD = "ip -6 address add fd00:1:2::1/128 dev keel0 nodad"
 
 
@@ -211,6 +216,44 @@ def test_exactly_one_address_stays(played, there, commands):
     played.tools.set_address("keel0", ADDRESS, PREFIX)
     assert [command for command, _ in played.changes()] == commands
 
+    assert played.proc.calls[commands.index(ROUTE) + 1].stdin.decode() == PREFIX_ROUTE
+
+
+PREFIX_ROUTE = "route replace fd00:1:2::/64 dev keel0\n"
+RELAY_ROUTE = "route replace 245.0.0.0/8 dev keel0 mtu lock 1480\n"
+
+
+@cases(
+    "there, commands",
+    {
+        "none": ((), "address add 245.0.0.3/32 dev keel0\n"),
+        "the right one": (("245.0.0.3/32",), ""),
+        "the number has changed": (
+            ("245.0.0.4/32", "10.0.0.1/24"),
+            "address add 245.0.0.3/32 dev keel0\naddress del 245.0.0.4/32 dev keel0\n",
+        ),
+    },
+)
+def test_exactly_one_relay_address_stays(played, there, commands):
+    played.proc.answers[SHOW_LINK] = _link(addresses=(f"{ADDRESS}/128", *there))
+    played.tools.set_address("keel0", ADDRESS, PREFIX, IPv4Address("245.0.0.3"))
+    _, batch = played.proc.calls
+    assert batch.stdin.decode() == PREFIX_ROUTE + commands + RELAY_ROUTE
+
+
+def test_the_peers_are_read_with_one_program(played):
+    played.proc.answers[SHOW_DEVICE] = _dump(THERE)
+    assert [peer.key for peer in played.tools.peers("keel0")] == [KEY]
+    assert len(played.proc.calls) == 1
+    played.proc.answers[SHOW_DEVICE] = _failed("Unable to access interface: No such device")
+    assert played.tools.peers("keel0") == ()
+
+
+def test_a_new_endpoint_changes_nothing_else(played):
+    played.tools.set_endpoint("keel0", KEY, Endpoint.parse("245.0.16.3:51820"))
+    (call,) = played.proc.calls
+    assert " ".join(call.argv) == f"wg set keel0 peer {KEY} endpoint 245.0.16.3:51820"
+
 
 PEER = WgPeer(key=KEY, allowed=IPv6Address("fd00:1:2::7"))
 THERE = f"{KEY}\t(none)\t203.0.113.1:5\tfd00:1:2::7/128\t0\t0\t0\toff"
@@ -221,6 +264,12 @@ THERE_WITH_PSK = THERE.replace("(none)", OTHER)
     "peer, there, command, stdin",
     {
         "plain": (PEER, [], "persistent-keepalive 10 allowed-ips fd00:1:2::7/128", b""),
+        "with relay networks": (
+            WgPeer(key=KEY, allowed=PEER.allowed, relay_networks=(IPv4Network("245.0.0.7/32"),)),
+            [],
+            "persistent-keepalive 10 allowed-ips fd00:1:2::7/128,245.0.0.7/32",
+            b"",
+        ),
         "the learned endpoint is left alone": (
             PEER,
             [THERE],

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 
 from keel.errors import Internal
-from keel.mesh.wireguard.firewall import ruleset
+from keel.mesh.wireguard.firewall import relay_rules, relayed_rules, ruleset
 
 PREFIX = IPv6Network("fd01:2345:6789::/64")
 
@@ -49,3 +49,38 @@ def test_the_text_is_exactly_this():
 def test_an_invalid_interface_name_is_not_rendered(name):
     with pytest.raises(Internal):
         ruleset(interface=name, prefix=PREFIX, address=IPv6Address("fd01:2345:6789::a"))
+
+
+def test_ipv4_in_the_mesh_reaches_only_the_wireguard_port():
+    assert relayed_rules(interface="keel0", number=17, port=51999) == (
+        """\
+table inet keel {
+  chain relayed_input {
+    type filter hook prerouting priority raw; policy accept;
+    iifname "keel0" ip daddr 245.0.0.17 meta l4proto udp udp dport set 51999 accept
+    iifname "keel0" meta nfproto ipv4 counter drop
+    ip daddr 245.0.0.17 counter drop
+  }
+  chain relayed_output {
+    type filter hook output priority filter - 10; policy accept;
+    ip daddr 245.0.0.0/8 meta length > 1480 counter drop
+  }
+}
+"""
+    )
+
+
+def test_the_relay_forwards_only_from_member_to_member():
+    assert relay_rules(interface="keel0", number=17) == (
+        """\
+table netdev keel
+delete table netdev keel
+table netdev keel {
+  chain relay {
+    type filter hook ingress device "keel0" priority filter; policy accept;
+    ip saddr 245.0.0.0/20 ip daddr 245.1.16.0/20 ip saddr set ip saddr | 0.1.16.0 \
+ip daddr set ip daddr & 255.0.15.255 counter fwd to "keel0"
+  }
+}
+"""
+    )

@@ -1,12 +1,12 @@
 """Reports this node's current path to each other member."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.messages import MemberPath, PathKind
-from keel.ports import Host, WgDevice
+from keel.ports import Host, WgDevice, WgPeerState
 from keel.record_types import StateRecord
 from keel.types import Endpoint, SigningKey, WgKey
 
@@ -14,15 +14,13 @@ from keel.types import Endpoint, SigningKey, WgKey
 class Findings(StateRecord, frozen=True, kw_only=True):
     """/run/keel/paths.json, which the path finder writes whenever a value changes.
 
-    `silent` has the WireGuard keys of the peers from which nothing arrives. WireGuard shows the
-    endpoint that is being tried for such a peer, which is not a path.
+    WireGuard shows the endpoint that is being tried, which need not be a path. `silent` has the
+    number of received bytes of each peer from which nothing arrives. `relayed` has the endpoint of
+    each peer that is heard through a relay. The keys are WireGuard keys.
     """
 
-    silent: frozenset[str] = frozenset()
-
-
-def load_findings(host: Host) -> Findings:
-    return store.load_hint(host, Findings, host.paths.path_findings) or Findings()
+    silent: Mapping[str, int] = {}
+    relayed: Mapping[str, Endpoint] = {}
 
 
 def current_paths(
@@ -32,25 +30,29 @@ def current_paths(
 
     A member that has just `responded` is not silent, whatever the path finder wrote last.
     """
-    heard = {member.wireguard for member in store.others(node) if member.key in responded}
-    silent = load_findings(host).silent - heard
-    heard_at: dict[WgKey | None, Endpoint | None] = {
-        peer.key: peer.endpoint
-        for peer in (device.peers if device else ())
-        if peer.latest_handshake is not None and peer.key not in silent
+    return paths_of_peers(host, node, device.peers if device else (), responded=responded)
+
+
+def paths_of_peers(
+    host: Host, node: Node, peers: Iterable[WgPeerState], *, responded: Collection[SigningKey] = ()
+) -> Mapping[SigningKey, MemberPath]:
+    findings = store.load_hint(host, Findings, host.paths.path_findings) or Findings()
+    heard = {member.wireguard for member in node.view.members if member.key in responded}
+    sources: dict[WgKey | None, Endpoint | None] = {
+        peer.key: findings.relayed.get(peer.key, peer.endpoint)
+        for peer in peers
+        if peer.latest_handshake
+        and (peer.key in heard or findings.silent.get(peer.key) != peer.received_bytes)
     }
-    keys = {number: key for key, number in relay_addresses.numbers(node.roster).items()}
     return {
-        member.key: _path(member.key, heard_at.get(member.wireguard), keys)
+        member.key: _path(node, member.key, sources.get(member.wireguard))
         for member in store.others(node)
     }
 
 
-def _path(
-    member: SigningKey, endpoint: Endpoint | None, keys: Mapping[int, SigningKey]
-) -> MemberPath:
-    if endpoint and not relay_addresses.is_relayed(endpoint):
-        return MemberPath(member=member, kind=PathKind.DIRECT, endpoint=endpoint)
-    if endpoint and (relay := keys.get(relay_addresses.relay_number(endpoint))):
+def _path(node: Node, member: SigningKey, source: Endpoint | None) -> MemberPath:
+    if source and not relay_addresses.is_relayed(source):
+        return MemberPath(member=member, kind=PathKind.DIRECT, endpoint=source)
+    if source and (relay := relay_addresses.relay_of(node.roster, source)):
         return MemberPath(member=member, kind=PathKind.RELAYED, relay=relay)
     return MemberPath(member=member, kind=PathKind.NONE)

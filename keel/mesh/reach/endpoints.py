@@ -1,8 +1,9 @@
 """Lists the endpoints at which a member might be reachable without a relay.
 
 Invariants:
-(E1) No listed endpoint is unspecified, a loopback, multicast or link-local address, an address in
-     the mesh, or a relay address. So no record and no hint can direct the tunnel into itself.
+(E1) No listed endpoint is unspecified, a loopback, broadcast, multicast or link-local address, an
+     address in the mesh, or a relay address. So no record and no hint can direct the tunnel into
+     itself.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file, relay_addresses
+from keel.mesh.reach import hints as hint_file
 from keel.mesh.reach.hints import Hints
 from keel.ports import Host
 from keel.types import Endpoint, SigningKey
@@ -50,8 +51,7 @@ def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:
 
 def is_usable(node: Node, endpoint: Endpoint) -> bool:
     """Whether the endpoint may be the direct endpoint of a member (E1)."""
-    is_tunneled = endpoint.host in node.prefix or relay_addresses.is_relayed(endpoint)
-    return not endpoint.is_special() and not is_tunneled
+    return not endpoint.is_special() and endpoint.host not in node.prefix
 
 
 def _usable(node: Node, endpoints: Iterable[Endpoint | None]) -> tuple[Endpoint, ...]:

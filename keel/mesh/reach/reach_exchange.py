@@ -6,9 +6,8 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import REACH
-from keel.mesh.node import net_settings
 from keel.mesh.node.store import Node
-from keel.mesh.reach.current_paths import current_paths
+from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.messages import AskReach, ReachAnswer
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -16,9 +15,9 @@ from keel.spec.model import Spec
 
 def answer(request: Request) -> ReachAnswer:
     host = request.host
-    spec = net_settings.in_force(host, request.spec)
-    device = host.wireguard.show(spec.network.wireguard.interface)
-    paths = current_paths(host, request.node, device)
+    spec = request.spec
+    peers = host.wireguard.peers(spec.network.wireguard.interface)
+    paths = paths_of_peers(host, request.node, peers)
     return ReachAnswer(paths=tuple(paths.values()), host_names=own_host_names(spec))
 
 

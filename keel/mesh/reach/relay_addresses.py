@@ -10,10 +10,10 @@ from ipaddress import IPv4Address, IPv4Network
 
 from keel.mesh.membership.records import Admission
 from keel.mesh.membership.roster import Roster
-from keel.types import Endpoint, SigningKey
+from keel.types import RELAY_NETWORK, Endpoint, SigningKey
 
-NETWORK = IPv4Network("245.0.0.0/8")
 NUMBER_BITS = 12  # A roster keeps at most 1024 admissions.
+UNUSED_NUMBER = (1 << NUMBER_BITS) - 1
 
 
 def numbers(roster: Roster) -> Mapping[SigningKey, int]:
@@ -27,11 +27,11 @@ def numbers(roster: Roster) -> Mapping[SigningKey, int]:
 
 
 def own_address(number: int) -> IPv4Address:
-    return NETWORK[number]
+    return RELAY_NETWORK[number]
 
 
 def through(relay: int, member: int) -> IPv4Address:
-    return NETWORK[relay << NUMBER_BITS | member]
+    return RELAY_NETWORK[relay << NUMBER_BITS | member]
 
 
 def relay_network(relay: int) -> IPv4Network:
@@ -45,9 +45,10 @@ def allowed_networks(number: int) -> tuple[IPv4Network, ...]:
 
 
 def is_relayed(endpoint: Endpoint | None) -> bool:
-    return endpoint is not None and endpoint.host in NETWORK
+    return endpoint is not None and endpoint.host in RELAY_NETWORK
 
 
-def relay_number(endpoint: Endpoint) -> int:
-    """Return the number of the relay in a relayed endpoint."""
-    return (int(endpoint.host) - int(NETWORK.network_address)) >> NUMBER_BITS
+def relay_of(roster: Roster, endpoint: Endpoint) -> SigningKey | None:
+    """Return the relay in a relayed endpoint, or None if no key has that number."""
+    relay = (int(endpoint.host) - int(RELAY_NETWORK.network_address)) >> NUMBER_BITS
+    return next((key for key, number in numbers(roster).items() if number == relay), None)

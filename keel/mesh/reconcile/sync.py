@@ -5,7 +5,7 @@ repeats the work.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
 
 from msgspec import Struct
@@ -16,7 +16,7 @@ from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
-from keel.mesh.membership.members import list_names
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring import alert_watch, liveness_file
 from keel.mesh.monitoring.liveness import PeerSample
@@ -32,13 +32,13 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
+from keel.mesh.reach import hint_updates
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
-from keel.mesh.wireguard.endpoints import endpoints_of, next_endpoint
 from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
 from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.types import RecordHash
+from keel.types import Endpoint, RecordHash
 from keel.unit_names import CHANNEL_SOCKET
 
 ROUNDS = 8  # The most exchanges with one member in one pass. Each carries 120 KiB of records.
@@ -55,10 +55,16 @@ class Synced(Struct, frozen=True, kw_only=True):
     learned: int
 
 
-def sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
-    """Run one pass. Incomplete names the members that failed. An error is saved for the status."""
+def sync(
+    host: Host, spec: Spec, *, at: Mapping[str, Endpoint] | None = None
+) -> Done[Synced] | Incomplete[Synced]:
+    """Run one pass. Incomplete names the members that failed. An error is saved for the status.
+
+    `at` has the endpoints that the operator has given, by the name of the member.
+    """
+    manual = hint_updates.check_manual(store.require(host), at) if at else {}
     try:
-        outcome = _sync(host, spec)
+        outcome = _sync(host, spec, manual)
     except KeelError as error:
         last_pass.note_failed_sync(host, error)
         raise
@@ -72,7 +78,9 @@ def describe_received(records: int) -> str:
     return f"Received {records or 'no'} new records."
 
 
-def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
+def _sync(
+    host: Host, spec: Spec, manual: Mapping[Member, Endpoint]
+) -> Done[Synced] | Incomplete[Synced]:
     if undone := commit_confirm.undo_abandoned(host, spec):
         host.console.say(f"Undid {undone}, which was never confirmed.")
     if commit_confirm.stage_of(host) == "confirmed":
@@ -81,17 +89,20 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
         network_change.confirm(host, spec)
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
-        host.begin(_plan(host, spec))
+        host.begin(*map(_manual_step, manual.items()), _plan(host, spec))
+    interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
     node = before = _reconcile_local(host, spec)
+    hint_updates.set_manual(host, interface, manual)
     if self_record.is_capable(host, spec):
         alert_watch.report_silent_tend(host)
     _finish_join(host, node)
     was_away = host.files.exists(host.paths.catching_up)
     node, learned, errors = exchange_rosters(host, spec, node)
-    if errors and not learned and (was_away or clone_watch.is_cloned(host, node)):
-        # A clone may hold this node's WireGuard sessions. WireGuard starts new sessions after 15 s
-        # without a reply, which is longer than one attempt to connect. So try a second time.
+    if errors and not learned and (was_away or manual or clone_watch.is_cloned(host, node)):
+        # A clone may hold this node's WireGuard sessions, and a moved member may have lost them.
+        # WireGuard starts new sessions after 15 s without a reply, which is longer than one attempt
+        # to connect. So try a second time.
         node, learned, errors = exchange_rosters(host, spec, node)
     reached = tuple(sorted(learned.keys() - errors.keys()))
     if reached or not errors:  # The only member of a mesh has nothing to catch up with.
@@ -107,13 +118,14 @@ def _sync(host: Host, spec: Spec) -> Done[Synced] | Incomplete[Synced]:
         _resume_key_rotation(host, spec)  # This node could not sign a record before.
         kick_tend(host)  # The tend's steps were waiting for this node to catch up.
     hosts_file.maintain(host, spec, node)
+    responders = [member for member in others(node) if member.display in reached]
+    hint_updates.refresh(host, node, interface, responders)
     clock_check.advance_highest_time(host)
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:
         missing = tuple(errors[name].summary() for name in sorted(errors))
-        remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
-        return Incomplete(value=synced, missing=missing, remedy=remedy)
+        return Incomplete(value=synced, missing=missing, remedy=_remedy(reached))
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
@@ -124,6 +136,16 @@ def _resume_key_rotation(host: Host, spec: Spec) -> None:
         from keel.mesh.lifecycle import rekey  # an idle sync must stay cheap
 
         rekey.resume(host, spec)
+
+
+def _remedy(reached: Collection[str]) -> str:
+    remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
+    if reached:
+        return remedy
+    return (
+        f"{remedy}. If all members have new addresses, run"
+        " `keel mesh sync --at NAME=ADDRESS:PORT` with the new endpoint of one member"
+    )
 
 
 def _has_news(before: Node, after: Node) -> bool:
@@ -137,6 +159,11 @@ def _has_news(before: Node, after: Node) -> bool:
         if old is None or replace(new, lived=old.lived, counter=old.counter, time=old.time) != old:
             return True
     return False
+
+
+def _manual_step(manual: tuple[Member, Endpoint]) -> Row:
+    member, endpoint = manual
+    return True, "set-endpoint", member.display, f"contact {member.display} at {endpoint}"
 
 
 def _plan(host: Host, spec: Spec) -> Plan:
@@ -178,8 +205,6 @@ def _plan_renewals(
     names = tunnel.peer_names(node, invites, host.clock.now())
     for peer in _peers_to_renew(host, spec, node, invites, device):
         why = f"reset the inactive WireGuard peer for {names[peer.key]}"
-        if peer.endpoint:
-            why += f" and try the endpoint {peer.endpoint}"
         yield True, "renew-peer", names[peer.key], why
 
 
@@ -236,7 +261,7 @@ def is_silent(state: WgPeerState, sample: PeerSample, *, now: datetime, monotoni
 def _peers_to_renew(
     host: Host, spec: Spec, node: Node, invites: tuple[InviteState, ...], device: WgDevice
 ) -> Iterator[WgPeer]:
-    """Yield the idle peers of invites, and silent members with the endpoint to try next.
+    """Yield the idle peers of invites, and the peers of members that have long been silent.
 
     A member without a liveness sample is skipped, because it may be about to respond.
     """
@@ -244,7 +269,6 @@ def _peers_to_renew(
     monotonic = host.clock.monotonic()
     states = {state.key: state for state in device.peers}
     samples = liveness_file.load(host).peers
-    endpoints = {member.wireguard: endpoints_of(node, member) for member in others(node)}
     temporary = {tunnel.temporary_peer(node, invite).key for invite in invites}
     for peer in tunnel.wanted_peers(spec, node, invites, now):
         state = states.get(peer.key)
@@ -256,8 +280,7 @@ def _peers_to_renew(
             if state.latest_handshake and abs(now - state.latest_handshake) >= INVITE_IDLE:
                 yield peer
         elif sample and is_silent(state, sample, now=now, monotonic=monotonic):
-            endpoint = next_endpoint(endpoints.get(peer.key, ()), state, heard_at=sample.heard_at)
-            yield replace(peer, endpoint=endpoint or state.endpoint)
+            yield replace(peer, endpoint=state.endpoint)
 
 
 def _finish_join(host: Host, node: Node) -> None:

@@ -1,4 +1,4 @@
-"""Renders the nftables table `inet keel`. Pure.
+"""Renders the nftables tables `inet keel` and `netdev keel`. Pure.
 
 Invariants:
 (F1) Packets from or to a mesh address use only the mesh's interface, or the loopback. On another
@@ -7,15 +7,25 @@ Invariants:
      answers, and is never forwarded.
 (F3) All other traffic is left to the machine's own firewall, which may also drop packets that this
      table accepts.
+(F4) IPv4 on the mesh's interface reaches only this node's WireGuard port, and only at this node's
+     relay address. That address is not reachable through any other interface.
+(F5) A relay sends a packet back into the mesh's interface only, and only if the packet comes from a
+     member's own relay address. So it relays no packet that another relay has forwarded.
+(F6) A packet that circles between relays grows with every round, and is dropped before it would be
+     fragmented. Fragments would multiply.
 """
 
 import re
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
 from keel.errors import Internal
+from keel.mesh.reach import relay_addresses
+from keel.mesh.wireguard.wgconf import RELAYED_PACKET
 from keel.ports import CHANNEL_PORT
+from keel.types import RELAY_NETWORK
 
 DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # This works even without a table.
+DELETE_RELAY_TABLE = "table netdev keel\ndelete table netdev keel\n"
 
 _INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
@@ -44,6 +54,33 @@ table inet keel {{
 }}
 """
 
+_RELAYED_RULES = """\
+table inet keel {{
+  chain relayed_input {{
+    type filter hook prerouting priority raw; policy accept;
+    iifname "{interface}" ip daddr {own} meta l4proto udp udp dport set {port} accept
+    iifname "{interface}" meta nfproto ipv4 counter drop
+    ip daddr {own} counter drop
+  }}
+  chain relayed_output {{
+    type filter hook output priority filter - 10; policy accept;
+    ip daddr {network} meta length > {max_bytes} counter drop
+  }}
+}}
+"""
+
+# The rule turns "from S, to N through this relay" into "from S through this relay, to N".
+_RELAY_RULES = """\
+table netdev keel {{
+  chain relay {{
+    type filter hook ingress device "{interface}" priority filter; policy accept;
+    ip saddr {members} ip daddr {relayed} \
+ip saddr set ip saddr | {relay_bits} ip daddr set ip daddr & {other_bits} \
+counter fwd to "{interface}"
+  }}
+}}
+"""
+
 
 def invite_range(prefix: IPv6Network) -> IPv6Network:
     """Return prefix:ffff::/80, which contains the temporary addresses of invites."""
@@ -52,8 +89,7 @@ def invite_range(prefix: IPv6Network) -> IPv6Network:
 
 def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str:
     """Return the input for `nft -f -` that replaces the table in one transaction."""
-    if not _INTERFACE.fullmatch(interface):
-        raise Internal(f"{interface!r} is not a valid interface name")
+    _check_name(interface)
     return DELETE_TABLE + _RULES.format(
         interface=interface,
         prefix=prefix.compressed,
@@ -61,3 +97,33 @@ def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str
         address=address.compressed,
         port=CHANNEL_PORT,
     )
+
+
+def relayed_rules(*, interface: str, number: int, port: int) -> str:
+    """Return the rules for this node's own relayed packets. They follow the text of `ruleset`."""
+    _check_name(interface)
+    return _RELAYED_RULES.format(
+        interface=interface,
+        own=relay_addresses.own_address(number),
+        port=port,
+        network=RELAY_NETWORK,
+        max_bytes=RELAYED_PACKET,
+    )
+
+
+def relay_rules(*, interface: str, number: int) -> str:
+    """Return the input for `nft -f -` that makes this node a relay. Not every kernel accepts it."""
+    _check_name(interface)
+    members = relay_addresses.relay_network(0)
+    return DELETE_RELAY_TABLE + _RELAY_RULES.format(
+        interface=interface,
+        members=members,
+        relayed=relay_addresses.relay_network(number),
+        relay_bits=IPv4Address(number << relay_addresses.NUMBER_BITS),
+        other_bits=IPv4Address(int(RELAY_NETWORK.netmask) | int(members.hostmask)),
+    )
+
+
+def _check_name(interface: str) -> None:
+    if not _INTERFACE.fullmatch(interface):
+        raise Internal(f"{interface!r} is not a valid interface name")

@@ -11,18 +11,20 @@ Invariants:
      precedence over a joining node, and a joining node over an invite's temporary peer.
 (U5) A peer that WireGuard rejects does not keep the other peers from being set.
 (U6) A node whose WireGuard key belongs to another member has no peers.
+(U7) Only a member that lists `reach` may send relayed packets, and only with its own number.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
-from keel.errors import KeelError
+from keel.errors import KeelError, ProcFailed
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InviteState, claimed_members, open_at
 from keel.mesh.membership.records import (
     BALLOT,
     CRL,
     KEY_REMOVAL,
+    REACH,
     RECOVERY_KEY,
     REMOVAL,
     RESET,
@@ -32,8 +34,9 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.node import net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.reach import relay_addresses
+from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
 from keel.mesh.wireguard import firewall, wgconf
-from keel.mesh.wireguard.endpoints import endpoints_of
 from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.record_types import replace
@@ -58,14 +61,43 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     device = host.wireguard.raise_interface(
         wanted.interface, port=wanted.port, mtu=wanted.mtu, private=node.identity.wireguard.private
     )
-    host.wireguard.set_address(wanted.interface, node.address, node.prefix)
-    rules = firewall.ruleset(interface=wanted.interface, prefix=node.prefix, address=node.address)
-    host.proc.run(("nft", "-f", "-"), stdin=rules.encode())
-    _change_peers(host, device, wanted_peers(spec, node, invites, host.clock.now()))
+    number = _own_number(node)
+    relay_address = relay_addresses.own_address(number)
+    host.wireguard.set_address(wanted.interface, node.address, node.prefix, relay_address)
+    _load_firewall(host, node, device, number=number, port=wanted.port)
+    _change_peers(host, node, device, wanted_peers(spec, node, invites, host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
     units.install_channel_address(host, node.address)
     return device
+
+
+def _own_number(node: Node) -> int:
+    """Return an unused number if a flood of records has displaced this node's own admission."""
+    return relay_addresses.numbers(node.roster).get(node.key, relay_addresses.UNUSED_NUMBER)
+
+
+def _load_firewall(host: Host, node: Node, device: WgDevice, *, number: int, port: int) -> None:
+    """Load both tables. A kernel that cannot forward packets loses only the relay's table."""
+    interface = device.name
+    rules = firewall.ruleset(interface=interface, prefix=node.prefix, address=node.address)
+    rules += firewall.relayed_rules(interface=interface, number=number, port=port)
+    relay = firewall.relay_rules(interface=interface, number=number)
+    try:
+        host.proc.run(("nft", "-f", "-"), stdin=(rules + relay).encode())
+    except ProcFailed:
+        host.proc.run(("nft", "-f", "-"), stdin=rules.encode())
+        if node.address not in device.addresses:  # Say this once, not in every sync.
+            host.console.say(
+                "This node cannot be a relay for other members, because nftables has rejected the"
+                " relay's rule. The rule needs the kernel module nft_fwd_netdev."
+            )
+
+
+def remove_firewall(host: Host) -> None:
+    # This fails on a kernel that does not support the relay's table.
+    host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_RELAY_TABLE.encode(), check=False)
+    host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
 
 
 def plan(host: Host, spec: Spec, node: Node, invites: Invites) -> Plan:
@@ -126,12 +158,12 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
     device = host.wireguard.show(spec.network.wireguard.interface)
     if device is not None:
         peers = wanted_peers(spec, node, load_invites(host), host.clock.now())
-        _change_peers(host, device, peers)
+        _change_peers(host, node, device, peers)
 
 
-def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None:
+def _change_peers(host: Host, node: Node, device: WgDevice, peers: Iterable[WgPeer]) -> None:
     """Add, change and remove peers. An error is only logged (U5)."""
-    for change in wgconf.plan_peers(peers, device.peers):
+    for change in wgconf.plan_peers(_with_hints(host, node, peers), device.peers):
         try:
             if isinstance(change, WgPeer):
                 host.wireguard.set_peer(device.name, change)
@@ -141,16 +173,30 @@ def _change_peers(host: Host, device: WgDevice, peers: Iterable[WgPeer]) -> None
             host.console.say(f"Failed to change a peer of {device.name}: {error.summary()}")
 
 
+def _with_hints(host: Host, node: Node, peers: Iterable[WgPeer]) -> Iterator[WgPeer]:
+    """Give each member its most promising endpoint, which need not be a published one."""
+    endpoints = direct_endpoints(host, node)
+    by_peer = {member.wireguard: endpoints[member.key] for member in store.others(node)}
+    for peer in peers:
+        yield replace(peer, endpoint=next(iter(by_peer.get(peer.key, ())), peer.endpoint))
+
+
 def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tuple[WgPeer, ...]:
     """Return the peers for the members, the joining nodes and the invites (U4)."""
     if node.wireguard_key_owner is not None:
         return ()  # Every handshake would take a tunnel away from the key's owner (U6).
     keepalive = spec.network.wireguard.keepalive
+    numbers = relay_addresses.numbers(node.roster)
     candidates = [
         WgPeer(
             key=member.wireguard,
             allowed=member.address,
-            endpoint=next(iter(endpoints_of(node, member)), None),
+            relay_networks=(
+                relay_addresses.allowed_networks(numbers[member.key])
+                if member.speaks(REACH)
+                else ()
+            ),
+            endpoint=next(iter(published_endpoints(node, member)), None),
             keepalive_seconds=keepalive,
         )
         for member in store.others(node)
@@ -207,6 +253,8 @@ def merge_records(
             units.kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
+            if _own_number(node) != _own_number(before):
+                units.kick_sync(host)  # The sync updates the relay address and the rules.
     if any(node.roster.entries[record].kind in URGENT for record in merged.added):
         units.kick_tend(host)
     if sender is not None and _has_new_key(before, node, sender):

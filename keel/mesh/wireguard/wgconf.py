@@ -1,7 +1,7 @@
 """Parses the output of `wg` and `ip`, and plans the changes to an interface's peers. Pure.
 
 Invariants:
-(G1) A peer has exactly one allowed address, a /128.
+(G1) A peer has exactly one allowed overlay address, a /128, and otherwise only its relay networks.
 (G2) Removals come first. So no step takes an address away from another peer.
 (G3) A peer that is correct is not touched, and keeps its session.
 (G4) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
@@ -11,17 +11,18 @@ Invariants:
 import json
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from ipaddress import IPv6Interface
+from ipaddress import IPv4Interface, IPv6Interface
 
 from msgspec import Struct
 
 from keel.errors import BadValue
 from keel.ports import WgDevice, WgPeer, WgPeerState
 from keel.record_types import replace
-from keel.spec.model import MIN_MTU
-from keel.types import Endpoint, WgKey, parse_wg_key
+from keel.spec.model import MAX_MTU, MIN_MTU
+from keel.types import RELAY_NETWORK, Endpoint, WgKey, parse_wg_key
 
 FULL_PACKET = MIN_MTU + 80  # The size on the underlay, with the WireGuard, UDP and IPv6 headers.
+RELAYED_PACKET = MAX_MTU + 60  # The size in the tunnel, with the WireGuard, UDP and IPv4 headers.
 
 _NONE = "(none)"
 
@@ -31,6 +32,7 @@ class LinkFacts(Struct, frozen=True, kw_only=True):
     up: bool
     kind: str  # This is `wireguard` for the kernel's interface, and `tun` for wireguard-go.
     addresses: tuple[IPv6Interface, ...]  # Only the global addresses are listed.
+    relay_addresses: tuple[IPv4Interface, ...] = ()
 
 
 Change = WgPeer | WgKey
@@ -51,6 +53,11 @@ def parse_link(text: str) -> LinkFacts:
     """Parse the output of `ip -j -d address show dev NAME`."""
     try:
         (link,) = json.loads(text)
+        ipv4_addresses = (
+            IPv4Interface((address["local"], address["prefixlen"]))
+            for address in link.get("addr_info", ())
+            if address.get("family") == "inet"
+        )
         return LinkFacts(
             mtu=int(link["mtu"]),
             up="UP" in link["flags"],
@@ -60,6 +67,7 @@ def parse_link(text: str) -> LinkFacts:
                 for address in link.get("addr_info", ())
                 if address.get("family") == "inet6" and address.get("scope") == "global"
             ),
+            relay_addresses=tuple(each for each in ipv4_addresses if each.ip in RELAY_NETWORK),
         )
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise BadValue("ip", "cannot parse the output of `ip -j address show`") from error
@@ -101,11 +109,15 @@ def _inherited_endpoint(peer: WgPeer, obsolete: Iterable[WgPeerState]) -> Endpoi
 
 def _matches(peer: WgPeer, state: WgPeerState) -> bool:
     return (
-        state.allowed == (_allowed(peer),)
+        set(state.allowed) == set(allowed_ips(peer))
         and state.keepalive_seconds == peer.keepalive_seconds
         and state.has_preshared == (peer.preshared is not None)
         and (state.endpoint is not None or peer.endpoint is None)
     )
+
+
+def allowed_ips(peer: WgPeer) -> tuple[str, ...]:
+    return (_allowed(peer), *map(str, peer.relay_networks))
 
 
 def _allowed(peer: WgPeer) -> str:

@@ -22,9 +22,7 @@ def test_two_members_with_wrong_endpoints_for_each_other_reconnect(world):
     """No packet arrives on either side, so WireGuard cannot learn the correct endpoint."""
     peer(world, "a", "b").endpoint = peer(world, "b", "a").endpoint = NOWHERE
     assert not hears(world, "a")
-    world.timers(seconds=60)
-    assert peer(world, "a", "b").endpoint == NOWHERE  # a short outage changes nothing
-    world.timers(seconds=60, rounds=4)
+    world.find_paths(seconds=40)
     assert hears(world, "a")
     assert hears(world, "b")
 
@@ -41,10 +39,10 @@ def test_the_published_and_the_last_seen_endpoint_are_tried_in_turn(world):
     world.net.cut("a", "b")
     peer(world, "b", "a").endpoint = NOWHERE
     tried = set()
-    for _ in range(8):
-        world.timers("a", seconds=60)
+    for _ in range(45):
+        world.find_paths("a", seconds=1)
         tried.add(peer(world, "a", "b").endpoint)
     assert tried == {own, ELSEWHERE}
     world.net.heal()
-    world.timers("a", seconds=60, rounds=2)
+    world.find_paths("a", seconds=11)
     assert hears(world, "a")

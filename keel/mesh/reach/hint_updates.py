@@ -1,0 +1,118 @@
+"""Updates the hint file: from the answers of other members, and from `keel mesh sync --at`."""
+
+from collections.abc import Collection, Mapping
+
+from keel.errors import Refused
+from keel.mesh.membership import members
+from keel.mesh.membership.members import Member
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.reach import hints as hint_file, reach_exchange
+from keel.mesh.reach.current_paths import paths_of_peers
+from keel.mesh.reach.endpoints import is_usable
+from keel.mesh.reach.hints import MemberHints
+from keel.mesh.reach.messages import MemberPath, ReachAnswer
+from keel.ports import Host
+from keel.record_types import replace
+from keel.types import Endpoint, SigningKey
+
+MAX_REPORTS = 8  # for each member; this keeps the file of a large mesh small
+
+
+def refresh(host: Host, node: Node, interface: str, reached: Collection[Member]) -> None:
+    """Ask the members that have just responded, and store what they and this node know."""
+    if not reached:
+        return
+    answers = {
+        member.key: answer for member, answer in reach_exchange.ask(host, node, reached).items()
+    }
+    own_paths = paths_of_peers(host, node, host.wireguard.peers(interface))
+    others = {member.key for member in store.others(node)}
+    reports = {key: _direct_sources(node, answer.paths) for key, answer in answers.items()}
+    own_sources = _direct_sources(node, own_paths.values())
+    with store.locked(host):
+        hints = hint_file.load(host)
+        updated = {}
+        for key in others:
+            known = _with_reports(hints.of(key), key, reports, others)
+            if any(member.key == key for member in reached):
+                known = _with_response(known, own_sources.get(key), answers.get(key))
+            if known != MemberHints():
+                updated[key] = known
+        hint_file.save(host, replace(hints, members=updated))
+
+
+def _direct_sources(node: Node, paths: Collection[MemberPath]) -> Mapping[SigningKey, Endpoint]:
+    return {
+        path.member: path.endpoint
+        for path in paths
+        if path.endpoint is not None and is_usable(node, path.endpoint)
+    }
+
+
+def _with_reports(
+    known: MemberHints,
+    key: SigningKey,
+    reports: Mapping[SigningKey, Mapping[SigningKey, Endpoint]],
+    others: Collection[str],
+) -> MemberHints:
+    """A new answer replaces its author's old report. Reports of former members are dropped."""
+    seen = {by: at for by, at in known.seen.items() if by in others and by not in reports}
+    seen |= {by: sources[key] for by, sources in reports.items() if key in sources and by != key}
+    return replace(known, seen=dict(sorted(seen.items())[:MAX_REPORTS]))
+
+
+def _with_response(
+    known: MemberHints, source: Endpoint | None, answer: ReachAnswer | None
+) -> MemberHints:
+    """The member has responded, so the operator's endpoint has served its purpose."""
+    return replace(
+        known,
+        manual=None,
+        heard_at=source or known.heard_at,
+        host_names=answer.host_names if answer else known.host_names,
+    )
+
+
+def check_manual(node: Node, endpoints: Mapping[str, Endpoint]) -> Mapping[Member, Endpoint]:
+    """Return the operator's endpoints by member, or raise Refused.
+
+    This node is left out, so that the same command works on every member.
+    """
+    checked = {}
+    for name, endpoint in endpoints.items():
+        member = members.find(node.view, name)
+        if not is_usable(node, endpoint):
+            raise Refused(
+                "endpoint-unusable",
+                f"{endpoint.host} is not an address at which {member.display} can be reached from"
+                " outside the mesh",
+                f"give the public address of {member.display}, or its address in a shared network",
+            )
+        if member.key in node.blocked:
+            raise Refused(
+                "member-blocked",
+                f"this node blocks {member.display}, and does not connect to it",
+                "run `keel mesh status` to see the block, and how to lift it",
+            )
+        if member.key != node.key:
+            checked[member] = endpoint
+    return checked
+
+
+def set_manual(host: Host, interface: str, endpoints: Mapping[Member, Endpoint]) -> None:
+    """Store the operator's endpoints, and set them at once."""
+    if not endpoints:
+        return
+    with store.locked(host):
+        hints = hint_file.load(host)
+        changed = {
+            member.key: replace(hints.of(member.key), manual=endpoint)
+            for member, endpoint in endpoints.items()
+        }
+        hint_file.save(host, replace(hints, members={**hints.members, **changed}))
+        present = {peer.key for peer in host.wireguard.peers(interface)}
+        for member, endpoint in endpoints.items():
+            if member.wireguard in present:
+                host.wireguard.set_endpoint(interface, member.claimed, endpoint)
+    host.console.waiting(f"Contacting {members.short_list(endpoints)}")

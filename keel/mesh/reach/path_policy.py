@@ -1,0 +1,184 @@
+"""Decides which endpoint to try for a peer, from the peer's counter of received bytes. Pure.
+
+WireGuard sends to the source of a peer's last valid packet. So one packet over a working path moves
+both ends to that path, and the two members have nothing to negotiate.
+
+A *probe* sets an endpoint, sends one datagram, and restores the previous endpoint. The probes of
+two members open their NAT routers for each other. A probe needs a session. Without a session,
+an endpoint has to stay set until WireGuard's next attempt at a handshake.
+
+Invariants:
+(P1) The endpoint of a peer that is heard directly is never changed. So no hint of another member
+     can break a working direct path.
+(P2) A silent peer keeps its last working endpoint while it has a session. If no relay is available,
+     it keeps that endpoint for three minutes. So a repaired link works again immediately.
+(P3) A relayed peer keeps its relay between probes.
+"""
+
+from collections.abc import Collection, Sequence
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from keel.mesh.reach.relay_addresses import is_relayed
+from keel.ports import WgPeerState
+from keel.record_types import replace
+from keel.types import Endpoint
+
+CHECK_SECONDS = 5.5
+"""Longer than the 5 to 5.3 s between two of WireGuard's attempts at a handshake."""
+SILENT_CHECKS = 4
+"""WireGuard answers data within 10 s. So two datagrams or their answers must be lost in a row."""
+NEW_PEER_CHECKS = 2  # The first endpoint of a new peer gets at least two attempts at a handshake.
+HOLD_SECONDS = 180.0
+NEW_PEER_HOLD_SECONDS = 30.0
+SESSION_LIFE = timedelta(seconds=175)  # WireGuard discards a session after 180 s.
+
+# Packets that are sent during a failed probe are lost. So the probes of a relayed peer become rare
+# after a while. They then follow the wall clock, because both members must probe at the same time.
+EAGER_SECONDS = 300.0
+PROBE_PERIOD_SECONDS = 600
+PROBE_WINDOW_SECONDS = 60
+
+
+class Track(Struct, frozen=True, kw_only=True):
+    """What the checks have seen of one peer."""
+
+    received_bytes: int = 0
+    heard_at: Endpoint | None = None  # the source of the last packet
+    quiet_checks: int = 0  # checks since the last packet
+    relayed_checks: int = 0  # checks that found a relayed packet, since the last direct packet
+
+    @property
+    def silent_checks(self) -> int:
+        """The number of checks since the peer became silent. Negative if it is not silent."""
+        return self.quiet_checks - (SILENT_CHECKS if self.heard_at else NEW_PEER_CHECKS)
+
+    @property
+    def is_silent(self) -> bool:
+        return self.silent_checks >= 0
+
+    @property
+    def is_direct(self) -> bool:
+        return self.heard_at is not None and not self.is_silent and not is_relayed(self.heard_at)
+
+    @property
+    def is_relayed(self) -> bool:
+        return not self.is_silent and is_relayed(self.heard_at)
+
+
+class Candidates(Struct, frozen=True, kw_only=True):
+    """The endpoints that may lead to a member, each list with the most promising first.
+
+    `manual` and `seen` are a part of `direct`. `seen` are the sources that other members report.
+    `relayed` has an endpoint for each relay that this node hears directly.
+    """
+
+    direct: tuple[Endpoint, ...] = ()
+    relayed: tuple[Endpoint, ...] = ()
+    seen: tuple[Endpoint, ...] = ()
+    manual: Endpoint | None = None
+
+
+class Attempt(Struct, frozen=True, kw_only=True):
+    """Send a datagram to each of `probes`, and then leave the peer at `endpoint`."""
+
+    probes: tuple[Endpoint, ...] = ()
+    endpoint: Endpoint
+
+
+def observe(track: Track | None, peer: WgPeerState, now: datetime) -> Track:
+    """Return the peer's track after one more check. `track` is None at the first check."""
+    if track is None:
+        track = Track(received_bytes=0 if _has_session(peer, now) else peer.received_bytes)
+    # A peer that was removed and added again counts from zero.
+    if peer.received_bytes in (0, track.received_bytes):
+        quiet_checks = track.quiet_checks + 1
+        return replace(track, received_bytes=peer.received_bytes, quiet_checks=quiet_checks)
+    return Track(
+        received_bytes=peer.received_bytes,
+        heard_at=peer.endpoint,
+        relayed_checks=track.relayed_checks + 1 if is_relayed(peer.endpoint) else 0,
+    )
+
+
+def next_attempt(
+    track: Track, peer: WgPeerState, candidates: Candidates, now: datetime
+) -> Attempt | None:
+    """Return what to try at this check, or None to leave the peer's endpoint alone (P1)."""
+    if track.is_silent:
+        return _search(track, peer, candidates, now)
+    # A quiet peer first gets a datagram through its relay, which shows whether the relay works.
+    if track.is_relayed and track.heard_at and track.quiet_checks == 0:
+        probes = _better_paths(track, candidates, now)
+        return Attempt(probes=probes, endpoint=track.heard_at) if probes else None
+    return None
+
+
+def in_families(endpoints: Sequence[Endpoint], versions: Collection[int]) -> tuple[Endpoint, ...]:
+    """Return the endpoints of these IP versions, or all endpoints if there is no such endpoint."""
+    return tuple(each for each in endpoints if each.host.version in versions) or tuple(endpoints)
+
+
+def _search(
+    track: Track, peer: WgPeerState, candidates: Candidates, now: datetime
+) -> Attempt | None:
+    """Try the relays and the direct endpoints of a silent peer in turn (P2)."""
+    home = _home(track, candidates)
+    if home is None:
+        return None
+    turn = track.silent_checks
+    direct = [each for each in candidates.direct if each != home]
+    # If the last packet came through a relay, that relay may be what has failed.
+    relayed = sorted(candidates.relayed, key=lambda each: each == track.heard_at)
+    if _has_session(peer, now):
+        return Attempt(probes=(*_pick(direct, turn), *_pick(relayed, turn)), endpoint=home)
+    hold_seconds = HOLD_SECONDS if track.heard_at else NEW_PEER_HOLD_SECONDS
+    rounds: tuple[list[Endpoint], ...]
+    if relayed:
+        rounds = (relayed, [home], relayed[1:] + relayed[:1], direct or [home])
+    elif track.quiet_checks * CHECK_SECONDS >= hold_seconds:
+        rounds = (direct or [home], [home])
+    else:
+        return Attempt(endpoint=home)
+    number, position = divmod(turn, len(rounds))
+    (endpoint,) = _pick(rounds[position], number)
+    return Attempt(endpoint=endpoint)
+
+
+def _home(track: Track, candidates: Candidates) -> Endpoint | None:
+    """Return the endpoint at which a silent peer is most likely to be heard again."""
+    last = track.heard_at
+    has_lost_relay = is_relayed(last) and last not in candidates.relayed
+    if has_lost_relay and candidates.relayed:
+        last = None
+    choices = (candidates.manual, last, *candidates.direct, *candidates.relayed)
+    return next((each for each in choices if each is not None), None)
+
+
+def _better_paths(track: Track, candidates: Candidates, now: datetime) -> tuple[Endpoint, ...]:
+    """Return the endpoints to probe for a relayed peer."""
+    turn = track.relayed_checks - 1
+    # A relay that is itself relayed carries only small packets.
+    relays = () if track.heard_at in candidates.relayed else _pick(candidates.relayed, turn)
+    is_eager = track.relayed_checks * CHECK_SECONDS <= EAGER_SECONDS
+    if not is_eager and now.timestamp() % PROBE_PERIOD_SECONDS >= PROBE_WINDOW_SECONDS:
+        return relays
+    # A NAT router forgets an unanswered packet after 30 s. So every second probe goes to where
+    # other members see the peer, however many other endpoints there are.
+    unseen = [each for each in candidates.direct if each not in candidates.seen]
+    rounds = [each for each in (candidates.seen, unseen) if each]
+    if not rounds:
+        return relays
+    number, position = divmod(turn, len(rounds))
+    return (*relays, *_pick(rounds[position], number))
+
+
+def _has_session(peer: WgPeerState, now: datetime) -> bool:
+    handshake = peer.latest_handshake
+    return handshake is not None and timedelta() <= now - handshake < SESSION_LIFE
+
+
+def _pick(endpoints: Sequence[Endpoint], turn: int) -> tuple[Endpoint, ...]:
+    """Return the one endpoint whose turn it is, or nothing if there are no endpoints."""
+    return (endpoints[turn % len(endpoints)],) if endpoints else ()

@@ -1,0 +1,45 @@
+"""Meshes behind NAT routers, and the paths that their members have."""
+
+from keel.mesh.reach.current_paths import current_paths
+from keel.mesh.reach.messages import PathKind
+from tests.flow.arranged import arranged
+from tests.flow.world import World
+
+
+@arranged
+def mesh_behind_nat(scratch, nat, public="a", private="bc", mode="cloud"):
+    """The first public member has invited all others. No path finder has run yet."""
+    world = World(scratch)
+    for name in public:
+        world.node(name, mode=mode)
+    for name in private:
+        world.node(name, mode=mode, nat=nat)
+    world.create(public[0])
+    for name in public[1:] + private:
+        world.admit(name, public[0], mode=mode)
+    return world
+
+
+def path(world, name, to):
+    """Return "direct", "through NAME" or "none"."""
+    host, node = world.host(name), world.loaded(name)
+    found = current_paths(host, node, host.wireguard.show("keel0"))[world.loaded(to).key]
+    if found.kind is PathKind.RELAYED:
+        return f"through {node.name_of(found.relay)}"
+    return found.kind.value
+
+
+def paths(world, one, other):
+    """Return the pair's path, after checking that both members see the same."""
+    assert path(world, one, other) == path(world, other, one)
+    return path(world, one, other)
+
+
+def connected(world, one, other):
+    return world.net.connected(world.net.nodes[one], world.loaded(other).address)
+
+
+def sync_all(world):
+    for name, node in world.net.nodes.items():
+        if node.alive:
+            world.sync(name)
