@@ -1,5 +1,6 @@
 """Simulated nodes in one process: keel's real flows on fake machines and a fake network."""
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
@@ -38,6 +39,8 @@ from keel.mesh.monitoring import notify
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node
+from keel.mesh.reach.path_finder import PathFinder
+from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.mesh.reconcile import sync, tend
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import commit_confirm
@@ -58,7 +61,7 @@ from keel.unit_names import (
 from tests.fakes import fence
 from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT as ETCD_UNIT, FakeEtcd
-from tests.fakes.host import FakeNode
+from tests.fakes.host import FakeNode, Nat
 from tests.fakes.net import FakeNet
 from tests.flow.arranged import begun
 
@@ -100,18 +103,24 @@ class World:
         """Units started without blocking, which `settle` runs."""
         self._doors: dict[str, dispatch.Handlers] = {}
         """The handlers of each node's channel process."""
+        self._finders: dict[str, PathFinder] = {}
         self.tokens: dict[str, Token] = {}
         """Tokens, by the name of the node that will join with them."""
         self.refused: list[tuple[str, KeelError]] = []
         """The errors of units, guards and boots, with the node's name."""
 
     def node(
-        self, name: str, *, mode: str = "cloud_advanced", behind_nat: bool = False
+        self,
+        name: str,
+        *,
+        mode: str = "cloud_advanced",
+        behind_nat: bool = False,
+        nat: Nat | None = None,
     ) -> FakeNode:
         """A machine with the packages installed and its spec written."""
         if name in self.net.nodes:
             return self.net.nodes[name]
-        node = self.net.node(name, behind_nat=behind_nat)
+        node = self.net.node(name, behind_nat=behind_nat, nat=nat)
         node.paths.spec.parent.mkdir(parents=True, exist_ok=True)
         node.paths.spec.write_text(SPEC.format(mode=mode, name=name))
         node.handler = partial(self._receive, node)
@@ -278,6 +287,7 @@ class World:
         node = self.net.nodes[name]
         node.power_on()
         self._doors.pop(name, None)  # the channel's in-memory state is lost
+        self._finders.pop(name, None)
         enabled = node.units.enabled()
         if MESH_UNIT in enabled:
             try:
@@ -305,6 +315,25 @@ class World:
                 self._run(node, self._quiet_tend)
             self.settle()
             self.net.clock.sleep(seconds)
+
+    def find_paths(self, *names: str, seconds: float = 30.0) -> None:
+        """Let time pass, and run the path finders of these nodes (default: all running members).
+
+        A copy of the world starts with new path finders, as if the channels had restarted.
+        """
+        for _ in range(math.ceil(seconds / CHECK_SECONDS)):
+            nodes = [self.net.nodes[name] for name in names or self.net.nodes]
+            members = [node for node in nodes if node.alive and node.paths.genesis.exists()]
+            for node in members:
+                self.path_finder(node.name).check()
+                self.net.clock.sleep(CHECK_SECONDS / len(members))
+
+    def path_finder(self, name: str) -> PathFinder:
+        if name not in self._finders:
+            host = fence.narrowed(self.net.nodes[name])
+            interface = self.spec(name).network.wireguard.interface
+            self._finders[name] = PathFinder(host, interface, self.loaded(name).prefix)
+        return self._finders[name]
 
     def rest(self, *names: str, rounds: int = 10) -> None:
         """Run the timers until these nodes serve one cluster and have the same roster."""
@@ -371,7 +400,7 @@ class World:
 
     def __getstate__(self) -> dict[str, object]:
         """Pickle without the channels' in-memory state."""
-        return {**self.__dict__, "_doors": {}}
+        return {**self.__dict__, "_doors": {}, "_finders": {}}
 
     def _start_sync(self, node: FakeNode) -> None:
         start = self._run if node.units.is_waited_for else self._kick

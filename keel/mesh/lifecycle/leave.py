@@ -26,7 +26,7 @@ from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import hosts_file, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard import commit_confirm, firewall
+from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -85,7 +85,7 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
         host.files.remove(host.paths.installed_credentials)
         units.stop_units(host)
         host.wireguard.drop_interface(spec.network.wireguard.interface)
-        host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
+        tunnel.remove_firewall(host)
         host.machine.unbound_tcp()
         hosts_file.clear(host)
         host.files.remove(host.paths.textfile)

@@ -21,6 +21,7 @@ from keel.mesh.lifecycle.joiner import KEY_REMOVED
 from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
+from keel.mesh.reach.relay_addresses import is_relayed
 from keel.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.held import says, status_json
@@ -69,11 +70,12 @@ def test_unusable_endpoints_are_skipped_and_do_not_stop_the_sync(world, endpoint
     )
     world.net.nodes["b"].power_off()
     tried = set()
-    for _ in range(4):
-        world.net.clock.sleep(SILENT_SECONDS)
-        world.sync("a")
+    world.net.clock.sleep(SILENT_SECONDS)
+    world.sync("a")
+    for _ in range(12):
+        world.find_paths("a", seconds=1)
         tried.add(peer_of(world, "a", "b"))
-    assert tried == {good, replace(good, port=9)}
+    assert {each for each in tried if not is_relayed(each)} == {good, replace(good, port=9)}
     assert world.loaded("c").address in world.peers("a")
 
 
