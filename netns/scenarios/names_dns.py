@@ -1,0 +1,101 @@
+"""The only reachable member has a host name as its endpoint, and gets another address. The other
+members are behind NAT, so its packets from there do not reach them. They return without any command
+once the name has the new address. The appliance d is the name server, and is not a member."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+
+from netns import etcdcluster, mesh
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Report, ping
+from netns.topology import Family, Mode, Name, Nat, names
+
+A, B, C, D = names(4)
+
+NAME = "names_dns"
+LINK = "5ms,0ms,0%"
+MEMBERS = 4
+MODE = Mode.CLOUD
+FAMILY = Family.IPV4
+NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
+LONG = True
+
+HOST_NAME = "home.example.org"
+UNIT = "keel-mesh-resolve.service"
+RECORD = "/srv/address"
+RETURN_SECONDS = 240.0
+SERVER = f"""\
+import pathlib, socket
+
+server = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+server.bind(("", 53))
+while True:
+    query, client = server.recvfrom(512)
+    question = query[12 : query.index(0, 12) + 5]
+    address = socket.inet_aton(pathlib.Path("{RECORD}").read_text())
+    record = bytes.fromhex("c00c 0001 0001 0000003c 0004") + address
+    answers = [record] if question.endswith(bytes.fromhex("0001 0001")) else []
+    header = query[:2] + bytes.fromhex(f"8180 0001 {{len(answers):04x}} 0000 0000")
+    server.sendto(header + question + b"".join(answers), client)
+"""
+"""A name server that answers every question for an IPv4 address with the address in RECORD."""
+
+
+def run(lab: Lab, report: Report) -> None:
+    start_name_server(lab)
+    setting = f's/endpoints: .*/endpoints: ["{HOST_NAME}:51820"]/'
+    lab.exec(A, ["sed", "-i", setting, "/etc/keel/spec.yaml"])
+    mesh.join_all(lab, (A, B, C))
+    for name in (B, C):
+        lab.wait(partial(has_current, lab, name), PATIENCE_SECONDS, f"{name} to resolve the name")
+        report.note(f"{UNIT} on {name} has resolved {HOST_NAME}")
+    overlay = etcdcluster.address(lab, A)
+
+    lab.move(A, 77)
+    for name in (B, C):
+        replies = ping(lab, name, overlay, 20, interval=1).times_ms
+        report.expect(not replies, f"{name} does not reach a while the name has the old address")
+
+    lab.put(D, RECORD, lab.address(A))
+    for name in (B, C):
+        took = lab.wait(partial(reaches, lab, name, overlay), RETURN_SECONDS, f"{name} to reach a")
+        report.note(f"{name} reaches a again after another {took:.0f} s")
+    mesh.wait_until_whole(lab, (A, B, C))
+    without_name_server(lab, report)
+
+
+def start_name_server(lab: Lab) -> None:
+    lab.put(D, RECORD, lab.address(A))
+    lab.put(D, "/srv/names.py", SERVER)
+    lab.exec(D, ["systemd-run", "--quiet", "--unit=names", "python3", "/srv/names.py"])
+    for name in (A, B, C):
+        lab.put(name, "/etc/resolv.conf", f"nameserver {lab.address(D)}\n")
+
+    def answers() -> bool:
+        return lab.exec(B, ["getent", "ahosts", HOST_NAME], check=False).returncode == 0
+
+    lab.wait(answers, PATIENCE_SECONDS, "the name server to respond")
+
+
+def has_current(lab: Lab, name: Name) -> bool:
+    lookups = mesh.record(lab, name, "host-names.json").get("names", {})
+    return bool(lookups == {f"{HOST_NAME}:51820": {"endpoints": [f"{lab.address(A)}:51820"]}})
+
+
+def reaches(lab: Lab, name: Name, address: str) -> bool:
+    return bool(ping(lab, name, address, 1).times_ms)
+
+
+def without_name_server(lab: Lab, report: Report) -> None:
+    logged = lab.journal(B, "--unit", UNIT)
+    lab.exec(B, ["systemctl", "start", UNIT])
+    report.expect(lab.journal(B, "--unit", UNIT) == logged, "an unchanged answer logs nothing")
+    lab.exec(D, ["systemctl", "stop", "names"])
+    lab.exec(B, ["systemctl", "start", UNIT])
+    done = lab.exec(B, ["keel", "mesh", "resolve", "--json"], check=False)
+    (result,) = json.loads(done.stdout)["names"]
+    is_kept = result["endpoints"] == [f"{lab.address(A)}:51820"]
+    report.expect(done.returncode == 4 and is_kept, f"a failed lookup keeps the address: {result}")
