@@ -44,6 +44,9 @@ NAME_DOMAIN = "keel"
 RELAY_NETWORK = IPv4Network("245.0.0.0/8")
 """The addresses of relayed paths, inside the mesh's interface (keel.mesh.reach.relay_addresses)."""
 _BROADCAST = IPv4Address("255.255.255.255")
+MAX_HOST_NAMES = 4  # endpoints with a host name, for each member
+MAX_HOST_NAME_CHARACTERS = 253
+_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 
 
 class Mode(StrEnum):
@@ -87,6 +90,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
     """The IP address and UDP port at which a WireGuard socket is reachable from outside the mesh.
 
     Host names are rejected, because WireGuard resolves a name only once, when the peer is set.
+    keel.mesh.reach.host_names resolves the host names in a spec.
     """
 
     host: IPv4Address | IPv6Address
@@ -115,9 +119,7 @@ class Endpoint(Struct, frozen=True, kw_only=True):
         try:
             address = ip_address(host[1:-1] if bracketed else host)
         except ValueError as error:
-            raise ValueError(
-                f"{host or 'the host'} is not an IP address. Host names are not supported"
-            ) from error
+            raise ValueError(f"{host or 'the host'} is not an IP address") from error
         if isinstance(address, IPv6Address) and address.scope_id is not None:
             raise ValueError("other nodes cannot use an address with a zone, such as %eth0")
         mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
@@ -152,12 +154,26 @@ def parse_wg_key(text: str) -> WgKey:
 
 def parse_name(text: str) -> NodeName:
     """Accept a node's name, which is a DNS label in lower case, or raise ValueError."""
-    if not re.fullmatch(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?", text):
+    if not re.fullmatch(_LABEL, text):
         raise ValueError(
             "a name must have 1 to 63 lower-case letters, digits or hyphens, and must not start or"
             " end with a hyphen"
         )
     return NodeName(text)
+
+
+def split_host_name(text: str) -> tuple[str, int]:
+    """Split `home.example.org:51820` into the name and the port, or raise ValueError.
+
+    The last label starts with a letter, so that no resolver reads the name as an IPv4 address.
+    """
+    name, _, port = text.rpartition(":")
+    is_short = len(name) <= MAX_HOST_NAME_CHARACTERS
+    if not is_short or not re.fullmatch(rf"(?:{_LABEL}\.)*(?=[a-z]){_LABEL}", name):
+        raise ValueError("expected a valid host name and a port, such as home.example.org:51820")
+    if not re.fullmatch(r"[1-9][0-9]{0,4}", port) or int(port) > 65535:
+        raise ValueError("the port must be a number from 1 to 65535")
+    return name, int(port)
 
 
 _hex8, _hex16, _hex32 = (functools.partial(parse_hex, size=size) for size in (8, 16, 32))

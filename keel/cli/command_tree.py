@@ -151,6 +151,7 @@ MESH = GroupWithHeadings(
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
         _entry("doctor", "mesh.doctor", "check this node's clock"),
         _entry("sync", "sync.sync", "exchange the list of members with the other members now"),
+        _entry("resolve", "resolve.resolve", "look up the host names in the members' endpoints"),
         _entry("up", "mesh.up", "bring up the WireGuard interface and its firewall rules"),
         TRUST,
         ETCD,

@@ -8,7 +8,7 @@ from pathlib import Path
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
-from keel.mesh.node import hosts_file, spec_file, store
+from keel.mesh.node import hosts_file, pending_change, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.ports import Host
 from keel.record_types import replace
@@ -153,7 +153,8 @@ def diff(host: Host) -> Report:
 def _old_port(pending: Iterable[differences.Difference], spec: model.Spec) -> tuple[str, ...]:
     """Warn of endpoints that still have the old port. Any other port may belong to a NAT."""
     old = next((change.now for change in pending if change.name == "wireguard.port"), None)
-    stale = [str(entry) for entry in spec.network.wireguard.endpoints if str(entry.port) == old]
+    endpoints = pending_change.all_endpoints(pending_change.settings_of(spec))
+    stale = [entry for entry in endpoints if entry.rpartition(":")[2] == old]
     if not stale:
         return ()
     return (

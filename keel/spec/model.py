@@ -55,6 +55,8 @@ class WireGuardSpec(Struct, frozen=True, kw_only=True):
     port: int = 51820
     mtu: int = MIN_MTU
     endpoints: tuple[Endpoint, ...] = ()  # empty: this host's own global addresses with `port`
+    host_names: tuple[str, ...] = ()
+    """The entries of the setting `endpoints` that have the form HOST-NAME:PORT."""
     keepalive: int = 10
 
 

@@ -19,9 +19,10 @@ from keel import codec
 from keel.errors import SpecError
 from keel.record_types import replace
 from keel.spec import model
+from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import MAX_KEEP
 from keel.spec.recipient import parse_recipient
-from keel.types import Endpoint, Mode, NodeName, parse_name
+from keel.types import MAX_HOST_NAMES, Endpoint, Mode, NodeName, parse_name
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
@@ -59,6 +60,8 @@ def as_document(spec: model.Spec) -> dict[str, Any]:
     """Return the spec as plain values with the structure of the file, as `--json` prints it."""
     document: dict[str, Any] = codec.to_json(spec)
     del document["unread"], document["installation"]["stated"]
+    wireguard = document["network"]["wireguard"]
+    wireguard["endpoints"] = wireguard.pop("host_names") + wireguard["endpoints"]
     return document
 
 
@@ -67,7 +70,18 @@ def spec_of(value: object) -> model.Spec:
     spec = _section(model.Spec(), value, "")
     section = value.get("installation") if isinstance(value, Mapping) else None
     installation = replace(spec.installation, stated=bool(section and section.get("mode")))
-    return replace(spec, installation=installation)
+    network = replace(spec.network, wireguard=_separate_host_names(spec.network.wireguard))
+    return replace(spec, installation=installation, network=network)
+
+
+def _separate_host_names(wireguard: model.WireGuardSpec) -> model.WireGuardSpec:
+    """The file has one list for addresses and host names. The model has two."""
+    entries: tuple[Endpoint | str, ...] = wireguard.endpoints
+    return replace(
+        wireguard,
+        endpoints=tuple(entry for entry in entries if isinstance(entry, Endpoint)),
+        host_names=tuple(entry for entry in entries if isinstance(entry, str)),
+    )
 
 
 def _section(default: S, value: object, path: str) -> S:
@@ -184,17 +198,21 @@ def _list(read: Reader, value: object, path: str) -> tuple[Any, ...]:
     return tuple(read(entry, f"{path}[{number}]") for number, entry in enumerate(value))
 
 
-def _endpoint(value: object, path: str) -> Endpoint:
+def _endpoint(value: object, path: str) -> Endpoint | str:
+    if is_host_name(_word(value, path)):
+        return str(_parse(parse_host_name, value, path))
     endpoint: Endpoint = _parse(Endpoint.parse, value, path)
     if endpoint.is_special():
         raise SpecError(path, f"other nodes cannot reach {endpoint.host}")
     return endpoint
 
 
-def _endpoints(value: object, path: str) -> tuple[Endpoint, ...]:
+def _endpoints(value: object, path: str) -> tuple[Endpoint | str, ...]:
     endpoints = _list(_endpoint, value, path)
     if len(endpoints) > model.MAX_ENDPOINTS:
         raise SpecError(path, f"expected at most {model.MAX_ENDPOINTS} endpoints")
+    if sum(isinstance(entry, str) for entry in endpoints) > MAX_HOST_NAMES:
+        raise SpecError(path, f"expected at most {MAX_HOST_NAMES} endpoints with a host name")
     if len(set(endpoints)) != len(endpoints):
         raise SpecError(path, "an endpoint is listed twice")
     return endpoints

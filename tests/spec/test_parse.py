@@ -16,7 +16,7 @@ from keel.spec.model import (
     WebhookChannel,
     capability,
 )
-from keel.spec.parse import parse_spec, render_spec
+from keel.spec.parse import as_document, parse_spec, render_spec
 from keel.spec.yaml_text import MAX_SPEC_BYTES
 from keel.types import Capability, Endpoint, Mode
 from tests import records
@@ -113,7 +113,7 @@ REFUSED_VALUES = {
     ],
     "network.wireguard.endpoints[0]": [
         f"['{one}']"
-        for one in ("web.example:1", "127.0.0.1:1", "[::]:1", "224.0.0.1:1", "[fe80::1]:1")
+        for one in ("web.example", "127.0.0.1:1", "[::]:1", "224.0.0.1:1", "[fe80::1]:1")
     ],
     "network.wireguard.endpoints[1]": ["['192.0.2.1:1', '192.0.2.1']"],
     "network.tcp_bound": ["on"],
@@ -272,10 +272,19 @@ def test_the_repr_of_a_spec_hides_the_alert_channels_secrets():
 
 
 ENDPOINTS = {
-    "a host name": (
-        "vpn.example.org:51820",
-        "vpn.example.org is not an IP address. Host names are not supported",
-    ),
+    "a mistyped address": ("198.51.100.300:51820", "198.51.100.300 is not an IP address"),
+    "a letter in an address": ("198.51.1O0.3:51820", "expected a valid host name"),
+    "a name without a port": ("vpn.example.org", "such as home.example.org:51820"),
+    "a URL": ("udp://vpn.example.org:51820", "such as home.example.org:51820"),
+    "an empty label": ("vpn..org:51820", "expected a valid host name"),
+    "a name like an option": ("-s.org:51820", "expected a valid host name"),
+    "an international name": ("büro.example:51820", "in its ASCII form"),
+    "a name in the mesh": ("b.keel:51820", "cannot reach b.keel from outside the mesh"),
+    "localhost": ("localhost:51820", "cannot reach localhost"),
+    "a name with a port too high": ("vpn.example.org:70000", "a number from 1 to 65535"),
+    "an address that begins with a letter": ("fd00::3:51820", "write an IPv6 address in brackets"),
+    "five names": ("', '".join(f"{name}.org:1" for name in "abcde"), "at most 4 endpoints with"),
+    "one name in two spellings": ("a.org:1', 'A.org.:1", "listed twice"),
     "no port": ("198.51.100.3", "such as 203.0.113.7:51820 or [2001:db8::7]:51820"),
     "no brackets and no port": ("2001:db8:64::3", "write an IPv6 address in brackets"),
     "no brackets": ("2001:db8:64::3:51820", "write an IPv6 address in brackets"),
@@ -293,7 +302,15 @@ def test_an_invalid_endpoint_is_refused_with_its_specific_cause(text, said):
     with pytest.raises(SpecError) as caught:
         parse_spec(raw, file=Path("spec.yaml"))
     assert said in caught.value.summary()
-    assert ("Host names" in caught.value.summary()) == ("not an IP address" in said)
+
+
+def test_host_names_are_normalized_and_shown_in_the_list_of_endpoints():
+    raw = b"network: {wireguard: {endpoints: [' Home.Example.ORG.:51820', '203.0.113.7:1']}}"
+    spec = parse_spec(raw)
+    assert spec.network.wireguard.host_names == ("home.example.org:51820",)
+    shown = as_document(spec)["network"]["wireguard"]
+    assert shown["endpoints"] == ["home.example.org:51820", "203.0.113.7:1"]
+    assert parse_spec(render_spec(spec).encode()) == spec
 
 
 @pytest.mark.parametrize(

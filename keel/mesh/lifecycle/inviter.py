@@ -73,6 +73,10 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
 def check_may_invite(host: Host, spec: Spec, *, count: int) -> None:
     """Refuse unless this node can create that many invites."""
     clock_check.refuse_wrong_clock(host)
+    if spec.network.wireguard.host_names:
+        from keel.mesh.reach import host_names_lookup  # an idle sync must stay cheap
+
+        host_names_lookup.resolve_own(host, spec, store.require(host).prefix)
     if not self_record.own_endpoints(host, spec):
         raise Refused(
             "no-endpoint",

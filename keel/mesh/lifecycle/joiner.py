@@ -38,6 +38,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
+from keel.mesh.reach import host_names_lookup
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host, WgPeer
@@ -165,6 +166,7 @@ def _first_contact(
     wanted = spec.network.wireguard
     prefix = addressing.prefix_of(token.mesh)
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
+    host_names_lookup.resolve_own(host, spec, prefix)
     with store.locked(host):
         identity = _identity(host, token.mesh, before)
         if before is None:  # on a member, this could overwrite a join that is not confirmed yet

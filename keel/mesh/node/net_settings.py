@@ -34,6 +34,7 @@ def with_settings(spec: Spec, settings: Settings) -> Spec:
         port=settings.port,
         mtu=settings.mtu,
         endpoints=settings.endpoints,
+        host_names=settings.host_names or (),
         interface=settings.interface or spec.network.wireguard.interface,
     )
     return replace(spec, network=replace(spec.network, wireguard=wireguard))

@@ -34,18 +34,23 @@ class Means(StrEnum):
 
 
 class Settings(StateRecord, frozen=True, kw_only=True):
-    """Empty `endpoints` mean this host's own addresses. A member's `interface` never changes."""
+    """Without endpoints, this host's own addresses count. A member's `interface` never changes."""
 
     port: int
     mtu: int
     endpoints: tuple[Endpoint, ...] = ()
+    host_names: tuple[str, ...] | None = None  # the endpoints of the form HOST-NAME:PORT, if any
     interface: str | None = None
 
 
 def settings_of(spec: Spec) -> Settings:
     wanted = spec.network.wireguard
     return Settings(
-        port=wanted.port, mtu=wanted.mtu, endpoints=wanted.endpoints, interface=wanted.interface
+        port=wanted.port,
+        mtu=wanted.mtu,
+        endpoints=wanted.endpoints,
+        host_names=wanted.host_names or None,
+        interface=wanted.interface,
     )
 
 
@@ -125,8 +130,17 @@ def describe(pending: PendingChange) -> str:
 
 
 def differences(before: Settings, after: Settings) -> tuple[str, ...]:
-    names = ("port", "mtu", "endpoints")
-    return tuple(name for name in names if getattr(before, name) != getattr(after, name))
+    differs = {
+        "port": before.port != after.port,
+        "mtu": before.mtu != after.mtu,
+        "endpoints": all_endpoints(before) != all_endpoints(after),
+    }
+    return tuple(name for name in differs if differs[name])
+
+
+def all_endpoints(settings: Settings) -> tuple[str, ...]:
+    """Return the entries of the setting `endpoints`: the host names, and then the addresses."""
+    return (*(settings.host_names or ()), *map(str, settings.endpoints))
 
 
 def _why_operator_confirms(

@@ -21,7 +21,7 @@ from keel.mesh.membership.records import (
     VERSIONS,
     SelfRecord,
 )
-from keel.mesh.node import clone_watch, store
+from keel.mesh.node import clone_watch, resolved_names, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import replace
@@ -38,9 +38,11 @@ def is_capable(host: Host, spec: Spec) -> bool:
 
 
 def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
-    """Return the endpoints in the spec, or else the machine's global addresses."""
+    """Return the spec's endpoints with host names resolved, or else the machine's addresses."""
     wanted = spec.network.wireguard
-    return (wanted.endpoints or host.machine.underlay_endpoints(wanted.port))[:MAX_ENDPOINTS]
+    resolved = resolved_names.endpoints_of(host, wanted.host_names)
+    configured = tuple(dict.fromkeys((*resolved, *wanted.endpoints)))
+    return (configured or host.machine.underlay_endpoints(wanted.port))[:MAX_ENDPOINTS]
 
 
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:

@@ -9,10 +9,9 @@ Invariants:
 from collections.abc import Iterable, Mapping
 
 from keel.mesh.membership.members import Member
-from keel.mesh.node import store
+from keel.mesh.node import resolved_names, store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file
-from keel.mesh.reach.hints import Hints
 from keel.ports import Host
 from keel.types import Endpoint, SigningKey
 
@@ -24,7 +23,6 @@ def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoi
     member's host names, and seen by other members.
     """
     hints = hint_file.load(host)
-    resolved = resolved_endpoints(host, hints)
     endpoints = {}
     for member in store.others(node):
         known = hints.of(member.key)
@@ -32,16 +30,11 @@ def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoi
             known.manual,
             known.heard_at,
             *member.endpoints,
-            *resolved.get(member.key, ()),
+            *resolved_names.endpoints_of(host, known.host_names),
             *known.seen.values(),
         )
         endpoints[member.key] = _usable(node, candidates)
     return endpoints
-
-
-def resolved_endpoints(_host: Host, _hints: Hints) -> Mapping[SigningKey, tuple[Endpoint, ...]]:
-    """Return the addresses of each member's host names."""
-    return {}
 
 
 def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:

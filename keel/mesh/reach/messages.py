@@ -4,20 +4,14 @@ An answer is only a member's claim. It never decides who is a member, and WireGu
 every packet, whichever endpoint is tried.
 """
 
-import re
 from enum import StrEnum
 
 from msgspec import Struct
 
 from keel.mesh.membership.records import check_length
-from keel.types import Endpoint, SigningKey
+from keel.types import MAX_HOST_NAMES, Endpoint, SigningKey, split_host_name
 
 MAX_PATHS = 1024  # A roster keeps no more admissions.
-MAX_HOST_NAMES = 4
-MAX_HOST_NAME_CHARACTERS = 253
-
-_LABEL = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
-_PORT = re.compile(r"[1-9][0-9]{0,4}")
 
 
 class AskReach(Struct, frozen=True, kw_only=True):
@@ -61,18 +55,3 @@ class ReachAnswer(Struct, frozen=True, kw_only=True):
         check_length(self.host_names, MAX_HOST_NAMES, "host names")
         for text in self.host_names:
             split_host_name(text)
-
-
-def split_host_name(text: str) -> tuple[str, int]:
-    """Split `home.example.org:51820` into the name and the port, or raise ValueError.
-
-    The last label starts with a letter, so that no resolver reads the name as an IPv4 address.
-    """
-    name, _, port = text.rpartition(":")
-    labels = name.split(".")
-    is_name = len(name) <= MAX_HOST_NAME_CHARACTERS and all(map(_LABEL.fullmatch, labels))
-    if not is_name or not labels[-1][0].isalpha():
-        raise ValueError("expected a host name in lower case and a port, such as example.org:51820")
-    if not _PORT.fullmatch(port) or int(port) > 65535:
-        raise ValueError("the port must be a number from 1 to 65535")
-    return name, int(port)

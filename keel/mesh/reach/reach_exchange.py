@@ -10,7 +10,6 @@ from keel.mesh.node.store import Node
 from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.messages import AskReach, ReachAnswer
 from keel.ports import Host
-from keel.spec.model import Spec
 
 
 def answer(request: Request) -> ReachAnswer:
@@ -18,12 +17,7 @@ def answer(request: Request) -> ReachAnswer:
     spec = request.spec
     peers = host.wireguard.peers(spec.network.wireguard.interface)
     paths = paths_of_peers(host, request.node, peers)
-    return ReachAnswer(paths=tuple(paths.values()), host_names=own_host_names(spec))
-
-
-def own_host_names(_spec: Spec) -> tuple[str, ...]:
-    """Return this node's endpoints of the form HOST-NAME:PORT."""
-    return ()
+    return ReachAnswer(paths=tuple(paths.values()), host_names=spec.network.wireguard.host_names)
 
 
 def ask(

@@ -19,7 +19,7 @@ from keel.mesh.node.pending_change import Settings, settings_of
 from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
 from keel.spec.model import Spec, Switch, TcpBound
-from keel.types import Capability, Endpoint
+from keel.types import Capability
 
 ABSENT = "-"
 CERTIFICATES = "etcd.certificates"
@@ -121,9 +121,9 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
     device = view.device
     # A change in the spec must be confirmed. An interface that has only drifted is corrected.
     guarded = pending_change.differences(view.in_force, settings_of(spec)) if view.in_force else ()
-    in_force = (view.in_force or settings_of(spec)).endpoints
+    in_force = view.in_force or settings_of(spec)
     pairs = {
-        "endpoints": (_endpoints(in_force), _endpoints(wireguard.endpoints)),
+        "endpoints": (_endpoints(in_force), _endpoints(settings_of(spec))),
         "interface": (device and device.name, wireguard.interface),
         "port": (device and str(device.port), str(wireguard.port)),
         "mtu": (device and str(device.mtu), str(wireguard.mtu)),
@@ -199,5 +199,5 @@ def certificate_differences(
     return (Difference(name=CERTIFICATES, now="; ".join(problems), wanted="renewed in time"),)
 
 
-def _endpoints(endpoints: tuple[Endpoint, ...]) -> str:
-    return ",".join(map(str, endpoints)) or "auto"
+def _endpoints(settings: Settings) -> str:
+    return ",".join(pending_change.all_endpoints(settings)) or "auto"

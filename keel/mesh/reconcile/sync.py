@@ -32,7 +32,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
-from keel.mesh.reach import hint_updates
+from keel.mesh.reach import hint_updates, host_names
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -120,6 +120,7 @@ def _sync(
     hosts_file.maintain(host, spec, node)
     responders = [member for member in others(node) if member.display in reached]
     hint_updates.refresh(host, node, interface, responders)
+    host_names.start_lookup(host, spec, node, unreached=errors)
     clock_check.advance_highest_time(host)
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
@@ -192,6 +193,7 @@ def _plan(host: Host, spec: Spec) -> Plan:
         *_plan_renewals(host, spec, node, invites),
         (is_joining, "confirm", "the inviter", "confirm this node's join with the inviter"),
         (bool(names), "exchange-records", names, f"exchange the list of members with {names}"),
+        host_names.plan(host, spec, node),
         hosts_file.plan(host, spec, node),
     )
 
