@@ -1,0 +1,72 @@
+"""A founder behind NAT invites a node with a public address. The join prints a command, and that
+command on the founder completes the join. The two members find each other again after a reboot."""
+
+from __future__ import annotations
+
+import subprocess
+
+from netns import etcdcluster, mesh
+from netns.lab import Lab
+from netns.process import PATIENCE_SECONDS
+from netns.scenario import Failed, Report
+from netns.topology import Mode, Name, Nat, names
+
+NAME = "accept"
+LINK = "125ms,12.5ms,1%"
+MODE = Mode.CLOUD
+MEMBERS = 2
+
+A, B = names(2)
+NAT = {A: Nat.RANDOM}
+FULL_PAYLOAD = 1232  # This fills a packet of 1280 bytes.
+
+
+def run(lab: Lab, report: Report) -> None:
+    mesh.create(lab, A)
+    invited = lab.exec(A, ["keel", "mesh", "invite"])
+    report.expect("only private addresses" in invited.stderr, f"a: {invited.stderr}")
+
+    join = start_join(lab, B, invited.stdout.strip())
+    command = printed_command(join)
+    report.expect(lab.address(B) in command, f"b prints: {command}")
+    accepted = lab.exec(A, ["sh", "-c", command]).stdout.strip()
+    report.expect(accepted == "Added b to the mesh.", f"a: {accepted}")
+    expect_joined(report, join, B)
+    expect_full_packets(lab, report, B, A)
+
+    lab.reboot(A)
+    expect_full_packets(lab, report, B, A)
+
+
+def start_join(lab: Lab, name: Name, token: str) -> subprocess.Popen[str]:
+    """Start a join on a terminal, where it keeps trying for ten minutes."""
+    lab.put(name, "/root/token", token, mode=0o600)
+    command = "TERM=dumb keel mesh join --token-file /root/token"
+    return lab.popen(name, ["script", "--quiet", "--return", "--command", command, "/dev/null"])
+
+
+def printed_command(join: subprocess.Popen[str]) -> str:
+    """Read a running join's output up to the command for the inviter. Raises Failed."""
+    assert join.stdout
+    lines = []
+    for line in join.stdout:
+        if line.strip().startswith("keel mesh accept "):
+            return line.strip()
+        lines.append(line)
+    raise Failed(f"the join ended without a command for the inviter: {''.join(lines)}")
+
+
+def expect_joined(report: Report, join: subprocess.Popen[str], name: Name) -> None:
+    output, _ = join.communicate(timeout=PATIENCE_SECONDS)
+    joined = join.returncode == 0 and f"Joined the mesh as {name}." in output
+    report.expect(joined, f"the running join of {name} has finished{'' if joined else output}")
+
+
+def expect_full_packets(lab: Lab, report: Report, source: Name, target: Name) -> None:
+    address = etcdcluster.address(lab, target)
+    ping = ["ping", "-c", "1", "-W", "2", "-M", "do", "-s", str(FULL_PAYLOAD), address]
+    what = f"a full-size packet from {source} to {target}"
+    seconds = lab.wait(
+        lambda: lab.exec(source, ping, check=False).returncode == 0, PATIENCE_SECONDS, what
+    )
+    report.note(f"{what} is answered after {seconds:.0f} s")
