@@ -23,8 +23,8 @@ Invariants:
      would answer with a newer record that names the old key.
 (K5) Only the process that holds the rotation's lock gives the interface the key that is not in use.
      Every sync takes that lock first, and continues an open rotation.
-(K6) The command starts a sync before step 2, which waits for the lock. If the command is killed
-     during a push, that sync ends the push on time. So the kill causes no election in etcd.
+(K6) The command starts a sync before step 2, which then waits for the lock. If the command is
+     killed during a push, that sync ends the push on time. So the kill causes no election in etcd.
 """
 
 from collections.abc import Collection, Iterator
@@ -57,6 +57,7 @@ from keel.unit_names import SYNC_UNIT
 
 COMMAND_SECONDS = 90.0  # Enough for nine members that rotate their keys one after the other.
 LOCK_SECONDS = 150.0  # Longer than the command holds the lock.
+STANDBY_SECONDS = 10.0
 PAUSE_SECONDS = 0.5
 
 
@@ -83,7 +84,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
     with _locked(host):
         if is_new:
             _create_key(host)
-        units.kick_sync(host)
+        _start_standby(host)
         for number, _ in enumerate(attempts(host.clock, COMMAND_SECONDS, pause=2.0)):
             obstacle = _advance(host, spec, retry_now=number == 0)
             if obstacle is None:
@@ -98,6 +99,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
 
 def resume(host: Host, spec: Spec) -> None:
     """Continue an open rotation in a sync. An error is only logged, so that the sync still runs."""
+    store.save_hint(host, host.paths.rekey_standby, b"")
     try:
         with _locked(host):
             node = store.require(host)
@@ -115,6 +117,17 @@ def resume(host: Host, spec: Spec) -> None:
 
 def _locked(host: Host) -> AbstractContextManager[None]:
     return host.locks.hold(host.paths.rekey_lock, what="the key", wait_seconds=LOCK_SECONDS)
+
+
+def _start_standby(host: Host) -> None:
+    """Start a sync (K6). Before the first push, wait until that sync has loaded its code."""
+    host.files.remove(host.paths.rekey_standby)
+    units.kick_sync(host)
+    if store.require(host).uses_next_key:
+        return
+    for _ in attempts(host.clock, STANDBY_SECONDS, pause=0.1):
+        if host.files.exists(host.paths.rekey_standby):
+            return
 
 
 def _check_may_begin(host: Host, node: Node) -> None:
@@ -236,8 +249,13 @@ def _push(host: Host, spec: Spec, rotation: KeyRotation, seconds: float) -> None
     with _interface_key(host, spec, rotation.old):
         if 0 < len(relayed) < len(members):
             _exchange(host, spec, relayed, seconds / 2, "Sending the new key to")
-        _note(host, push_ends=host.clock.monotonic() + seconds)
-        _exchange(host, spec, members, seconds, "Sending the new key to")
+        end = Deadline.after(host.clock, seconds if members else 0.0)
+        try:
+            _exchange(host, spec, members, policy.SEND_SECONDS, "Sending the new key to")
+            _note(host, push_ends=end.at)
+            _exchange(host, spec, members, end.remaining(host.clock), "Sending the new key to")
+        finally:  # A push also ends on time after Ctrl-C.
+            host.clock.sleep(end.remaining(host.clock))
 
 
 def _take_over_push(host: Host, spec: Spec, rotation: KeyRotation) -> None:
@@ -246,7 +264,7 @@ def _take_over_push(host: Host, spec: Spec, rotation: KeyRotation) -> None:
     if push_ends is None:
         _push(host, spec, rotation, policy.PUSH_SECONDS)
         return
-    seconds = policy.remaining_push_seconds(push_ends, host.clock.monotonic())
+    seconds = min(Deadline(push_ends).remaining(host.clock), policy.LONG_PUSH_SECONDS)
     with _interface_key(host, spec, rotation.old):
         _exchange(host, spec, _unconfirmed(host), seconds, "Sending the new key to")
 

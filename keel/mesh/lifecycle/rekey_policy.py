@@ -15,11 +15,12 @@ from keel.record_types import StateRecord
 from keel.types import SigningKey
 
 PUSH_SECONDS = 2.0
-"""A member that has received the new key cannot reach this node until the push ends. etcd's
-election timeout is 5 s."""
+"""A member that has received the new key cannot reach this node until the push ends, and etcd's
+election timeout is 5 s. A push must not end much sooner either. The member starts a handshake when
+it replaces its peer, and two handshakes that cross each other are repeated only after 5 s."""
 LONG_PUSH_SECONDS = 6.0
 """Enough for a very slow link, and for a member behind NAT, which starts a handshake every 5 s."""
-SHORTEST_PUSH_SECONDS = 0.5
+SEND_SECONDS = 0.25  # After this time the kernel has the request, and delivers it after a kill.
 QUICK_RETRIES = 5
 QUICK_PAUSE_SECONDS = 20.0
 SLOW_PAUSE_SECONDS = 600.0
@@ -29,7 +30,7 @@ class Progress(StateRecord, frozen=True, kw_only=True):
     """/run/keel/rekey.json. Without this file, steps are only repeated. The times are monotonic.
 
     `confirmed` has the members that have responded to the new key. `push_ends` is the end of the
-    latest push under the old key, and `retries` counts the pushes after the first.
+    latest push that was sent. `retries` counts the pushes after the first.
     """
 
     confirmed: frozenset[SigningKey] = frozenset()
@@ -130,11 +131,6 @@ def knows_both(
         return True
     members = [member for member in view.members if member.key in pair]
     return all(member.self_hashes and member.self_hashes[0] in answer.have for member in members)
-
-
-def remaining_push_seconds(push_ends: float, now: float) -> float:
-    """Return the duration of a push that a killed process began. Its deadline still applies."""
-    return min(max(push_ends - now, SHORTEST_PUSH_SECONDS), LONG_PUSH_SECONDS)
 
 
 def retry_is_due(progress: Progress, now: float) -> bool:

@@ -22,6 +22,19 @@ def mesh_of(scratch, names, behind_nat=""):
     return world
 
 
+@arranged
+def relayed_by_a(scratch):
+    """b and c are behind NATs with random ports, and reach each other through a."""
+    world = World(scratch)
+    for name in "abc":
+        world.node(name, mode="cloud", nat=None if name == "a" else "random")
+    world.mesh("abc", mode="cloud")
+    world.timers(seconds=1)
+    world.find_paths(seconds=60)
+    assert reaches(world, "b", "c")
+    return world
+
+
 def two(scratch):
     return mesh_of(scratch, "ab")
 

@@ -30,6 +30,7 @@ from tests.flow.lifecycle.rotate_key_kit import (
     kill,
     mesh_of,
     reaches,
+    relayed_by_a,
     rotate,
     starts_push,
     stored_keys,
@@ -41,6 +42,7 @@ from tests.flow.replace import replace_kit
 
 world = given(three)
 pair = given(two)
+relayed = given(relayed_by_a)
 cluster = given(three_in_a_cluster)
 
 
@@ -207,7 +209,7 @@ def test_the_waiting_sync_ends_the_push_of_a_killed_command_without_a_second_ful
     node.new_life()
     killed = pair.net.clock.monotonic()
     pair.settle()
-    assert pair.net.clock.monotonic() - killed == rekey_policy.SHORTEST_PUSH_SECONDS
+    assert pair.net.clock.monotonic() - killed == 0
     assert_rotated(pair, "a", old, "b")
 
 
@@ -229,8 +231,11 @@ def test_a_sync_creates_a_missing_interface_before_it_continues(pair):
     assert_rotated(pair, "a", old, "b")
 
 
-def test_ctrl_c_during_the_push_switches_the_interface_at_once(pair):
+def test_ctrl_c_during_the_push_switches_the_interface_on_time(pair):
+    times = []
+
     def interrupt():
+        times.append(pair.net.clock.monotonic())
         raise KeyboardInterrupt
 
     def has_pushed(text):
@@ -239,8 +244,17 @@ def test_ctrl_c_during_the_push_switches_the_interface_at_once(pair):
     when(pair, "a", has_pushed, interrupt)
     with pytest.raises(KeyboardInterrupt):
         rotate(pair, "a")
+    assert pair.net.clock.monotonic() - times[0] == pytest.approx(rekey_policy.PUSH_SECONDS)
     assert is_open(pair, "a")
     assert reaches(pair, "a", "b")
+
+
+def test_the_command_waits_for_the_sync_that_could_take_over(pair):
+    host, clock = pair.host("a"), pair.net.clock
+    clock.every(1.0, lambda: host.paths.rekey_standby.write_bytes(b""))
+    begun = clock.monotonic()
+    rotate(pair, "a")
+    assert rekey_policy.PUSH_SECONDS < clock.monotonic() - begun < rekey.STANDBY_SECONDS
 
 
 def test_a_second_command_on_the_same_node_keeps_the_key_of_the_first(pair):
@@ -384,6 +398,43 @@ def test_a_restored_member_needs_its_new_key_and_nothing_else(pair, tmp_path):
     pair.up("b")
     pair.timers(*"ba")
     assert [codes(pair, name) for name in "ab"] == [[], []]
+
+
+# --- relays
+
+
+def test_a_relayed_member_gets_the_new_key_before_its_relay(relayed):
+    old = key_of(relayed, "b")
+    kill(relayed, "b", starts_push)
+    relayed.net.exchanges.clear()
+    relayed.sync("b")
+    first = relayed.net.exchanges[0]
+    assert (first.target, first.outcome) == ("c", "answer cannot return")
+    assert_rotated(relayed, "b", old, "ac")
+
+
+def test_a_relayed_member_that_misses_the_push_gets_the_new_key_from_its_relay(relayed):
+    old = key_of(relayed, "b")
+    kill(relayed, "b", starts_push)
+    relayed.net.lose("request", source="b", target="c", count=3)
+    rekey.resume(relayed.host("b"), relayed.spec("b"))
+    assert not reaches(relayed, "b", "c")
+    relayed.net.losses.clear()
+    relayed.settle()
+    relayed.sync("b")
+    assert_rotated(relayed, "b", old, "ac")
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_the_relay_or_a_relayed_member_reboots_before_the_push(relayed, name):
+    old = key_of(relayed, name)
+    kill(relayed, name, starts_push)
+    relayed.boot(name)
+    relayed.settle()
+    relayed.find_paths(seconds=60)
+    relayed.sync(name)
+    assert_rotated(relayed, name, old, "abc")
+    assert reaches(relayed, "b", "c")
 
 
 # --- two rotations at once
