@@ -147,6 +147,8 @@ class Paths:
         self.rekey_lock = self.run / "rekey.lock"
         self.rekey_progress = self.run / "rekey.json"
         """The members that have confirmed this node's new WireGuard key."""
+        self.rekey_standby = self.run / "rekey-standby"
+        """Written by a sync that is ready to take over the rotation of the WireGuard key."""
         self.replace_lock = self.run / "replace.lock"
         self.replace_consent = self.run / "replace.json"
         """The `keel mesh replace` that this node has consented to (keel.mesh.recovery.consent)."""

@@ -16,7 +16,7 @@ from netns.topology import Name
 
 ROTATE = ["keel", "mesh", "rotate-key"]
 INTERRUPT = Path(inside.__file__).parent / "interrupt_rekey.py"
-STEPS = ("stored", "announced", "pushing", "pushed", "switched", "confirmed")
+STEPS = ("stored", "announced", "signed", "pushing", "pushed", "switched", "confirmed")
 """The steps at which netns/inside/interrupt_rekey.py can interrupt the command."""
 NEXT_KEY = "/var/lib/keel/mesh/wireguard-next.key"
 

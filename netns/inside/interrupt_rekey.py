@@ -17,13 +17,19 @@ from pathlib import Path
 
 MESH = Path("/var/lib/keel/mesh")
 PROGRESS = Path("/run/keel/rekey.json")
-LATE_IN_PUSH_SECONDS = 1.7
+LATE_IN_PUSH_SECONDS = 1.4
 
 step, action = sys.argv[1:]
 
 
 def interface_key() -> bytes:
     return subprocess.check_output(["wg", "show", "keel0", "public-key"])
+
+
+def has_signed_new_key() -> bool:
+    """The announcement is this node's first new record, and the new key is its second."""
+    seen.update(os.listdir(MESH / "roster"))
+    return len({name for name in seen - records if not name.startswith(".")}) >= 2
 
 
 def wait(condition: Callable[[], object], pause: float = 0.005) -> None:
@@ -35,13 +41,16 @@ def wait(condition: Callable[[], object], pause: float = 0.005) -> None:
 
 def reach_step() -> None:
     wait((MESH / "wireguard-next.key").exists)
-    records = set(os.listdir(MESH / "roster"))
+    records.update(os.listdir(MESH / "roster"))
     if step == "stored":
         return
     if step == "announced":
         wait(lambda: set(os.listdir(MESH / "roster")) != records)
         fcntl.flock(lock, fcntl.LOCK_EX)
         time.sleep(3)  # until the members have responded
+        return
+    wait(has_signed_new_key)
+    if step == "signed":
         return
     wait(PROGRESS.exists)
     if step == "pushing":
@@ -56,6 +65,8 @@ def reach_step() -> None:
     wait(lambda: json.loads(PROGRESS.read_text()).get("confirmed"))
 
 
+records: set[str] = set()
+seen: set[str] = set()
 old_key = interface_key()
 lock = os.open("/run/keel/lock", os.O_RDWR)
 command = subprocess.Popen(["keel", "mesh", "rotate-key"], stdout=sys.stderr)
