@@ -80,7 +80,7 @@ def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
         notes=(
             f"invite {created.state.invite} is valid for one node until {expires}",
             "hint: run `keel mesh join` on the new node and paste the token. Keep the token secret",
-            *inviter.notes_on_tokens(host, spec),
+            *accept_flow.notes_on_tokens(host, spec),
         ),
     )
     if wait:

@@ -15,11 +15,12 @@ from datetime import datetime
 
 from keel import codec
 from keel.errors import PeerError, Refused
-from keel.mesh.invite import files, invite_state
+from keel.mesh.invite import fallback, files, invite_state
 from keel.mesh.invite.checks import NEW_INVITE
 from keel.mesh.invite.invite_state import InvitePhase, InviteState
+from keel.mesh.invite.token import MAX_ENDPOINTS
 from keel.mesh.lifecycle import inviter, join_contact
-from keel.mesh.node import removed, store
+from keel.mesh.node import removed, self_record, store
 from keel.mesh.node.store import Node
 from keel.mesh.reach.endpoints import is_usable
 from keel.mesh.wireguard import commit_confirm, tunnel
@@ -55,6 +56,12 @@ def accept(host: Host, spec: Spec, wanted: str, endpoints: Sequence[Endpoint]) -
         _connect(host, spec, node, state, endpoints[0])
     spent = _wait(host, spec, state.invite, endpoints, since)
     return Done(value=spent, changed=(f"invite/{spent.invite} spent",))
+
+
+def notes_on_tokens(host: Host, spec: Spec) -> tuple[str, ...]:
+    """Return what the operator must know if this node's tokens have only private addresses."""
+    endpoints = self_record.own_endpoints(host, spec)[:MAX_ENDPOINTS]
+    return fallback.notes_for_inviter(endpoints, store.others(store.require(host)))
 
 
 def _check(node: Node, state: InviteState, endpoints: Sequence[Endpoint], now: datetime) -> None:

@@ -23,7 +23,7 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import exchange, refusals
-from keel.mesh.invite import checks, fallback, files, invite_state, messages
+from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, record_builder, roster
@@ -170,12 +170,6 @@ def spent_or_open(host: Host, wanted: InviteId) -> InviteState:
         remedy="run `keel mesh invite` to create a new invite. If `keel mesh join` failed on the"
         " new node, its output shows why",
     )
-
-
-def notes_on_tokens(host: Host, spec: Spec) -> tuple[str, ...]:
-    """Return what the operator must know if this node's tokens have only private addresses."""
-    endpoints = self_record.own_endpoints(host, spec)[:MAX_ENDPOINTS]
-    return fallback.notes_for_inviter(endpoints, store.others(store.require(host)))
 
 
 def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:

@@ -196,7 +196,8 @@ def adopted(scratch, *, inside):
     world.create("a")
     for name in "bc":
         world.admit(name, mode="cloud")
-    world.timers(rounds=3)
+    world.timers()
+    world.find_paths(seconds=90)
     return world
 
 
