@@ -11,7 +11,7 @@ from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.errors import Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import accept
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import spec_file, store
 from keel.mesh.recovery.consent import MAX_DEAD
@@ -74,7 +74,7 @@ def replace(
     if dry_run:
         return _dry_run(replace_survey.survey(host, spec, order))
     replaced = replace_flow.replace(host, spec, order, partial(_confirm, host, yes=yes))
-    return _replaced(replaced, inviter.notes_on_tokens(host, spec))
+    return _replaced(replaced, accept.notes_on_tokens(host, spec))
 
 
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:

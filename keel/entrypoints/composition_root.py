@@ -3,13 +3,12 @@
 import os
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import TextIO
+from typing import TYPE_CHECKING, TextIO
 
 from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
-from keel.ports.links import Links
 from keel.ports.snapshots import SnapshotContent
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
@@ -27,6 +26,9 @@ from keel.system.snapshots import SnapshotDisk
 from keel.system.systemd import Systemd
 from keel.system.wireguard import WireGuardTools
 from keel.types import LOCALHOST
+
+if TYPE_CHECKING:
+    from keel.ports.links import Links
 
 
 def compose(
@@ -52,7 +54,7 @@ def compose(
 
         return worker.answer(host, request)
 
-    def links() -> Links:
+    def links() -> "Links":
         from keel.system.links import NetlinkLinks
 
         return NetlinkLinks()

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec import Struct
 
@@ -15,7 +15,6 @@ from keel.ports.clock import Clock
 from keel.ports.console import Console
 from keel.ports.etcd import EtcdAt
 from keel.ports.files import Files, Locks
-from keel.ports.links import Links
 from keel.ports.local_etcd import LocalEtcd
 from keel.ports.machine import Installation, Machine, Random
 from keel.ports.processes import Processes
@@ -23,6 +22,9 @@ from keel.ports.snapshots import OpenMember, OpenSnapshot, SnapshotFiles
 from keel.ports.units import Units
 from keel.ports.wireguard import WireGuard
 from keel.types import Nonce
+
+if TYPE_CHECKING:  # Only `keel mesh adopt` needs the module.
+    from keel.ports.links import Links
 
 T = TypeVar("T")
 
@@ -40,7 +42,7 @@ class Host(Struct, frozen=True, kw_only=True):
     units: Units
     installation: Installation
     machine: Machine
-    links: Callable[[], Links]
+    links: Callable[[], "Links"]
     console: Console
     channel: Channel
     etcd_at: EtcdAt

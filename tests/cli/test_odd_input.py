@@ -60,6 +60,7 @@ ORDINARY = {
     "NODE": ("b",),
     "USER": ("postgres",),
     "TIME": ("30m",),
+    "ADDRESS:PORT": ("203.0.113.7:51820",),
     "NODE|FILE": ("b", "new"),
     "FILE": ("passphrase", "export", "empty", "new"),
     "KEY": (age.recipient_of(b"ordinary"),),
