@@ -17,4 +17,4 @@ def down(world):
     cli.collect_status(world.host("a"))
     for name in "ab":
         world.net.cut(name, "c")
-    world.net.clock.sleep(60)
+    world.find_paths(seconds=60)

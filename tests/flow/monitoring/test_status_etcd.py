@@ -14,7 +14,7 @@ from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, status_warnings
+from keel.mesh.monitoring import liveness_file, status, status_warnings
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import LOCALHOST
@@ -68,12 +68,20 @@ def forming(world):
     return "c"
 
 
+def sample_counters(world, names):
+    """Afterwards these nodes know that no packet is newer than their samples."""
+    for name in names:
+        host = world.host(name)
+        liveness_file.update(host, host.wireguard.show("keel0"), {})
+
+
 def one_cut(world, *, leads):
     formed(world)
+    sample_counters(world, "abc")
     cut = next(name for name in "cba" if (name == leader(world)) == leads)
     for other in set("abc") - {cut}:
         world.net.cut(cut, other)
-    world.net.clock.sleep(60)
+    world.find_paths(seconds=60)
     world.etcd.settle()
     return cut
 
@@ -213,6 +221,7 @@ def learner_by_another(world):
 def learner_cut(world):
     """A learner does not return the member list, so the list comes from the signer's record."""
     fourth(world)
+    sample_counters(world, "d")
     for other in "abc":
         world.net.cut("d", other)
     world.net.clock.sleep(60)
