@@ -44,6 +44,7 @@ CAUSES = {
     "etcd-unknown-here": ("etcd/local/test_changed_by_hand", "a voter joins while a disk is full"),
     "etcd-update": ("etcd/cluster/test_upgrade", "apt has a newer package"),
     "etcd-voter-silent": ("etcd/local/test_changed_by_hand", "another voter's etcd is stopped"),
+    "etcd-voters-apart": ("monitoring/test_status_paths", "two voters behind NAT never meet"),
     "etcd-waits": ("etcd/local/test_changed_by_hand", "a running etcd is masked"),
     "file-exposed": ("warnings_node", "chmod and chown of keel's directory"),
     "hosts-outdated": ("node/test_hosts_file", "/etc/hosts is immutable"),
