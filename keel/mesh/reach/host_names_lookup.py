@@ -28,6 +28,7 @@ from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import Endpoint, split_host_name
 
+QUIET_SECONDS = 3.0
 LOOKUP_SECONDS = 20.0  # glibc tries each name server twice, for five seconds each time
 MAX_ADDRESSES = 4  # per name; a silent member's addresses are tried in turn
 MAX_LOOKUPS = 32  # processes at once
@@ -96,7 +97,6 @@ def _look_up_all(host: Host, names: Collection[str], prefix: IPv6Network) -> dic
     answers: dict[str, Lookup] = {}
     pending = list(names)
     while pending:
-        host.console.waiting(f"Resolving host names: {len(answers)} of {len(names)} done")
         answers |= in_parallel(partial(_look_up, host, prefix), pending[:MAX_LOOKUPS])
         del pending[:MAX_LOOKUPS]
     return answers
@@ -105,12 +105,10 @@ def _look_up_all(host: Host, names: Collection[str], prefix: IPv6Network) -> dic
 def _look_up(host: Host, prefix: IPv6Network, host_name: str) -> Lookup:
     name, port = split_host_name(host_name)
     try:
-        done = host.proc.run(
-            ("getent", "ahosts", name), timeout_seconds=LOOKUP_SECONDS, check=False
-        )
+        output = _run_getent(host, name)
     except DeadlinePassed:
         return Lookup(problem=f"no name server responded within {LOOKUP_SECONDS:.0f} s")
-    endpoints = dict.fromkeys(_parse(done.stdout, port))
+    endpoints = dict.fromkeys(_parse(output, port))
     if not endpoints:
         return Lookup(problem="the name has no address, or no name server is reachable")
     usable = [endpoint for endpoint in endpoints if _is_usable(endpoint, prefix)]
@@ -118,6 +116,15 @@ def _look_up(host: Host, prefix: IPv6Network, host_name: str) -> Lookup:
         address = next(iter(endpoints)).host
         return Lookup(problem=f"the name resolves to {address}, which cannot be an endpoint")
     return Lookup(endpoints=tuple(usable[:MAX_ADDRESSES]))
+
+
+def _run_getent(host: Host, name: str) -> bytes:
+    """Report progress only for a slow lookup, because an idle run must log nothing."""
+    argv = ("getent", "ahosts", name)
+    with suppress(DeadlinePassed):
+        return host.proc.run(argv, timeout_seconds=QUIET_SECONDS, check=False).stdout
+    host.console.waiting("Resolving host names: waiting for a name server")
+    return host.proc.run(argv, timeout_seconds=LOOKUP_SECONDS, check=False).stdout
 
 
 def _parse(output: bytes, port: int) -> Iterator[Endpoint]:

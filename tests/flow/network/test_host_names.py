@@ -158,6 +158,16 @@ def test_another_order_of_the_addresses_changes_nothing(world):
     assert document(world, "a", "mesh resolve")[1]["changed"] == []
 
 
+def test_only_a_slow_lookup_reports_progress(world):
+    node = world.net.nodes["b"]
+    node.console.waited.clear()
+    typed(world, "b", "mesh resolve")
+    assert node.console.waited == []
+    node.proc.answers["getent", "ahosts", NAME] = time_out
+    typed(world, "b", "mesh resolve")
+    assert node.console.waited == ["Resolving host names: waiting for a name server"]
+
+
 def test_a_dry_run_looks_nothing_up_and_a_damaged_file_is_replaced(world):
     node = world.net.nodes["b"]
     node.paths.resolved_names.write_bytes(b"{")
