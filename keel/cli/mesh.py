@@ -99,6 +99,8 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
         else:
             etcd = join_report.EtcdNews(notes=outcome.notes)
     notes = [f"etcd: {note}" for note in etcd.notes]
+    if spec.node.name not in (None, joined.node.name):
+        notes.append(f"hint: set node.name in {host.paths.spec} to {joined.node.name}")
     if done.changed:
         text = f"Joined the mesh as {joined.node.name}.\n{etcd.sentence}".rstrip()
     else:

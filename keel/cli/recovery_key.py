@@ -37,14 +37,14 @@ def recovery_key(
     Run this command once, on the member that created the mesh. Then move FILE to a safe place
     outside the mesh, such as a password manager. The key never becomes outdated.
 
-    If that member has been removed, the command names the member that has taken its place. Only on
-    that member does --replace work without the current key.
+    Once the mesh has a recovery key, every member keeps a current copy of the keys that sign etcd's
+    certificates, encrypted to the recovery key. Copies of snapshots are also encrypted to that key,
+    unless the spec has a backup.recipient. Members are then removed with `keel mesh remove --key`,
+    and no longer by a vote.
 
-    From then on, every member keeps a current copy of the keys that sign etcd's certificates,
-    encrypted to the recovery key. Copies of snapshots are also encrypted to that key, unless the
-    spec has a backup.recipient.
-
-    `keel mesh remove --vote` and `--lost` stop working. Use `keel mesh remove --key` instead.
+    To replace the key, use --replace and give the current key with --key. If the key is lost, run
+    --replace on the member that created the mesh. If that member was removed, the command names the
+    member that has taken its place.
 
     Anyone who has the recovery key and root access to one member controls the whole mesh.
     """
@@ -58,7 +58,7 @@ def recovery_key(
         return _check(host, check)
     public = None if recipient is None else _read_recipient(recipient)
     created = recovery_keys.create(host, file, public, replace=replace, old_key=key)
-    return _created(host, file, created=created, lacking=rollout.distribute(host))
+    return _created(host, file, created=created, replace=replace, lacking=rollout.distribute(host))
 
 
 def _read_recipient(text: str) -> str:
@@ -71,7 +71,9 @@ def _read_recipient(text: str) -> str:
     return recipient
 
 
-def _created(host: Host, file: Path | None, *, created: bool, lacking: list[Member]) -> Report:
+def _created(
+    host: Host, file: Path | None, *, created: bool, replace: bool, lacking: list[Member]
+) -> Report:
     recipient = recovery_keys.require(store.require(host)).recipient
     if not created:
         text = "Nothing to do: this key is already the recovery key of the mesh."
@@ -87,6 +89,8 @@ def _created(host: Host, file: Path | None, *, created: bool, lacking: list[Memb
         notes.append("hint: test your private key with `keel mesh recovery-key --check FILE`")
     else:
         notes.append(f"hint: copy {file} to a safe place outside the mesh, then delete it here")
+    if file is not None and replace and not created:
+        notes.append("hint: to replace this key with a new one, name a file that does not exist")
     return report(
         "keel.recovery-key/1",
         text,

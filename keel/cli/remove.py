@@ -36,7 +36,7 @@ CONSENTS = (
         flag("--vote", "block NODE and vote to remove it; the vote is final"),
         flag(
             "--lost",
-            "cast the vote for a member that is permanently lost, even the signer; needs --confirm",
+            "like --vote, but NODE is permanently lost and may be the signer; needs --confirm",
         ),
         argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),
     ),
@@ -59,7 +59,7 @@ def remove(
     replace` instead. Otherwise there are three ways to remove NODE:
 
     1. On the member that invited NODE, run the command without options. `keel mesh log` shows which
-    member that is.
+    member that is. This also works if NODE and this node are trust roots of each other.
 
     2. On any member, run the command with --key and the mesh's recovery key.
 
@@ -71,8 +71,11 @@ def remove(
     lift a block.
 
     The command refuses if etcd would lose its quorum, the majority that it needs to work. It also
-    protects the signer, the member that issues etcd's certificates. First move that role with `keel
-    mesh etcd signer move NAME`. If that is impossible, use --key or --lost, with --confirm.
+    protects the signer, the member that issues etcd's certificates. If NODE is the signer, first
+    run `keel mesh etcd signer move NAME` on NODE.
+
+    If the signer is dead, use way 2 and add --confirm NODE. Without a recovery key, use way 3 with
+    --lost --confirm NODE instead of --vote.
 
     Exit status 4 means that you must confirm the change, because it could cut off your SSH session
     or no other member responds. Run `keel network confirm` within 120 seconds, or the change is

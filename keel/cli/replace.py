@@ -84,7 +84,7 @@ def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_sta
 
 
 def _dry_run(found: Survey) -> Report:
-    plan, cautions = replace_flow.plan(found), list(_cautions(found))
+    plan, cautions = replace_flow.plan(found), [*_cautions(found), *_already_replaced(found)]
     return report(
         "keel.plan/1",
         "\n\n".join((render.plan_text(plan), *cautions)),
@@ -98,7 +98,13 @@ def _confirm(host: Host, found: Survey, *, yes: bool) -> None:
     host.console.say("\n\n".join((steps, *_cautions(found))) + "\n")
     if yes:
         return
-    if not sys.stdin.isatty() or not prompt.agrees("Continue?"):
+    if not sys.stdin.isatty():
+        raise Refused(
+            "replace-not-confirmed",
+            "cannot ask for confirmation, because standard input is not a terminal",
+            "run the command again with --yes",
+        )
+    if not prompt.agrees("Continue?"):
         raise Refused(
             "replace-not-confirmed",
             "the replacement was not confirmed, so nothing was changed",
@@ -138,16 +144,20 @@ def _cautions(found: Survey) -> Iterator[str]:
         )
 
 
+def _already_replaced(found: Survey) -> list[str]:
+    return [
+        f"{one.name} has already been replaced. If the new {one.name} is dead too, name it as"
+        f" {one.name}~{one.newcomer.key[:4]}"
+        for one in found.targets
+        if one.newcomer
+    ]
+
+
 def _replaced(result: Replaced) -> Report:
     invites = {one.successor.name: one for one in result.invites if one.successor}
     lines = [f"{name}: {invite.token}" for name, invite in invites.items()]
     notes = [f"not finished yet: {wait.text}" for wait in result.waiting]
-    joined = {one.name: one.newcomer for one in result.found.targets if one.newcomer}
-    for name, newcomer in joined.items():
-        notes.append(
-            f"{name} has already been replaced. If the new {name} is dead too, name it as"
-            f" {name}~{newcomer.key[:4]}"
-        )
+    notes += _already_replaced(result.found)
     if invites:
         expires = codec.format_time(min(invite.expires for invite in invites.values()))
         notes.append(
@@ -166,7 +176,7 @@ def _replaced(result: Replaced) -> Report:
             }
             for name, invite in invites.items()
         ],
-        joined=list(joined),
+        joined=[one.name for one in result.found.targets if one.newcomer],
         removed=[member.display for member in result.found.dead],
         took_over_signing=result.found.signer_files is not None,
         reset=result.found.needs_reset,

@@ -110,3 +110,13 @@ def test_the_hint_for_a_key_with_a_passphrase_works_on_a_terminal(
     terminal = ["script", "--quiet", "--return", "--command", hint, "/dev/null"]
     subprocess.run(terminal, input=b"open sesame\n", cwd=tmp_path, check=True, timeout=120)
     assert (tmp_path / "snapshot.db").read_bytes() == DATA
+
+
+def test_the_public_key_is_computed_from_the_private_key(host: Host, tmp_path: Path) -> None:
+    key = tmp_path / "key"
+    recipient = make_key(key, "age")
+    assert encryption.age_public_key(host, key) == recipient
+    key.write_text(key.read_text()[:-10])
+    assert encryption.age_public_key(host, key) is None
+    key.write_text(f"# public key: {recipient}\n")
+    assert encryption.age_public_key(host, key) is None

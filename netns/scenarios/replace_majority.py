@@ -20,7 +20,7 @@ MEMBERS = 6
 LONG = True
 
 A, B, C, D, E, F = names(6)
-DURING_THE_RESET = "Saved this member's data"
+DURING_THE_RESET = "Applying etcd's log"
 
 
 def run(lab: Lab, report: Report) -> None:

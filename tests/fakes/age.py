@@ -30,8 +30,17 @@ def recipient_of(seed: bytes) -> str:
     return "age1" + "".join(ALPHABET[digit] for digit in digits)
 
 
-def keygen(random: Random, call: Call) -> bytes:
-    return key_file(random.bytes(32))
+def keygen(random: Random, call: Call) -> bytes | Completed:
+    if "-y" not in call.argv:
+        return key_file(random.bytes(32))
+    seed = _seed_in(call.stdin)
+    if len(seed) != 32:
+        return Completed(returncode=1, stdout=b"", stderr=b"age-keygen: error: failed to parse")
+    return f"{recipient_of(seed)}\n".encode()
+
+
+def _seed_in(identity: bytes) -> bytes:
+    return bytes.fromhex(identity.decode().partition(PRIVATE)[2].strip())
 
 
 def age(call: Call) -> bytes | Completed:
@@ -40,7 +49,7 @@ def age(call: Call) -> bytes | Completed:
     if "--encrypt" in call.argv:
         result = MAGIC + seal(_public(options["--recipient"]), source)
     else:
-        seed = bytes.fromhex(call.stdin.decode().partition(PRIVATE)[2].strip())
+        seed = _seed_in(call.stdin)
         try:
             result = unseal(_private(recipient_of(seed)), source.removeprefix(MAGIC))
         except BadSignature:

@@ -38,8 +38,9 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
     argument(
         "--acknowledge",
         "FINGERPRINT",
-        "during a root rotation: confirm that the program uses its new files from --out; get the"
-        " value with `openssl x509 -noout -fingerprint -sha256 -in ca.pem`",
+        "during a root rotation: confirm that the program NAME has its new files. Get FINGERPRINT"
+        " in the directory where you installed them, with `openssl x509 -noout -fingerprint -sha256"
+        " -in ca.pem`",
     ),
     argument(
         "--bundle",

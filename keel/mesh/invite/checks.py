@@ -159,10 +159,7 @@ def _check_conflicts(
     names |= {name: member.key for member in view.members for name in member.names}
     peers = {claim.wireguard: claim.ed25519 for claim in claimed.values()}
     peers |= {member.wireguard: member.key for member in view.members if member.wireguard}
-    if names.get(request.name, key) != key:
-        by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
-        raise _name_taken(request.name, by, has_recovery_key=view.recovery_key is not None)
-    if key in view.removed:
+    if key in view.removed:  # Checked first, because a new machine may have the old name.
         raise Refused(
             "join-key-removed",
             "this node's key was removed from the mesh, and cannot be used to join again",
@@ -170,6 +167,9 @@ def _check_conflicts(
             "run `keel mesh join --discard-pending` on the new node to discard the key, then join"
             " again with the same token",
         )
+    if names.get(request.name, key) != key:
+        by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
+        raise _name_taken(request.name, by, has_recovery_key=view.recovery_key is not None)
     if peers.get(request.wireguard, key) != key or request.wireguard == keys.pair.public:
         raise Refused(
             "join-wireguard-key",

@@ -84,6 +84,8 @@ def plan(
     endpoints = ", ".join(map(str, token.endpoints))
     contact = f"contact the inviter at {endpoints}" if endpoints else "contact the inviter"
     redeem = f"use invite {token.invite}, which is valid until {codec.format_time(token.expires)}"
+    # Only the inviter knows whether the token replaces a member.
+    become = f"join mesh {token.mesh} as {name}, or as the member that the token replaces"
     return Plan.of(
         *map(discard_step, discarded),
         create.install_units_step(host),
@@ -91,7 +93,7 @@ def plan(
         (capable and redeems, "make-request", "etcd", "create a request for an etcd certificate"),
         (redeems, "first-contact", endpoints or "the inviter", f"{contact} through WireGuard"),
         (redeems, "redeem", f"invite {token.invite}", redeem),
-        (True, "become-member", f"mesh {token.mesh}", f"join mesh {token.mesh} as {name}"),
+        (True, "become-member", f"mesh {token.mesh}", become),
         bring_up,
         confirm,
         (capable, "settle", "etcd", "prepare etcd, and start it if the cluster is ready for it"),

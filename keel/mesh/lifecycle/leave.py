@@ -102,9 +102,9 @@ def check_may_leave(host: Host) -> Node:
                 f"cannot leave: {node.name} is the signer, which issues etcd's certificates",
                 "run `keel mesh etcd signer move NAME`, where NAME is the member that becomes the"
                 " signer. Then run this command again. If `keel mesh status` on another member"
-                " does not list this node, this node was already removed. Only in that case, run"
-                " `keel mesh invite` on that member and `keel mesh join` on this node, and then"
-                " leave",
+                " does not list this node, this node has missed its own removal, and cannot move"
+                " the signer. In that case, run `keel mesh invite` on that member and `keel mesh"
+                " join` on this node. The join tells this node about the removal. Then leave",
             )
     return node
 

@@ -128,8 +128,8 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
                 text = f"no effect: {name_of(roster, by)} used an unknown key to remove {name}"
         case RecoveryKey(time=time, ed25519=by) as key:
             command = "keel mesh recovery-key"
-            state = "in use" if key == view.recovery_key else "not in use"
-            text = f"{name_of(roster, by)} created a recovery key, which is {state}"
+            which = "the current recovery key" if key == view.recovery_key else "a recovery key"
+            text = f"{name_of(roster, by)} created {which}"
         case Vote(time=time, subject=subject, voter=by):
             name = name_of(roster, subject)
             command = f"keel mesh remove {name}"

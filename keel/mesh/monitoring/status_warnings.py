@@ -25,6 +25,8 @@ ALL_SILENT_SECONDS = 600.0
 """Most links recover sooner, and the sync has retried ten times by then."""
 HANDSHAKE_LIFE = timedelta(seconds=180)
 """WireGuard repeats its handshake every two minutes, and discards a session after three."""
+NEED_A_RESET = frozenset({"etcd-down", "etcd-starting", "etcd-no-quorum", "etcd-still-listed"})
+"""The warnings that remain until a cluster that has lost its quorum permanently is reset."""
 
 COPIED_KEY = (
     "restore this node's own /var/lib/keel/mesh/wireguard.key, then run `keel mesh up`. If that key"
@@ -46,7 +48,21 @@ def warnings(
 ) -> tuple[StatusWarning, ...]:
     """Return all current warnings. Status, alerts and metrics use the same list."""
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    if remedy := _finish_replacement(mesh, etcd):
+        found = tuple(replace(w, remedy=remedy) if w.code in NEED_A_RESET else w for w in found)
     return tuple(_with_replace_hint(warning, mesh) for warning in found)
+
+
+def _finish_replacement(mesh: MeshReport, etcd: EtcdReport) -> str:
+    """Return the remedy for a cluster whose quorum depends on voters that were removed, or "".
+
+    Those voters can never return. An interrupted `keel mesh replace` leaves this state.
+    """
+    removed = [voter.name for voter in etcd.silent_voters if voter.removed]
+    if etcd.known.leader or not removed or etcd.voters - len(removed) >= etcd.quorum:
+        return ""
+    command = removal_policy.replace_command(" ".join(removed), mesh.recovery.recipient is not None)
+    return f"run `{command}` to start a new etcd cluster without the removed voters"
 
 
 def _with_replace_hint(warning: StatusWarning, mesh: MeshReport) -> StatusWarning:

@@ -9,6 +9,7 @@ Invariants:
 (K2) The operator's key file is written first, the encrypted seed second, and the record last. So
      the mesh never has a recovery key that nobody can use.
 (K3) Only this command names a recovery key. `backup.recipient` never becomes one.
+(K4) A key file that was replaced never becomes the recovery key again, because it may have leaked.
 """
 
 import hashlib
@@ -49,7 +50,7 @@ def require(node: Node) -> RecoveryKey:
         raise Refused(
             "no-recovery-key",
             "this mesh has no recovery key",
-            "leave out --key. `keel mesh recovery-key FILE` creates a recovery key",
+            "`keel mesh recovery-key FILE` creates one. Until then, no command needs --key",
         )
     return node.view.recovery_key
 
@@ -66,13 +67,20 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
     try:
         seed = encryption.decrypt_secret(host, host.paths.recovery / record.seed.digest, key_file)
     except (BadSignature, BadValue) as error:
-        problem = error.summary() if isinstance(error, BadValue) and not key_file.exists() else ""
         raise Refused(
             "recovery-key-wrong",
-            problem or f"{key_file} is not the recovery key of this mesh",
+            _why_wrong(key_file, error),
             f"use the private key that belongs to {record.recipient}",
         ) from error
     return _derive(seed)
+
+
+def _why_wrong(key_file: Path, error: BadSignature | BadValue) -> str:
+    if isinstance(error, BadSignature):
+        return f"{key_file} is not the recovery key of this mesh"
+    if key_file.is_dir() or not key_file.exists():
+        return error.summary()
+    return f"{key_file} contains no usable private key"
 
 
 def create(
@@ -117,16 +125,22 @@ def refuse_older_members(host: Host, node: Node, members: Iterable[Member]) -> N
 
 
 def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:
-    """The public key in a file that this command wrote for this mesh, or None if there is no file.
-    Any other file is refused (K3)."""
+    """Return the public key for a file that this command wrote, or None if there is no file.
+
+    Any other file is refused (K3), and so are a damaged file (K2) and a key that was replaced (K4).
+    """
     if not host.files.exists(file):
         store.refuse_missing_directory(file)
         return None
-    text = host.snapshots.head(file, encryption.MAX_KEY_BYTES).decode("utf-8", "replace")
-    public = _PUBLIC_KEY.search(text)
-    if public is None or not text.startswith(_HEADER.format(mesh=node.mesh)):
+    header = _HEADER.format(mesh=node.mesh).encode()
+    is_own = file.is_file() and host.snapshots.head(file, len(header)) == header
+    recipient = encryption.age_public_key(host, file) if is_own else None
+    current = node.view.recovery_key
+    is_current = current is not None and current.recipient == recipient
+    was_used = any(record.recipient == recipient for record in node.roster.bodies(RecoveryKey))
+    if recipient is None or (was_used and not is_current):
         store.refuse_existing(host, file)
-    return public[1] if public else None
+    return recipient
 
 
 def _authorize(host: Host, node: Node, *, replace: bool, old_key: Path | None) -> Unlocked | None:

@@ -80,6 +80,11 @@ def plan(found: Survey) -> Plan:
             (_needs_invite(one), "make-invite", one.name, f"print a token for the new {one.name}")
             for one in found.targets
         ),
+        *(
+            (True, "show-invite", one.name, f"print the token for the new {one.name} again")
+            for one in found.targets
+            if one.invite is not None and one.newcomer is None
+        ),
     )
 
 
@@ -102,7 +107,7 @@ def _confirmed_survey(
         if not expiry.passed(host.clock):
             break
         confirmed = found
-        found = replace_survey.survey(host, spec, order)
+        found = replace_survey.survey(host, spec, order, confirmed)
         if plan(found) == plan(confirmed) and found.dead == confirmed.dead:
             break
     return found

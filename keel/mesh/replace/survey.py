@@ -94,14 +94,17 @@ def begin(host: Host, names: Sequence[str]) -> Survey:
     return Survey(node=replace(node, suspended=node.suspended | keys), targets=targets)
 
 
-def survey(host: Host, spec: Spec, order: Order) -> Survey:
+def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) -> Survey:
+    """A repeated survey reuses the keys of the `earlier` one, because a pipe can be read once."""
     found = begin(host, order.names)
     if found.is_finished:
         return found
     node = found.node
     uninvited = [one for one in found.targets if one.invite is None and one.newcomer is None]
     inviter.check_may_invite(host, spec, count=len(uninvited))
-    if order.key_file is not None:
+    if earlier is not None and earlier.node.view.recovery_key == node.view.recovery_key:
+        found = replace(found, keys=earlier.keys)
+    elif order.key_file is not None:
         found = replace(found, keys=recovery_key.unlock(host, node, order.key_file))
     found = replace(found, survivors=_ask_members(host, found))
     if found.keys is not None:

@@ -208,7 +208,7 @@ def test_check_works_on_a_member_that_runs_no_etcd(world):
     "content, problem",
     {
         "another-key": (age.key_file(b"own"), "is not the recovery key of this mesh"),
-        "no-key": (b"hello\n", "is not the recovery key of this mesh"),
+        "no-key": (b"hello\n", "contains no usable private key"),
         "no-file": (None, "no such file"),
     },
 )
@@ -361,3 +361,29 @@ def test_wrong_options_are_a_usage_error(plain, options, problem):
     assert status == Exit.USAGE
     assert problem in errors[0]
     assert "1SECRET" not in "".join(errors)
+
+
+# --- files that cannot become the key
+
+
+def test_a_replaced_key_file_never_becomes_the_key_again(mesh):
+    assert typed(mesh, "a", f"{COMMAND} --recipient {OWN} --replace")[0] == Exit.DONE
+    refused(mesh, "a", f"{COMMAND} {key_file(mesh)} --replace", "file-taken")
+    assert recipient_at(mesh, "a") == OWN
+
+
+def test_replace_with_the_current_file_says_how_to_get_a_new_key(mesh):
+    status, output, errors = typed(mesh, "a", f"{COMMAND} {key_file(mesh)} --replace")
+    assert (status, output.partition(":")[0]) == (Exit.DONE, "Nothing to do")
+    assert errors[-1].endswith("name a file that does not exist")
+
+
+def test_a_file_that_has_lost_its_private_key_is_refused(mesh):
+    header, *_ = key_file(mesh).read_text().splitlines()
+    file = key_file(mesh, "cut.key")
+    file.write_text(f"{header}\n# public key: {OWN}\n")
+    refused(mesh, "a", f"{COMMAND} {file} --replace", "file-taken")
+
+
+def test_a_directory_is_refused_like_an_existing_file(mesh):
+    refused(mesh, "a", f"{COMMAND} {key_file(mesh).parent} --replace", "file-taken")

@@ -133,7 +133,7 @@ def test_the_log_shows_the_keys_and_their_removals(mesh):
     new = key_file(mesh, "new.key", on="b")
     run(mesh, "b", f"mesh recovery-key {new} --replace --key {key_file(mesh)}")
     _, log, _ = typed(mesh, "a", "mesh log")
-    assert "a created a recovery key, which is not in use" in log
-    assert "b created a recovery key, which is in use" in log
+    assert "a created a recovery key" in log
+    assert "b created the current recovery key" in log
     assert "c was removed with the recovery key" in log
     assert "no effect: b used an unknown key to remove a" in log

@@ -77,7 +77,7 @@ def test_nothing_changes_without_a_yes(world, terminal, questions):
     before = machines(world)
     status, output, count = asked(world, terminal)
     assert (status, count) == (3, questions)
-    assert "the replacement was not confirmed" in output
+    assert ("was not confirmed" if questions else "run the command again with --yes") in output
     assert machines(world) == before
 
 
@@ -94,6 +94,12 @@ def test_a_yes_to_the_plan_prints_a_labelled_token(world):
 def test_a_slow_operator_is_asked_once_if_the_plan_still_holds(world):
     status, _, count = asked(world, Slow(world, "y\n"))
     assert (status, count) == (0, 1)
+
+
+def test_a_slow_operator_may_give_the_key_through_a_pipe(world):
+    """Like a pipe, the file is empty once it has been read."""
+    status, _, _ = asked(world, Slow(world, "y\n", lambda: key(world).write_text("")))
+    assert status == 0
 
 
 def test_a_member_that_returns_during_the_question_is_not_replaced(world):

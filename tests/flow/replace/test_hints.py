@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from keel.ports import Completed
 from keel.types import LOCALHOST
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
@@ -21,7 +22,9 @@ from tests.flow.replace.replace_kit import (
     replace,
     run,
     signer_dead,
+    signer_replaced,
     three,
+    tokens,
     two_dead,
     until_voters,
     with_key,
@@ -161,3 +164,36 @@ def test_a_new_mesh_restores_the_copy_of_a_mesh_that_is_lost(tmp_path):
     recipient = lost.loaded("a").view.recovery_key.recipient
     run(world, "x", f"mesh recovery-key --recipient {recipient}")
     run(world, "y", f"mesh recovery-key --check {key(lost)}")
+
+
+def test_the_status_after_an_interrupted_replace_leads_to_the_same_command(tmp_path):
+    world = two_dead(tmp_path)
+    answers = world.net.nodes["c"].proc.answers
+    restore = answers["etcdutl", "snapshot", "restore"]
+    answers["etcdutl", "snapshot", "restore"] = Completed(returncode=-9, stdout=b"", stderr=b"")
+    assert typed(world, "c", f"mesh replace a b --key {key(world)} --yes")[0] != 0
+    assert member_names(world, "c") == "c"
+    answers["etcdutl", "snapshot", "restore"] = restore
+    hints = {hint_of(world, "c", code) for code in ("etcd-no-quorum", "etcd-still-listed")}
+    (line,) = {command(hint, "mesh replace") for hint in hints}
+    assert run(world, "c", f"{with_key(world, line)} --yes").startswith("a: keel1.")
+
+
+def test_a_replaced_machine_that_joins_again_is_told_of_its_removal(tmp_path):
+    world = signer_replaced(tmp_path)
+    world.boot("a")
+    token = run(world, "b", "mesh invite")
+    file = key(world).with_name("token")
+    file.write_text(token)
+    file.chmod(0o600)
+    _, error = document(world, "a", f"mesh join --token-file {file}")
+    assert "was removed" in error["summary"]
+    assert "keel mesh leave" in error["remedy"]
+
+
+def test_the_join_points_out_another_name_in_the_spec(tmp_path):
+    world = signer_dead(tmp_path)
+    line = join_line(world, "x", tokens(replace(world, "b", "a"))["a"])
+    spec = world.host("x").paths.spec
+    _, _, notes = typed(world, "x", line)
+    assert f"keel: hint: set node.name in {spec} to a" in notes

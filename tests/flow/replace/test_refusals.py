@@ -140,3 +140,9 @@ def test_a_wrong_command_line_is_a_usage_error(fresh, arguments, problem):
     status, _, err = typed(fresh, "a", f"mesh replace {arguments}")
     assert status == 2
     assert problem in err[0]
+
+
+def test_a_disk_without_room_for_the_reset_is_refused_before_any_change(tmp_path):
+    world = two_dead(tmp_path)
+    world.net.nodes["c"].machine.free = 1 << 20
+    assert refused(world, "c", f"mesh replace a b --key {key(world)}")["rule"] == "reset-no-room"

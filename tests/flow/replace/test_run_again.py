@@ -105,3 +105,11 @@ def test_a_removed_member_can_be_named_by_its_address(tmp_path):
     world = signer_dead(tmp_path)
     address = world.loaded("a").address.compressed
     assert tokens(replace(world, "b", address)) == tokens(replace(world, "b", address))
+
+
+def test_the_dry_run_of_a_repeated_command_says_what_the_command_would_print(tmp_path):
+    world = two_dead(tmp_path)
+    join(world, "x", tokens(replace(world, "c", "a b"))["a"])
+    _, plan = document(world, "c", "mesh replace a b --dry-run")
+    assert [(step["action"], step["subject"]) for step in plan["steps"]] == [("show-invite", "b")]
+    assert plan["cautions"][0].startswith("a has already been replaced")

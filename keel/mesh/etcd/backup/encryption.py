@@ -50,6 +50,15 @@ def new_age_identity(host: Host) -> Secret:
     return Secret(_run(host, ("age-keygen",)))
 
 
+def age_public_key(host: Host, key: Path) -> str | None:
+    """Compute the public key of an age key. Returns None if the file has no valid private key."""
+    try:
+        public = _run(host, ("age-keygen", "-y"), stdin=_read_key(key).encode()).split()
+    except (BadValue, ProcFailed):
+        return None
+    return public[0].decode() if len(public) == 1 else None
+
+
 def encrypt_secret(host: Host, secret: Secret, recipient: str) -> bytes:
     """Encrypt a small secret to an age key or an SSH key, without writing it to a file."""
     return _run(host, ("age", "--encrypt", f"--recipient={recipient}"), stdin=secret.reveal())

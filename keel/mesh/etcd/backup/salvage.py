@@ -59,7 +59,7 @@ def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
     """Create a snapshot of all of this member's data. etcd must be stopped."""
     with snapshots.locked(host, LOCK_SECONDS):
         host.files.remove(host.paths.salvaged_data)  # an interrupted run may have left this copy
-        _refuse_without_room(host)
+        refuse_without_room(host)
         host.console.waiting("Copying etcd's data")
         with _working_copy(host, host.paths.etcd_data) as work:
             log, last = _read_log(host, work / _LOG)
@@ -132,7 +132,7 @@ def _working_copy(host: Host, source: Path) -> Iterator[Path]:
         host.files.remove(target)
 
 
-def _refuse_without_room(host: Host) -> None:
+def refuse_without_room(host: Host) -> None:
     """The disk must hold the working copy, the snapshot and the new data at the same time."""
     log = host.paths.etcd_log
     sizes = [host.snapshots.size(log / name) for name in host.files.names(log)]

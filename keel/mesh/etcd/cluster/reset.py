@@ -103,6 +103,8 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
         reset_record.refuse_living(leaders)
         _refuse_answers(me, listed, gone, answers, logs)
         _refuse_logs(me, {m: log for m, log in logs.items() if log is not None})
+        if logs.get(me) is not None:
+            salvage.refuse_without_room(host)
         _refuse_without_signer(State(host, node), answers, gone)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
