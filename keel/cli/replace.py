@@ -126,11 +126,12 @@ def _cautions(found: Survey) -> Iterator[str]:
             "If old voters run again, they may keep serving their own programs with old data."
         )
     if found.credentials:
-        lines = ["These credentials will be revoked. Create them again, with their former options:"]
+        lines = ["These credentials will be revoked. Create them again:"]
         lines += [
-            f"  on the new {member}: keel mesh etcd credentials {name}"
+            f"  on the new {member}: keel mesh etcd credentials {name} --owner USER"
             for member, name in found.credentials
         ]
+        lines.append("For a program on another machine, use --out DIR instead of --owner USER.")
         yield "\n".join(lines)
     if found.outdated_copy is not None:
         yield (

@@ -136,14 +136,17 @@ def _list(host: Host, name: str | None) -> Report:
     listed, why_partial = credential_commands.list_programs(host, store.require(host))
     matching = [program for program in listed if name in (None, program.name)]
     rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after)) for p in matching]
+    notes = []
+    if why_partial:
+        notes.append(f"Only this node's certificates are shown, because {why_partial}")
+    if name is not None and not matching:
+        notes.append(f"hint: to create credentials for {name}, add --owner USER or --out DIR")
     return report(
         "keel.credentials/1",
         render.table(("MEMBER", "NAME", "USER", "EXPIRES"), rows),
         credentials=[_document(program) for program in matching],
         complete=not why_partial,
-        notes=(f"Only this node's certificates are shown, because {why_partial}",)
-        if why_partial
-        else (),
+        notes=notes,
     )
 
 

@@ -66,8 +66,14 @@ def _finish_replacement(mesh: MeshReport, etcd: EtcdReport) -> str:
 
 
 def _with_replace_hint(warning: StatusWarning, mesh: MeshReport) -> StatusWarning:
-    """Add the command for the case that the members that are down will never return."""
-    down = [report.member.display for report in mesh.members if report.state is Liveness.DOWN]
+    """Add the command for the case that the members that are down will never return.
+
+    Without a quorum the operator cannot wait, so members that are only suspect count too.
+    """
+    silent = (
+        {Liveness.DOWN, Liveness.SUSPECT} if warning.code == "etcd-no-quorum" else {Liveness.DOWN}
+    )
+    down = [report.member.display for report in mesh.members if report.state in silent]
     is_local_fault = mesh.device is None or mesh.removed is not None
     if warning.code not in ("member-down", "etcd-no-quorum") or not down or is_local_fault:
         return warning

@@ -129,8 +129,8 @@ def test_only_the_certificates_of_the_dead_are_revoked(tmp_path):
     die(world, "ab")
     plan = run(world, "c", f"mesh replace a b --key {key(world)} --dry-run")
     assert [line.strip() for line in plan.splitlines() if " etcd credentials " in line] == [
-        "on the new a: keel mesh etcd credentials laptop",
-        "on the new b: keel mesh etcd credentials backup",
+        "on the new a: keel mesh etcd credentials laptop --owner USER",
+        "on the new b: keel mesh etcd credentials backup --owner USER",
     ]
     replace(world, "c", "a b")
     world.settle()

@@ -67,7 +67,7 @@ MAX_STEPS = 8  # Far more than one pass needs.
 RECHECK_SECONDS = 1.0  # The pause between the two checks of a learner, a few Raft round trips.
 STARTS_SOON = timedelta(minutes=10)
 """The tend runs every few seconds for this long after a learner was added or last responded."""
-NEXT_TEND = "the signer's etcd timer has not added the node yet"
+NEXT_TEND = "the signer adds the node automatically, usually within a minute"
 NO_CLUSTER = "the etcd cluster has not started yet"
 
 
