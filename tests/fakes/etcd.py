@@ -184,6 +184,7 @@ class FakeEtcd:
         self.clusters: list[Cluster] = []
         self.processes: dict[str, Process] = {}
         self.guards: dict[str, Callable[[], bool]] = {}
+        self._restarting: set[str] = set()
         """What ExecStartPre does on a node; False fails the start."""
         self.lost_answers: dict[str, int] = {}
         """How many of the next changes of a kind (`add_learner`, `promote`, `remove`, `put`) commit
@@ -353,14 +354,17 @@ class FakeEtcd:
         self.settle()
 
     def start_again(self, node: FakeNode) -> bool:
-        """Restart=on-failure."""
+        """Restart=on-failure. As in systemd, a unit has at most one restart pending."""
 
         def retry() -> None:
+            self._restarting.discard(node.name)
             if node.alive and node.units.unit(UNIT).failed:
                 node.units.unit(UNIT).failed = False
                 node.units.start_without_effect(UNIT)
 
-        self.net.clock.after(RESTART_SECONDS, retry)
+        if node.name not in self._restarting:
+            self._restarting.add(node.name)
+            self.net.clock.after(RESTART_SECONDS, retry)
         return False
 
     def _saved(self, node: FakeNode) -> bool:
