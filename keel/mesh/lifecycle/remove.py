@@ -127,7 +127,7 @@ def _signer_notice(view: RemovalView) -> str:
     if view.has_recovery_key:
         advice = f"After the removal, run `{removal_policy.replace_command(name, True)}`"
     return (
-        f"{name} is the signer. Until the signer is replaced, no etcd certificate can be granted,"
+        f"{name} is the signer. Until the signer is replaced, no etcd certificate can be issued,"
         f" renewed or revoked, and etcd fails when its certificates expire. {advice}"
     )
 

@@ -8,6 +8,8 @@ from keel.cli import sync as cli_sync
 from keel.errors import StateCorrupt
 from keel.mesh import etcd
 from keel.mesh.etcdstate import files
+from keel.mesh.membership.members import short_list
+from keel.mesh.node import store
 from tests.flow.commands import typed
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed
@@ -66,18 +68,25 @@ def test_recover_is_refused_before_the_cluster_has_started(world):
 
 
 @pytest.mark.lives
-@pytest.mark.parametrize(("names", "awaited"), [("abcd", "a, b, c"), ("abcdef", "5 members")])
-def test_members_are_listed_in_the_order_of_their_names(world, names, awaited):
-    """A progress line has room for three names. More members are only counted."""
-    world.mesh(names)
+def test_members_are_listed_in_the_order_of_their_names(world):
+    world.mesh("abcd")
     world.timers()
     typed(world, "d", "mesh etcd form --dry-run")
     waited = world.net.nodes["d"].console.waited
-    assert f"Checking members: waiting for {awaited}" in waited
-    assert f"Measuring disks and links: waiting for {awaited}" in waited
+    assert "Checking members: waiting for a, b, c" in waited
+    assert "Measuring disks and links: waiting for a, b, c" in waited
     status, out, _ = typed(world, "d", "mesh trust list")
     assert status == 0
-    assert [line.split()[0] for line in out.splitlines()[1:]] == [*names.replace("d", "")]
+    assert [line.split()[0] for line in out.splitlines()[1:]] == ["a", "b", "c"]
+
+
+def test_a_line_of_progress_counts_the_members_if_their_names_are_too_long(world):
+    world.mesh("a", mode="cloud")
+    for name in ("database-in-frankfurt", "database-in-helsinki"):
+        world.admit(name, mode="cloud")
+    others = store.others(world.loaded("a"))
+    assert short_list(others) == "2 members"
+    assert short_list(others[:1]) == others[0].name
 
 
 def test_trust_list_reports_that_there_are_no_other_members(world):

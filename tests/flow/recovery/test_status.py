@@ -124,7 +124,7 @@ def test_a_duty_that_ended_with_a_member_is_reported_until_another_has_it(cluste
     assert code not in codes(cluster, "b")
     run(cluster, "c", "mesh leave --yes")
     (warning,) = (warning for warning in warned(cluster, "b") if warning["code"] == code)
-    assert warning["text"].endswith("ended with the removal of c")
+    assert warning["text"].endswith("since the removal of c")
     configure(cluster, "a", setting)
     assert code not in codes(cluster, "b")
 

@@ -299,7 +299,8 @@ def test_programs_get_certificates_of_the_new_root_before_it_signs_all(world):
     assert refused(lambda one: acknowledge(one, old), world) == "credential-root"
     assert issuer(world, "c") == 1
     assert typed(world, "a", "mesh etcd rotate-ca --follow")[1].splitlines()[-1] == f"  b# {wanted}"
-    words = wanted.removeprefix("keel ")
+    new = fingerprint(world, "second").partition("=")[2]
+    words = wanted.removeprefix("keel ").replace("FINGERPRINT", new)
     dry = typed(world, "b", f"{words} --dry-run")[1]
     assert dry.splitlines()[1:] == ["  - record that copies uses its new files"]
     assert phase(world) is RotationPhase.AWAITING_CREDENTIALS

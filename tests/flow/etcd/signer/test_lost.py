@@ -56,7 +56,7 @@ def test_every_member_reports_the_lost_signer_and_the_first_expiry(world):
             " and the certificates that it issued cannot be renewed or revoked."
             f" The certificate of {first} expires first, at {end(world, first)}"
         )
-        assert "docs/trouble.md" in found["remedy"]
+        assert "`keel mesh replace a --from PATH`" in found["remedy"]
         assert typed(world, name, "mesh status --check")[0] == 1
     etcd = document(world, "b", "mesh etcd status")[1]["etcd"]
     assert (etcd["holder"], etcd["holder_removed"]) == (None, "a")
@@ -171,7 +171,7 @@ def test_the_warning_about_an_offline_signer_says_what_stops_working(fresh):
         " certificate is revoked. This node can renew its own certificates without the signer"
         f" until {end(fresh, 'b')}"
     )
-    assert "If a is permanently lost, run `keel mesh etcd signer replace" in found["remedy"]
+    assert "If a is permanently lost, run `keel mesh replace a`" in found["remedy"]
     vote_out(fresh, "a", "b")  # one of the three votes that are needed
     found = next(one for one in warned(fresh, "b") if one["code"] == "member-blocked")
     assert ". This member is the signer" in found["text"]
