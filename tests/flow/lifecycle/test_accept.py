@@ -8,10 +8,12 @@ import pytest
 
 from keel.errors import Exit, PeerError
 from keel.mesh import etcd_hooks
-from keel.mesh.invite.files import load_invite
+from keel.mesh.invite.files import load_invite, save_invite
+from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import parse_token
 from keel.mesh.lifecycle import joiner
 from keel.mesh.wireguard import tunnel
+from keel.record_types import replace
 from keel.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import given
@@ -156,6 +158,18 @@ def test_accept_reaches_a_node_that_has_claimed_the_invite_and_then_moved(world)
     world.boot("b")
     accepted, _ = accept_during_join(world, accept_line(world, "203.0.113.77:51820"))
     assert accepted[1] == "Added b to the mesh."
+
+
+def test_accept_never_redirects_the_peer_of_a_member_that_has_claimed_an_invite(world):
+    accept_during_join(world, accept_line(world))
+    claim = invite(world).claim
+    world.tokens["b"] = world.invite("a")
+    save_invite(world.host("a"), replace(invite(world), phase=InvitePhase.CLAIMED, claim=claim))
+    a = world.net.nodes["a"]
+    a.new_life()
+    start_accept(world, accept_line(world, NOBODY))
+    assert temporary_peer(world).endpoint == Endpoint.parse(NOBODY)
+    assert not [effect for effect in a.effects.done if claim.wireguard in effect]
 
 
 def test_the_inviter_stops_connecting_when_the_invite_expires(world):
