@@ -75,8 +75,8 @@ class WireGuard(Protocol):
     def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
         """Change only a peer's endpoint. If the peer does not exist, WireGuard adds it."""
 
-    def send_datagram(self, address: IPv6Address) -> None:
-        """Send an empty datagram to an overlay address, which makes that peer respond."""
+    def send_ping(self, address: IPv6Address) -> None:
+        """Send one packet to which the member at this overlay address responds. Does not wait."""
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         """Add or change a peer. A peer without an endpoint keeps its current endpoint."""

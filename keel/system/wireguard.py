@@ -19,7 +19,17 @@ from keel.mesh.wireguard.wgconf import (
     parse_dump,
     parse_link,
 )
-from keel.ports import Clock, Deadline, Processes, Units, WgBackend, WgDevice, WgPeer, WgPeerState
+from keel.ports import (
+    CHANNEL_PORT,
+    Clock,
+    Deadline,
+    Processes,
+    Units,
+    WgBackend,
+    WgDevice,
+    WgPeer,
+    WgPeerState,
+)
 from keel.spec.model import MIN_MTU
 from keel.system.files import disk_errors
 from keel.types import RELAY_NETWORK, Endpoint, Secret, WgKey
@@ -29,7 +39,6 @@ NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key
 USERSPACE_SECONDS = 10.0
 """wireguard-go usually creates its interface at once, but a busy machine may take longer."""
 POLL_SECONDS = 0.1
-DISCARD_PORT = 9
 IN_USE = "Address already in use"
 """wireguard-go reports this error when the port is set. The kernel reports it when the link comes
 up."""
@@ -40,11 +49,18 @@ _BACKENDS = {"wireguard": WgBackend.KERNEL, "tun": WgBackend.USERSPACE}
 
 class WireGuardTools:
     def __init__(
-        self, proc: Processes, units: Units, clock: Clock, *, root: Path = Path("/")
+        self,
+        proc: Processes,
+        units: Units,
+        clock: Clock,
+        *,
+        root: Path = Path("/"),
+        ping_port: int = CHANNEL_PORT,
     ) -> None:
         self._proc = proc
         self._units = units
         self._clock = clock
+        self._ping_port = ping_port
         self._ipv6 = root / "proc/sys/net/ipv6"
 
     def show(self, interface: str) -> WgDevice | None:
@@ -139,11 +155,15 @@ class WireGuardTools:
     def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
         self._proc.run(["wg", "set", interface, "peer", key, "endpoint", str(endpoint)])
 
-    def send_datagram(self, address: IPv6Address) -> None:
-        """The receiver's kernel responds with an ICMP error, or its WireGuard with a keepalive."""
-        # Sending fails while the peer has no endpoint, or while the interface is down.
-        with contextlib.suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as udp:
-            udp.sendto(b"", socket.MSG_DONTWAIT, (str(address), DISCARD_PORT))
+    def send_ping(self, address: IPv6Address) -> None:
+        """Send the first packet of a TCP connection to the channel, and close the socket.
+
+        The channel's port is the one port that every member's firewall allows. The member's kernel
+        responds, and this kernel then resets the connection. So the channel sees nothing of it.
+        """
+        with contextlib.suppress(OSError), socket.socket(socket.AF_INET6) as tcp:
+            tcp.setblocking(False)
+            tcp.connect_ex((str(address), self._ping_port))
 
     def remove_peer(self, interface: str, key: WgKey) -> None:
         self._proc.run(["wg", "set", interface, "peer", key, "remove"])

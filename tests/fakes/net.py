@@ -30,7 +30,7 @@ CONNECT_SECONDS = 10.0
 KEEPALIVE_SECONDS = 10.0
 KEEPALIVE_BYTES = 32
 HANDSHAKE_BYTES = 148
-DATAGRAM_BYTES = 80
+PING_BYTES = 80
 RESPONSE_SECONDS = 0.05
 SMALL_BYTES = 1100
 """The largest message on a path that carries small packets only."""
@@ -128,7 +128,7 @@ class FakeNet:
             inside=IPv4Address(f"192.168.0.{number}") if behind_nat or nat else outside,
         )
         node.nat = nat or "open"
-        node.wireguard.on_datagram = partial(self._send_datagram, node)
+        node.wireguard.on_ping = partial(self._send_ping, node)
         node.connect(FakeChannel(self, node))
         self.nodes[name] = node
         return node
@@ -338,8 +338,8 @@ class FakeNet:
                 self._begins(direction.reversed())  # the response passes the NAT router
                 return
 
-    def _send_datagram(self, near: FakeNode, address: IPv6Address, *, respond: bool = True) -> None:
-        """Unlike a request, a datagram takes only the sender's endpoint. The response comes a
+    def _send_ping(self, near: FakeNode, address: IPv6Address, *, respond: bool = True) -> None:
+        """Unlike a request, a ping takes only the sender's endpoint. The response comes a
         moment later."""
         for device in near.wireguard.devices.values():
             for peer in device.peers.values():
@@ -348,11 +348,11 @@ class FakeNet:
                 for session in self._pairings(near, device, peer):
                     if source := self._begins(session):
                         session.far_peer.endpoint = source
-                        session.far_peer.received += DATAGRAM_BYTES
+                        session.far_peer.received += PING_BYTES
                         session.far_peer.latest_handshake = session.far.clock.now()
                         if respond and device.address is not None:
                             response = partial(
-                                self._send_datagram, session.far, device.address, respond=False
+                                self._send_ping, session.far, device.address, respond=False
                             )
                             self.clock.after(RESPONSE_SECONDS, response)
 

@@ -80,8 +80,8 @@ class FakeWireGuard:
         self.taken: set[str] = set()
         """Names of existing interfaces that are not WireGuard interfaces."""
         self.ports_taken: set[int] = set()
-        self.on_datagram: Callable[[IPv6Address], None] | None = None
-        """The network, which carries the datagrams."""
+        self.on_ping: Callable[[IPv6Address], None] | None = None
+        """The network, which carries the pings."""
 
     def show(self, interface: str) -> WgDevice | None:
         self._refuse_taken(interface)
@@ -125,9 +125,9 @@ class FakeWireGuard:
         self.effects.happen(f"wg endpoint {interface} {key} {endpoint}")
         peers[key].endpoint = endpoint
 
-    def send_datagram(self, address: IPv6Address) -> None:
-        if self.on_datagram is not None:
-            self.on_datagram(address)
+    def send_ping(self, address: IPv6Address) -> None:
+        if self.on_ping is not None:
+            self.on_ping(address)
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         device = self._device(interface)

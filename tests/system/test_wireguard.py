@@ -3,6 +3,7 @@
 import base64
 import json
 import shutil
+import socket
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 import pytest
@@ -247,6 +248,16 @@ def test_the_peers_are_read_with_one_program(played):
     assert len(played.proc.calls) == 1
     played.proc.answers[SHOW_DEVICE] = _failed("Unable to access interface: No such device")
     assert played.tools.peers("keel0") == ()
+
+
+def test_a_ping_opens_a_connection_and_leaves_no_socket(played):
+    with socket.create_server(("::1", 0), family=socket.AF_INET6) as server:
+        port = server.getsockname()[1]
+        tools = WireGuardTools(played.proc, played.units, VirtualClock(), ping_port=port)
+        tools.send_ping(IPv6Address("::1"))
+        server.settimeout(10)
+        with server.accept()[0] as connection:  # On the loopback, the response is immediate.
+            assert connection.recv(1) == b""
 
 
 def test_a_new_endpoint_changes_nothing_else(played):

@@ -106,7 +106,7 @@ def set_manual(host: Host, interface: str, endpoints: Mapping[Member, Endpoint])
         return
     with store.locked(host):
         hints = hint_file.load(host)
-        changed = {
+        changed: dict[str, MemberHints] = {
             member.key: replace(hints.of(member.key), manual=endpoint)
             for member, endpoint in endpoints.items()
         }

@@ -55,7 +55,7 @@ class PathFinder:
         # A received packet restarts the timer for keepalives, so an idle peer may send none.
         for address, peer in peers.items():
             if self._tracks[peer.key].quiet_checks:
-                self._host.wireguard.send_datagram(address)
+                self._host.wireguard.send_ping(address)
 
     def _peers_in_mesh(self) -> Iterator[tuple[IPv6Address, WgPeerState]]:
         """Yield the peers with their mesh addresses, except the temporary peers of invites."""
@@ -122,7 +122,7 @@ class PathFinder:
         wireguard = self._host.wireguard
         for endpoint in attempt.probes:
             wireguard.set_endpoint(self._interface, peer.key, endpoint)
-            wireguard.send_datagram(member.address)
+            wireguard.send_ping(member.address)
             # On a fast link the answer may have arrived already. A relayed peer always gets its
             # relay back, because its packets arrive whether the probe has worked or not.
             if is_silent and self._has_received_since(peer):

@@ -3,7 +3,7 @@
 WireGuard sends to the source of a peer's last valid packet. So one packet over a working path moves
 both ends to that path, and the two members have nothing to negotiate.
 
-A *probe* sets an endpoint, sends one datagram, and restores the previous endpoint. The probes of
+A *probe* sets an endpoint, sends one ping, and restores the previous endpoint. The probes of
 two members open their NAT routers for each other. A probe needs a session. Without a session,
 an endpoint has to stay set until WireGuard's next attempt at a handshake.
 
@@ -28,7 +28,7 @@ from keel.types import Endpoint
 CHECK_SECONDS = 5.5
 """Longer than the 5 to 5.3 s between two of WireGuard's attempts at a handshake."""
 SILENT_CHECKS = 4
-"""WireGuard answers data within 10 s. So two datagrams or their answers must be lost in a row."""
+"""A quiet peer gets a ping at every check. So three pings or responses must be lost in a row."""
 NEW_PEER_CHECKS = 2  # The first endpoint of a new peer gets at least two attempts at a handshake.
 HOLD_SECONDS = 180.0
 NEW_PEER_HOLD_SECONDS = 30.0
@@ -81,7 +81,7 @@ class Candidates(Struct, frozen=True, kw_only=True):
 
 
 class Attempt(Struct, frozen=True, kw_only=True):
-    """Send a datagram to each of `probes`, and then leave the peer at `endpoint`."""
+    """Send a ping to each of `probes`, and then leave the peer at `endpoint`."""
 
     probes: tuple[Endpoint, ...] = ()
     endpoint: Endpoint
@@ -108,7 +108,7 @@ def next_attempt(
     """Return what to try at this check, or None to leave the peer's endpoint alone (P1)."""
     if track.is_silent:
         return _search(track, peer, candidates, now)
-    # A quiet peer first gets a datagram through its relay, which shows whether the relay works.
+    # A quiet peer first gets a ping through its relay, which shows whether the relay works.
     if track.is_relayed and track.heard_at and track.quiet_checks == 0:
         probes = _better_paths(track, candidates, now)
         return Attempt(probes=probes, endpoint=track.heard_at) if probes else None

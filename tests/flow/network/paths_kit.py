@@ -1,9 +1,13 @@
 """Meshes behind NAT routers, and the paths that their members have."""
 
+from ipaddress import IPv4Address
+
 from keel.mesh.reach.current_paths import current_paths
 from keel.mesh.reach.messages import PathKind
 from tests.flow.arranged import arranged
 from tests.flow.world import World
+
+NEW_ENDPOINT = "198.51.100.1:51820"
 
 
 @arranged
@@ -43,3 +47,13 @@ def sync_all(world):
     for name, node in world.net.nodes.items():
         if node.alive:
             world.sync(name)
+
+
+@arranged
+def all_have_moved(scratch):
+    """No member knows the new address of another. a is reachable at NEW_ENDPOINT."""
+    world = mesh_behind_nat(scratch, "masquerade")
+    sync_all(world)
+    for number, node in enumerate(world.net.nodes.values(), 1):
+        node.move(IPv4Address(f"198.51.100.{number}"))
+    return world

@@ -185,6 +185,40 @@ def test_a_check_changes_nothing_while_another_process_holds_the_lock(tmp_path):
     assert paths(world, "b", "c") == "through a"
 
 
+@pytest.mark.parametrize("event", ["a packet arrives", "the peer is removed", "the interface goes"])
+def test_a_check_changes_nothing_if_the_peer_changes_before_it_has_the_lock(public, event):
+    public.off("c", seconds=0)
+    public.find_paths("b")
+    node, key = public.net.nodes["b"], public.loaded("c").identity.wireguard.public
+    show = node.wireguard.show
+
+    def show_after_the_event(interface):
+        device(public, "b").peers[key].received += 1
+        if event == "the peer is removed":
+            node.wireguard.remove_peer(interface, key)
+        if event == "the interface goes":
+            node.wireguard.drop_interface(interface)
+        return show(interface)
+
+    node.wireguard.show = show_after_the_event
+    node.effects.done.clear()
+    public.path_finder("b").check()
+    assert endpoint_changes(public, "b") == []
+
+
+def test_a_probe_that_is_answered_at_once_is_not_undone(public):
+    public.net.cut("b", "c")
+    to_c = peer(public, "b", "c")
+
+    def respond_through_the_relay(address):
+        if address == to_c.wanted.allowed and relay_addresses.is_relayed(to_c.endpoint):
+            to_c.received += 1
+
+    public.net.nodes["b"].wireguard.on_ping = respond_through_the_relay
+    public.find_paths("b", seconds=4 * CHECK_SECONDS)
+    assert relay_addresses.is_relayed(to_c.endpoint)
+
+
 def test_a_check_without_the_interface_does_nothing(public):
     public.host("b").wireguard.drop_interface("keel0")
     public.find_paths("b")
