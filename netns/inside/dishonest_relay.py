@@ -3,7 +3,7 @@
 Arguments: the sender's and the receiver's overlay addresses, the receiver's address in the relay
 range, and the size of a WireGuard message that the sender is about to send.
 
-Prints "ready", and waits for that message. Then sends, from MARKED_PORT, a copy of the message and
+Prints "ready", and waits for that message. Then sends, from MARKED_PORTS, a copy of the message and
 copies with another counter or content. Also sends a datagram with the sender's source address, and
 finally one with the relay's own source address.
 """
@@ -14,7 +14,7 @@ import socket
 import sys
 
 PORT = 7777
-MARKED_PORT = 7778
+MARKED_PORTS = (7778, 7779, 7780)  # wireguard-go would merge datagrams from one port.
 WIREGUARD_PORT = 51820
 HEADERS = 28  # IPv4 and UDP.
 COUNTER_BYTE = 10  # A change here makes the message look newer than all earlier ones.
@@ -43,9 +43,9 @@ def flipped(message: bytes, place: int) -> bytes:
 def main(sender: str, receiver: str, receiver_ipv4: str, size: str) -> None:
     message = carried(int(size))
     newer = flipped(message, COUNTER_BYTE)
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as outer:
-        outer.bind(("", MARKED_PORT))
-        for forgery in (message, newer, flipped(newer, 100)):
+    for port, forgery in zip(MARKED_PORTS, (message, newer, flipped(message, 100)), strict=True):
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as outer:
+            outer.bind(("", port))
             outer.sendto(forgery, (receiver_ipv4, WIREGUARD_PORT))
     for source in (sender, "::"):
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as inner:

@@ -25,7 +25,6 @@ SECRET = "for-c-only"
 GREETING = "for-a-also"
 DATAGRAM_BYTES = 912
 MESSAGE_BYTES = 32 + 48 + DATAGRAM_BYTES  # WireGuard, IPv6 and UDP. This size needs no padding.
-FORGERIES = 3
 CAPTURE = "/run/keel0.pcap"
 
 
@@ -86,7 +85,8 @@ def cannot_forge(lab: Lab, report: Report, found: Tunnels) -> None:
     port = f"udp dport {dishonest_relay.PORT}"
     as_b = Counter(lab, C, "as_b", f"ip6 saddr {found.addresses[B]} {port}")
     as_a = Counter(lab, C, "as_a", f"ip6 saddr {found.addresses[A]} {port}")
-    offered = Counter(lab, C, "offered", f"udp sport {dishonest_relay.MARKED_PORT}")
+    marked = dishonest_relay.MARKED_PORTS
+    offered = Counter(lab, C, "offered", f"udp sport {min(marked)}-{max(marked)}")
     script = Path(dishonest_relay.__file__).read_text()
     arguments = [found.addresses[B], found.addresses[C], found.own_address(C), MESSAGE_BYTES]
     relay = lab.popen(A, ["python3", "-c", script, *map(str, arguments)])
@@ -96,7 +96,8 @@ def cannot_forge(lab: Lab, report: Report, found: Tunnels) -> None:
     errors = relay.communicate(timeout=SHORT_PATIENCE_SECONDS)[1]
     report.expect(relay.returncode == 0, f"a has sent its forgeries{errors}")
     lab.wait(lambda: as_a.packets() == 1, SHORT_PATIENCE_SECONDS, "a's last datagram to reach c")
-    report.expect(offered.packets() == FORGERIES, f"{FORGERIES} forged messages reached c")
+    forged = offered.packets()
+    report.expect(forged == len(marked), f"{forged} of {len(marked)} forged messages reached c")
     report.expect(found.uses(C, B, A), "c still reaches b through a")
     accepted = as_b.packets()
     report.expect(accepted == 1, f"c accepted {accepted} datagram from b, and b has sent one")
