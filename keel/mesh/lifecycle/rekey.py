@@ -27,6 +27,8 @@ Invariants:
      killed during a push, that sync ends the push on time. So the kill causes no election in etcd.
 """
 
+import math
+import textwrap
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
@@ -89,7 +91,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
             obstacle = _advance(host, spec, retry_now=number == 0)
             if obstacle is None:
                 break
-            host.console.waiting(f"Waiting: {obstacle.text}")
+            host.console.waiting(textwrap.shorten(f"Waiting: {obstacle.text}", width=80))
     value = Rotated(name=node.name, public_key=store.require(host).identity.wireguard.public)
     if obstacle is None:
         return Done(value=value, changed=("key/wireguard rotated",))
@@ -306,7 +308,9 @@ def _exchange(
     own = tuple(filter(None, (self_record.newest(node),)))
     first = RosterRequest(digest=roster.digest(node.roster), records=own)
     requests = dict.fromkeys(members, first)
-    while requests and not deadline.passed(host.clock):
+    for _ in range(math.ceil(seconds / PAUSE_SECONDS)):
+        if not requests or deadline.passed(host.clock):
+            break
         host.console.waiting(f"{activity} {short_list(requests)}")
         timeout = deadline.remaining(host.clock)
         replies = rpc.call_all(
