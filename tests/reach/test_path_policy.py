@@ -12,6 +12,7 @@ NOW = datetime(2026, 1, 1, 0, 5, tzinfo=UTC)
 IN_WINDOW = datetime(2026, 1, 1, 0, 10, 30, tzinfo=UTC)
 HOME, OTHER, SEEN, MANUAL = (Endpoint.parse(f"203.0.113.{number}:1") for number in range(1, 5))
 RELAY, SPARE, LOST = (Endpoint.parse(f"245.0.{number}.3:1") for number in (16, 32, 48))
+IPV6 = Endpoint.parse("[2001:db8::1]:1")
 ALL = Candidates(direct=(HOME, OTHER, SEEN), seen=(SEEN,), relayed=(RELAY, SPARE))
 NO_RELAY = Candidates(direct=(HOME, OTHER, SEEN), seen=(SEEN,))
 
@@ -125,3 +126,16 @@ def test_after_five_minutes_a_relayed_peer_is_probed_for_one_minute_in_ten():
 def test_a_relay_that_is_not_heard_directly_is_replaced_at_any_time():
     (attempt,) = attempts(Track(heard_at=LOST, relayed_checks=54), ALL, 1, is_heard=True)
     assert attempt == Attempt(probes=(RELAY,), endpoint=LOST)
+
+
+@cases(
+    "tracks, expected",
+    {
+        "IPv6 is in use": ([Track(heard_at=IPV6)], (IPV6,)),
+        "IPv6 was in use until a short outage": ([Track(heard_at=IPV6, quiet_checks=32)], (IPV6,)),
+        "the outage is long": ([Track(heard_at=IPV6, quiet_checks=33)], (HOME, IPV6)),
+        "a relay address does not count": ([Track(heard_at=RELAY), Track()], (HOME, IPV6)),
+    },
+)
+def test_the_ip_versions_that_are_in_use(tracks, expected):
+    assert path_policy.in_used_versions((HOME, IPV6), tracks) == expected

@@ -52,7 +52,7 @@ class PathFinder:
         if any(track.is_silent or track.is_relayed for track in self._tracks.values()):
             with contextlib.suppress(LockHeld), self._locked():
                 self._try_paths()
-        # A received packet restarts the timer for keepalives, so an idle peer may send none.
+        # Keepalives are not enough, because a peer that receives packets sends no keepalive.
         for address, peer in peers.items():
             if self._tracks[peer.key].quiet_checks:
                 self._host.wireguard.send_ping(address)
@@ -71,11 +71,14 @@ class PathFinder:
 
     def _publish(self) -> None:
         """Write the findings for the status if they have changed, and log changes of relays."""
-        tracks = self._tracks.items()
-        findings = Findings(
-            silent={key: track.received_bytes for key, track in tracks if track.is_silent},
-            relayed={key: t.heard_at for key, t in tracks if t.is_relayed and t.heard_at},
-        )
+        silent: dict[str, int] = {}
+        relayed: dict[str, Endpoint] = {}
+        for key, track in self._tracks.items():
+            if track.is_silent:
+                silent[key] = track.received_bytes
+            elif track.is_relayed and track.heard_at:
+                relayed[key] = track.heard_at
+        findings = Findings(silent=silent, relayed=relayed)
         if findings == self._findings:
             return
         store.save_hint(self._host, self._host.paths.path_findings, findings)
@@ -151,9 +154,8 @@ def _candidates(
     hints = hint_file.load(host)
     endpoints = direct_endpoints(host, node)
     numbers = relay_addresses.numbers(node.roster)
-    heard = {member: t.heard_at for member, t in tracks.items() if t.is_direct and t.heard_at}
+    heard = [member for member, track in tracks.items() if track.is_direct]
     relays = [member.key for member in heard if member.speaks(REACH)]
-    versions = {endpoint.host.version for endpoint in heard.values()}
     for member in tracks:
         if member in heard:
             continue
@@ -161,7 +163,7 @@ def _candidates(
         direct = endpoints[member.key]
         if device.backend is WgBackend.USERSPACE:
             # Some versions of wireguard-go lose packets while their peers use both IP versions.
-            direct = path_policy.in_families(direct, versions)
+            direct = path_policy.in_used_versions(direct, tracks.values())
         # A member that has reported hearing the member directly is the most promising relay.
         ranked = sorted(relays, key=lambda relay: (relay not in known.seen, numbers[relay]))
         addresses = (relay_addresses.through(numbers[key], numbers[member.key]) for key in ranked)

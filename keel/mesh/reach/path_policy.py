@@ -15,7 +15,7 @@ Invariants:
 (P3) A relayed peer keeps its relay between probes.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
 from msgspec import Struct
@@ -115,8 +115,15 @@ def next_attempt(
     return None
 
 
-def in_families(endpoints: Sequence[Endpoint], versions: Collection[int]) -> tuple[Endpoint, ...]:
-    """Return the endpoints of these IP versions, or all endpoints if there is no such endpoint."""
+def in_used_versions(
+    endpoints: Sequence[Endpoint], tracks: Iterable[Track]
+) -> tuple[Endpoint, ...]:
+    """Return the endpoints with an IP version over which a peer was recently heard directly.
+
+    Returns all endpoints if there is no such endpoint.
+    """
+    recent = (each.heard_at for each in tracks if each.quiet_checks * CHECK_SECONDS < HOLD_SECONDS)
+    versions = {source.host.version for source in recent if source and not is_relayed(source)}
     return tuple(each for each in endpoints if each.host.version in versions) or tuple(endpoints)
 
 
