@@ -1,5 +1,7 @@
 """Builds the Host from the real adapters."""
 
+from __future__ import annotations
+
 import os
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -54,7 +56,7 @@ def compose(
 
         return worker.answer(host, request)
 
-    def links() -> "Links":
+    def links() -> Links:
         from keel.system.links import NetlinkLinks
 
         return NetlinkLinks()
