@@ -5,7 +5,7 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 
 from keel.errors import Internal
-from keel.mesh.wireguard.firewall import relay_rules, relayed_rules, ruleset
+from keel.mesh.wireguard.firewall import relay_rules, relayed_rules, rules_without_relay, ruleset
 
 PREFIX = IPv6Network("fd01:2345:6789::/64")
 
@@ -61,10 +61,6 @@ table inet keel {
     iifname "keel0" meta nfproto ipv4 counter drop
     ip daddr 245.0.0.17 counter drop
   }
-  chain relayed_output {
-    type filter hook output priority filter - 10; policy accept;
-    ip daddr 245.0.0.0/8 meta length > 1480 counter drop
-  }
 }
 """
     )
@@ -81,6 +77,14 @@ table netdev keel {
     ip saddr 245.0.0.0/20 ip daddr 245.1.16.0/20 ip saddr set ip saddr | 0.1.16.0 \
 ip daddr set ip daddr & 255.0.15.255 counter fwd to "keel0"
   }
+  chain fragments {
+    type filter hook egress device "keel0" priority filter; policy accept;
+    ip frag-off & 0x3fff != 0 counter drop
+  }
 }
 """
     )
+
+
+def test_without_the_relay_s_table_a_circling_packet_is_dropped_by_its_size():
+    assert "ip daddr 245.0.0.0/8 meta length 1481-1555 counter drop\n" in rules_without_relay()

@@ -11,8 +11,8 @@ Invariants:
      relay address. That address is not reachable through any other interface.
 (F5) A relay sends a packet back into the mesh's interface only, and only if the packet comes from a
      member's own relay address. So it relays no packet that another relay has forwarded.
-(F6) A packet that circles between relays grows with every round, and is dropped before it would be
-     fragmented. Fragments would multiply.
+(F6) A packet that circles between relays grows with every round, and is dropped as soon as it needs
+     fragments. Fragments would multiply.
 """
 
 import re
@@ -62,10 +62,6 @@ table inet keel {{
     iifname "{interface}" meta nfproto ipv4 counter drop
     ip daddr {own} counter drop
   }}
-  chain relayed_output {{
-    type filter hook output priority filter - 10; policy accept;
-    ip daddr {network} meta length > {max_bytes} counter drop
-  }}
 }}
 """
 
@@ -78,8 +74,24 @@ table netdev keel {{
 ip saddr set ip saddr | {relay_bits} ip daddr set ip daddr & {other_bits} \
 counter fwd to "{interface}"
   }}
+  chain fragments {{
+    type filter hook egress device "{interface}" priority filter; policy accept;
+    ip frag-off & 0x3fff != 0 counter drop
+  }}
 }}
 """
+
+# This rule keeps (F6) without the table above. It drops only the sizes that a circling packet has
+# when it first becomes too large. A larger size is a batch of packets from wireguard-go.
+_LOOP_RULES = """\
+table inet keel {{
+  chain loops {{
+    type filter hook output priority filter - 10; policy accept;
+    ip daddr {network} meta length {smallest}-{largest} counter drop
+  }}
+}}
+"""
+_GROWTH_BYTES = 75  # in one round: the WireGuard, UDP and IPv4 headers, and WireGuard's padding
 
 
 def invite_range(prefix: IPv6Network) -> IPv6Network:
@@ -103,11 +115,7 @@ def relayed_rules(*, interface: str, number: int, port: int) -> str:
     """Return the rules for this node's own relayed packets. They follow the text of `ruleset`."""
     _check_name(interface)
     return _RELAYED_RULES.format(
-        interface=interface,
-        own=relay_addresses.own_address(number),
-        port=port,
-        network=RELAY_NETWORK,
-        max_bytes=RELAYED_PACKET,
+        interface=interface, own=relay_addresses.own_address(number), port=port
     )
 
 
@@ -121,6 +129,15 @@ def relay_rules(*, interface: str, number: int) -> str:
         relayed=relay_addresses.relay_network(number),
         relay_bits=IPv4Address(number << relay_addresses.NUMBER_BITS),
         other_bits=IPv4Address(int(RELAY_NETWORK.netmask) | int(members.hostmask)),
+    )
+
+
+def rules_without_relay() -> str:
+    """Return the rules that replace `relay_rules` on a kernel that rejects those."""
+    return _LOOP_RULES.format(
+        network=RELAY_NETWORK,
+        smallest=RELAYED_PACKET + 1,
+        largest=RELAYED_PACKET + _GROWTH_BYTES,
     )
 
 

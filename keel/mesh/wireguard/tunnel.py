@@ -86,11 +86,11 @@ def _load_firewall(host: Host, node: Node, device: WgDevice, *, number: int, por
     try:
         host.proc.run(("nft", "-f", "-"), stdin=(rules + relay).encode())
     except ProcFailed:
-        host.proc.run(("nft", "-f", "-"), stdin=rules.encode())
+        host.proc.run(("nft", "-f", "-"), stdin=(rules + firewall.rules_without_relay()).encode())
         if node.address not in device.addresses:  # Say this once, not in every sync.
             host.console.say(
                 "This node cannot be a relay for other members, because nftables has rejected the"
-                " relay's rule. The rule needs the kernel module nft_fwd_netdev."
+                " relay's rules. They need Linux 5.16 or later, and the module nft_fwd_netdev."
             )
 
 
