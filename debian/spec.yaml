@@ -9,5 +9,6 @@ network:
   wireguard:
     port: 51820
     # The addresses at which other members reach this node. If the list is empty, keel uses this
-    # host's global addresses. Behind NAT, set the public address, such as ["203.0.113.7:51820"].
+    # host's global addresses. If a public address is forwarded to this node, set that address,
+    # such as ["203.0.113.7:51820"].
     endpoints: []
