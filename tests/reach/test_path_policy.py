@@ -128,6 +128,19 @@ def test_a_relay_that_is_not_heard_directly_is_replaced_at_any_time():
     assert attempt == Attempt(probes=(RELAY,), endpoint=LOST)
 
 
+def test_a_working_relay_is_kept_if_the_members_have_different_ports():
+    source = Endpoint(host=RELAY.host, port=2)
+    track = Track(heard_at=source, relayed_checks=54)
+    assert attempts(track, ALL, 2, is_heard=True) == [None, None]
+
+
+def test_a_silent_peer_with_another_port_keeps_its_relay_and_probes_the_spare_first():
+    source = Endpoint(host=RELAY.host, port=2)
+    found = attempts(Track(heard_at=source, quiet_checks=3), ALL, 2, session=True)
+    assert endpoints(found) == [source, source]
+    assert [attempt.probes[-1] for attempt in found] == [SPARE, RELAY]
+
+
 @cases(
     "tracks, expected",
     {

@@ -137,7 +137,7 @@ def _search(
     turn = track.silent_checks
     direct = [each for each in candidates.direct if each != home]
     # If the last packet came through a relay, that relay may be what has failed.
-    relayed = sorted(candidates.relayed, key=lambda each: each == track.heard_at)
+    relayed = sorted(candidates.relayed, key=lambda each: _was_heard_through(track, [each]))
     if _has_session(peer, now):
         return Attempt(probes=(*_pick(direct, turn), *_pick(relayed, turn)), endpoint=home)
     hold_seconds = HOLD_SECONDS if track.heard_at else NEW_PEER_HOLD_SECONDS
@@ -156,7 +156,7 @@ def _search(
 def _home(track: Track, candidates: Candidates) -> Endpoint | None:
     """Return the endpoint at which a silent peer is most likely to be heard again."""
     last = track.heard_at
-    has_lost_relay = is_relayed(last) and last not in candidates.relayed
+    has_lost_relay = is_relayed(last) and not _was_heard_through(track, candidates.relayed)
     if has_lost_relay and candidates.relayed:
         last = None
     choices = (candidates.manual, last, *candidates.direct, *candidates.relayed)
@@ -167,7 +167,8 @@ def _better_paths(track: Track, candidates: Candidates, now: datetime) -> tuple[
     """Return the endpoints to probe for a relayed peer."""
     turn = track.relayed_checks - 1
     # A relay that is itself relayed carries only small packets.
-    relays = () if track.heard_at in candidates.relayed else _pick(candidates.relayed, turn)
+    has_direct_relay = _was_heard_through(track, candidates.relayed)
+    relays = () if has_direct_relay else _pick(candidates.relayed, turn)
     is_eager = track.relayed_checks * CHECK_SECONDS <= EAGER_SECONDS
     if not is_eager and now.timestamp() % PROBE_PERIOD_SECONDS >= PROBE_WINDOW_SECONDS:
         return relays
@@ -179,6 +180,15 @@ def _better_paths(track: Track, candidates: Candidates, now: datetime) -> tuple[
         return relays
     number, position = divmod(turn, len(rounds))
     return (*relays, *_pick(rounds[position], number))
+
+
+def _was_heard_through(track: Track, relayed: Iterable[Endpoint]) -> bool:
+    """Whether the peer's last packet came through one of these relays.
+
+    Only the addresses count. The packet has the peer's port, and a candidate has this node's port.
+    """
+    source = track.heard_at
+    return source is not None and any(each.host == source.host for each in relayed)
 
 
 def _has_session(peer: WgPeerState, now: datetime) -> bool:
