@@ -61,6 +61,7 @@ ORDINARY = {
     "USER": ("postgres",),
     "TIME": ("30m",),
     "ADDRESS:PORT": ("203.0.113.7:51820",),
+    "NAME=ADDRESS:PORT": ("b=203.0.113.2:51820",),
     "NODE|FILE": ("b", "new"),
     "FILE": ("passphrase", "export", "empty", "new"),
     "KEY": (age.recipient_of(b"ordinary"),),
