@@ -74,6 +74,10 @@ def find_paths(
             if not warned:
                 log.warning("Cannot search for paths to the members: %s", error.summary())
             warned = True
+        except Exception:  # A bug must not end this thread, which nothing would restart.
+            if not warned:
+                log.exception("Cannot search for paths to the members, because keel has a bug.")
+            warned = True
         else:
             warned = False
         serving.join(every)

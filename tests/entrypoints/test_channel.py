@@ -52,3 +52,21 @@ def test_paths_are_checked_while_the_channel_serves(caplog):
     assert failures == []
     assert len(caplog.messages) == 2
     assert caplog.messages[0].startswith("Cannot search for paths to the members: wg timed out")
+
+
+def test_the_search_for_paths_continues_after_a_bug(caplog):
+    done = threading.Event()
+    serving = threading.Thread(target=done.wait, daemon=True)
+    errors = [KeyError("one"), KeyError("two")]
+
+    def check():
+        if errors:
+            raise errors.pop()
+        done.set()
+        serving.join()
+
+    serving.start()
+    find_paths(serving, check, every=0.0)
+    assert done.is_set()
+    (record,) = caplog.records
+    assert record.exc_info[0] is KeyError

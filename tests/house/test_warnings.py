@@ -47,6 +47,7 @@ CAUSES = {
     "etcd-voters-apart": ("monitoring/test_status_paths", "two voters behind NAT never meet"),
     "etcd-waits": ("etcd/local/test_changed_by_hand", "a running etcd is masked"),
     "file-exposed": ("warnings_node", "chmod and chown of keel's directory"),
+    "firewall-saved": ("monitoring/test_status_paths", "the running rules are saved for the boot"),
     "hosts-outdated": ("node/test_hosts_file", "/etc/hosts is immutable"),
     "interface-changed": ("warnings_node", "ip link set down"),
     "interface-missing": ("warnings_node", "ip link delete"),

@@ -38,5 +38,8 @@ def topology(
     }
     own = current_paths(host, node, device)
     reports[node.key] = {key: path for key, path in own.items() if key not in down}
-    can_relay = frozenset(member.key for member in node.view.members if member.speaks(REACH))
-    return Topology(reports=reports, can_relay=can_relay)
+    current = frozenset(member.key for member in node.view.members if member.speaks(REACH))
+    unable = {member.key for member, answer in answers.items() if not answer.can_relay}
+    if host.files.exists(host.paths.cannot_relay):
+        unable.add(node.key)
+    return Topology(reports=reports, can_relay=current - unable)

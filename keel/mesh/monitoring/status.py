@@ -7,7 +7,7 @@ from functools import cache, partial
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import PeerError, Refused
+from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
@@ -36,6 +36,8 @@ from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
+
+MAX_FIREWALL_BYTES = 4 << 20  # A larger /etc/nftables.conf is not checked.
 
 
 class MemberReport(Struct, frozen=True, kw_only=True):
@@ -176,6 +178,8 @@ def _local_warnings(
         yield warn("sync-failed", detail=text, remedy=remedy)
     if problem := hosts_file.current_problem(host):
         yield warn("hosts-outdated", detail=problem)
+    if _has_saved_relay_table(host):
+        yield warn("firewall-saved")
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     if host.files.exists(host.paths.pending_join(node.mesh)):
@@ -188,6 +192,16 @@ def _local_warnings(
         yield warn("key-rotation-open", detail="the old key is still in use")
     if change is not None:
         yield warn("window-open", detail=_describe_pending(change))
+
+
+def _has_saved_relay_table(host: Host) -> bool:
+    """That table names an interface that does not exist yet when nftables.service starts."""
+    try:
+        rules = host.files.read_shared(host.paths.nftables_conf, max_bytes=MAX_FIREWALL_BYTES)
+    except KeelError:
+        return False
+    lines = (rules or b"").splitlines()
+    return any(line.split() == [b"table", b"netdev", b"keel", b"{"] for line in lines)
 
 
 def _describe_pending(change: pendingchange.PendingChange) -> str:

@@ -149,6 +149,12 @@ KINDS: Mapping[str, WarningKind] = {
         "the last `keel mesh sync` failed, so this node may miss new and removed members: {detail}",
         "run `keel mesh sync` to retry",
     ),
+    "firewall-saved": _warning(
+        "/etc/nftables.conf contains keel's table `netdev keel`. At the next boot, nftables may"
+        " reject the whole file, and this server would have no firewall",
+        "remove the tables `netdev keel` and `inet keel` from /etc/nftables.conf. keel loads its"
+        " tables itself",
+    ),
     "hosts-outdated": _warning(
         "keel cannot update the members' names in /etc/hosts: {detail}",
         "fix that problem, then run `keel mesh sync`. If keel must not change the file, set"

@@ -1,7 +1,7 @@
 """Reads /var/lib/keel/mesh/host-names.json: the last known addresses of endpoints with host names.
 
-keel.mesh.reach.host_names writes the file. The file survives a reboot, because the name server may
-not be reachable at first. A damaged file counts as empty.
+keel.mesh.reach.host_names_lookup writes the file. The file survives a reboot, because the name
+server may not be reachable at first. A damaged file counts as empty.
 """
 
 from collections.abc import Mapping, Sequence

@@ -47,6 +47,7 @@ class ReachAnswer(Struct, frozen=True, kw_only=True):
 
     paths: tuple[MemberPath, ...] = ()
     host_names: tuple[str, ...] = ()
+    can_relay: bool = True
 
     def __post_init__(self) -> None:
         check_length(self.paths, MAX_PATHS, "paths")

@@ -17,7 +17,11 @@ def answer(request: Request) -> ReachAnswer:
     spec = request.spec
     peers = host.wireguard.peers(spec.network.wireguard.interface)
     paths = paths_of_peers(host, request.node, peers)
-    return ReachAnswer(paths=tuple(paths.values()), host_names=spec.network.wireguard.host_names)
+    return ReachAnswer(
+        paths=tuple(paths.values()),
+        host_names=spec.network.wireguard.host_names,
+        can_relay=not host.files.exists(host.paths.cannot_relay),
+    )
 
 
 def ask(

@@ -87,11 +87,21 @@ def _load_firewall(host: Host, node: Node, device: WgDevice, *, number: int, por
         host.proc.run(("nft", "-f", "-"), stdin=(rules + relay).encode())
     except ProcFailed:
         host.proc.run(("nft", "-f", "-"), stdin=(rules + firewall.rules_without_relay()).encode())
-        if node.address not in device.addresses:  # Say this once, not in every sync.
-            host.console.say(
-                "This node cannot be a relay for other members, because nftables has rejected the"
-                " relay's rules. They need Linux 5.16 or later, and the module nft_fwd_netdev."
-            )
+        _note_cannot_relay(host)
+    else:
+        if host.files.exists(host.paths.cannot_relay):
+            host.files.remove(host.paths.cannot_relay)
+
+
+def _note_cannot_relay(host: Host) -> None:
+    """The fault tolerance must not count on this node as a relay. This is logged once per boot."""
+    if host.files.exists(host.paths.cannot_relay):
+        return
+    host.files.write(host.paths.cannot_relay, b"")
+    host.console.say(
+        "This node cannot be a relay for other members, because nftables has rejected the"
+        " relay's rules. They need Linux 5.16 or later, and the module nft_fwd_netdev."
+    )
 
 
 def remove_firewall(host: Host) -> None:

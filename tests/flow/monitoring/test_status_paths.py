@@ -10,6 +10,8 @@ from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.membership.records import VERSIONS
 from keel.mesh.monitoring import notify
 from keel.mesh.node import store
+from keel.mesh.wireguard import firewall
+from keel.ports import Completed
 from tests.flow.arranged import arranged, given
 from tests.flow.held import codes, says, status_json, warned
 from tests.flow.steady import expect
@@ -217,3 +219,32 @@ def test_a_mesh_without_a_public_address_says_so_when_no_member_responds(fresh):
     (down,) = warned(fresh)
     assert "cannot work where UDP is blocked. No member has published a public" in down["remedy"]
     assert "`keel mesh sync --at b=ADDRESS:PORT`" in down["remedy"]
+
+
+def test_a_member_whose_kernel_cannot_relay_is_no_spare_relay(tmp_path):
+    world = behind_nat(tmp_path)
+    world.admit("d", mode="cloud")
+    world.timers(seconds=0)
+    world.find_paths(seconds=60)
+    assert [tolerance for tolerance, _ in tolerances(world)] == [1, 1, 1]
+    answers = world.net.nodes["d"].proc.answers
+    working = answers.get(("nft",), b"")
+    answers["nft",] = lambda call: Completed(
+        returncode=int(b"fwd to" in call.stdin), stdout=b"", stderr=b""
+    )
+    world.sync("d")
+    assert [tolerance for tolerance, _ in tolerances(world)] == [0, 0, 0]
+    answers["nft",] = working
+    world.sync("d")
+    assert [tolerance for tolerance, _ in tolerances(world)] == [1, 1, 1]
+
+
+def test_keel_s_tables_in_the_saved_firewall_cause_a_warning(world):
+    saved = world.host("a").paths.nftables_conf
+    saved.write_text("flush ruleset\n# Do not save table netdev keel {\n")
+    assert "firewall-saved" not in codes(world, "a")
+    saved.write_text(firewall.relay_rules(interface="keel0", number=1))
+    assert "firewall-saved" in codes(world, "a")
+    saved.unlink()
+    saved.mkdir()
+    assert "firewall-saved" not in codes(world, "a")
