@@ -21,7 +21,7 @@ from tests.flow.arranged import given
 from tests.flow.growing import three_voters
 
 world = given(three_voters)
-WORDS = {"USER", "TIME", "FINGERPRINT", "PACKAGE"}
+WORDS = {"USER", "TIME", "FINGERPRINT", "PACKAGE", "INTERFACE", "ADDRESS:PORT", "NAME=ADDRESS:PORT"}
 """The metavars for which `read_word` is the right reader."""
 
 

@@ -14,7 +14,7 @@ from tests.flow.world import World
 world = fresh = given(World)
 """An empty world. Modules that need a prepared world define their own `world`."""
 
-MOST = 70
+MOST = 100
 """About half a second's worth of requests."""
 MARKED = frozenset({"lives", "slow", "long", "exhaustive"})
 

@@ -244,10 +244,11 @@ def test_no_test_is_skipped_or_patches_keel():
         assert not re.search(r"mock\.patch|monkeypatch\.setattr\((\"|')keel", text), path
 
 
-def test_only_three_modules_catch_every_exception():
+def test_only_four_modules_catch_every_exception():
     found = {name_of(path) for path in MODULES if "except Exception" in path.read_text()}
     assert found == {
         "keel.__main__",
+        "keel.entrypoints.channel",
         "keel.system.channel_server",
         "keel.mesh.reconcile.tend",
     }

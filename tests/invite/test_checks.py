@@ -201,8 +201,8 @@ def test_the_most_basic_of_several_defects_is_reported():
     faults = {
         "mesh": ("ff" * 16, "join-mesh"),
         "version": (2, "join-version"),
-        "name": ("alpha", "join-name"),
         "key": (OTHER, "join-key-removed"),
+        "name": ("alpha", "join-name"),
         "wireguard": (wg("inviter").public, "join-wireguard-key"),
         "endpoints": ((Endpoint(host=PREFIX[9], port=1),), "join-endpoint"),
         "time": (NOW.replace(year=1970), "join-clock"),

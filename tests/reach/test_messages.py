@@ -26,7 +26,11 @@ NAMES = (
 
 
 def test_an_answer_is_parsed_and_written_back_unchanged():
-    body = {"paths": [DIRECT, RELAYED], "host_names": ["home.example.org:51820"]}
+    body = {
+        "paths": [DIRECT, RELAYED],
+        "host_names": ["home.example.org:51820"],
+        "can_relay": False,
+    }
     assert codec.to_json(codec.from_json(ReachAnswer, body)) == body
 
 

@@ -162,7 +162,8 @@ def test_a_blocked_or_offline_voter_gives_one_warning(world):
     _, out, _ = typed(world, "b", "mesh status")
     assert "cannot check whether etcd is serving on that member (member-blocked)" in out
     assert "etcd-voter-silent" not in out
-    world.off("c", seconds=90)
+    world.off("c", seconds=0)
+    world.timers("a", seconds=90)
     _, out, _ = typed(world, "a", "mesh status")
     assert "Without this voter, the etcd cluster has no fault tolerance (member-down)" in out
     assert "etcd-voter-silent" not in out
