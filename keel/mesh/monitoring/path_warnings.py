@@ -6,7 +6,7 @@ from itertools import combinations
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import REACH
 from keel.mesh.monitoring.etcd_status import EtcdReport
-from keel.mesh.monitoring.status import MeshReport, fault_tolerance
+from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.reach.tolerance import LinkKind
 from keel.mesh.wireguard.wgconf import FULL_PACKET
@@ -106,8 +106,6 @@ def voters_apart(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
     if not pairs:
         return
     detail = ", or ".join(f"between {one.display} and {other.display}" for one, other in pairs)
-    if fault_tolerance(mesh, etcd).limited_by is not None:
-        detail += ". The etcd cluster tolerates fewer failures than its voters would allow"
     affected = {member for pair in pairs for member in pair}
     remedy = ""
     if outdated := [member.display for member in affected if not member.speaks(REACH)]:

@@ -12,11 +12,13 @@ from keel.mesh.monitoring import notify
 from keel.mesh.node import store
 from keel.mesh.wireguard import firewall
 from keel.ports import Completed
+from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.held import codes, says, status_json, warned
 from tests.flow.steady import expect
 from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on
+from tests.records import replace
 
 pytestmark = pytest.mark.lives
 
@@ -99,6 +101,19 @@ def test_a_relayed_path_lowers_the_fault_tolerance_on_every_member_without_a_war
     assert [document["paths"] for document in documents] == [paths] * 3
     expect("relaying", cli.collect_status(world.host("a")))
     expect("relayed", cli.collect_status(world.host("b")))
+
+
+@cases(
+    "names, sentence",
+    {
+        "two members": (("a", "b"), "writes can stop if a and b fail."),
+        "no member": ((), "there is no quorum in which all voters reach each other."),
+    },
+)
+def test_the_text_names_what_limits_the_fault_tolerance(world, names, sentence):
+    found = cli.collect_status(world.host("a"))
+    limited = replace(found, etcd=replace(found.etcd, fault_tolerance_limited_by=names))
+    assert f"The paths limit the fault tolerance: {sentence}" in cli.status_text(limited)
 
 
 def test_a_relay_address_is_never_shown(world):
