@@ -157,7 +157,7 @@ def test_env_without_a_certificate_names_the_command_that_issues_one(world):
 
 def test_a_blocked_or_offline_voter_gives_one_warning(world):
     formed(world)
-    world.sync("a")
+    typed(world, "a", "mesh status")  # samples the time of c's last packet
     typed(world, "b", "mesh remove c")
     _, out, _ = typed(world, "b", "mesh status")
     assert "cannot check whether etcd is serving on that member (member-blocked)" in out
@@ -244,6 +244,7 @@ def test_an_interrupted_leave_is_confirmed_with_the_former_name(world):
     assert typed(world, "b", "mesh leave --confirm b")[0] == 0
 
 
+@pytest.mark.lives
 def test_sync_names_the_members_that_it_reached(world):
     world.mesh("a", mode="cloud")
     alone = cli_sync.sync.run(world.host("a")).text

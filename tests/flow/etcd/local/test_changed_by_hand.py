@@ -166,6 +166,7 @@ def test_an_etcd_that_was_stopped_or_disabled_is_started_and_enabled_again(world
 
 
 @pytest.mark.parametrize("runtime", [False, True], ids=["permanently", "until the next boot"])
+@pytest.mark.lives
 def test_a_masked_etcd_stays_down_and_the_hint_says_how_to_start_it(world, runtime):
     unit = world.net.nodes["c"].units.unit(UNIT)
     world.net.nodes["c"].units.stop(UNIT)
@@ -203,6 +204,7 @@ def without_the_guard(world):
     return guard
 
 
+@pytest.mark.lives
 def test_an_etcd_that_was_started_without_the_guard_is_reported_and_not_restarted(world):
     guard = without_the_guard(world)
     (text,) = warning_texts(world, "c", "etcd-unguarded")
@@ -221,6 +223,7 @@ def test_an_etcd_that_was_started_without_the_guard_is_reported_and_not_restarte
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
 
 
+@pytest.mark.lives
 def test_a_changed_unit_is_reported_and_not_started(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
     unit.runs = UnitRuns(start="{ path=/opt/etcd ; argv[]=/opt/etcd ; }")

@@ -543,6 +543,7 @@ def test_a_ledger_of_any_size_is_handed_over_in_pieces(world):
     assert files.load_ledger(world.host("b")) == before
 
 
+@pytest.mark.lives
 def test_a_signer_that_was_already_removed_can_be_replaced(tmp_path):
     world = without_signer(tmp_path)
     replace(world, "b", world.host("a").paths.etcd, None)
