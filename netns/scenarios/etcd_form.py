@@ -36,6 +36,15 @@ A, B, C = EVERYONE
 FORM = ["keel", "mesh", "etcd", "form"]
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer")
 PASSES = ("keel-mesh-sync.service", "keel-mesh-etcd.service")
+NO_RELAY = """
+table netdev no_relay {
+  chain input {
+    type filter hook ingress device "keel0" priority filter - 10;
+    meta protocol ip drop
+  }
+}
+"""
+"""Keeps a member from relaying. Only relayed packets use IPv4 on the mesh's interface."""
 VOLATILE = ["/proc", "/sys", "/run", "/dev", "/tmp", "/var/log", "/var/tmp", "/var/cache"]
 
 
@@ -110,6 +119,7 @@ def measured(report: Report, checks: list[dict[str, Any]]) -> None:
 
 def two_apart(lab: Lab, report: Report) -> None:
     """a and b run `form` at once. They reach c, but not each other. Both must be refused."""
+    lab.exec(C, ["nft", "-f", "-"], input=NO_RELAY)
     for pair in ((A, B), (B, A)):
         lab.set_direction(*pair, Quality(cut=True))
     with ThreadPoolExecutor(2) as pool:
@@ -123,6 +133,7 @@ def two_apart(lab: Lab, report: Report) -> None:
     report.expect(held == [], "still no member has a root")
     for pair in ((A, B), (B, A)):
         lab.set_direction(*pair, STANDARD)
+    lab.exec(C, ["nft", "delete", "table", "netdev", "no_relay"])
     for name in EVERYONE:
         lab.wait(
             partial(sees_the_others, lab, name),
