@@ -144,7 +144,8 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
 
     keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
     keel also refuses on the signer, the member that issues etcd's certificates. Move that role
-    first with `keel mesh etcd signer move NAME`.
+    first with `keel mesh etcd signer move NAME`. And keel refuses on the only member that can relay
+    between two members behind NAT.
     """
     consent = quorum_policy.Override(**consents) if any(consents.values()) else None
     spec = spec_file.load(host)

@@ -10,8 +10,10 @@ Invariants:
      down, and the mesh's state is moved aside last. So an interrupted leave can be run again, and
      signs no second removal.
 (L3) Keys, state and etcd's data are moved aside, not deleted.
+(L4) The only possible relay of two members does not leave, unless the operator accepts that too.
 """
 
+from itertools import combinations
 from pathlib import Path
 
 from msgspec import Struct
@@ -26,6 +28,7 @@ from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import hosts_file, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.reach import path_status
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host
@@ -47,6 +50,7 @@ def leave(
     with joiner.locked(host):
         node = check_may_leave(host)
         _check_quorum(host, node, typed, consent)
+        _check_relayed_pairs(host, node, typed, consent)
         host.begin(_plan(host, spec, node))
         with store.between_passes(host):
             return _leave(host, spec)
@@ -124,6 +128,38 @@ def _check_quorum(host: Host, node: Node, typed: str | None, consent: Override |
     warnings = member_removal.check_removal(host, node, me, consent, command=quorum_policy.LEAVE)
     for warning in warnings:
         host.console.say(warning)
+
+
+def _check_relayed_pairs(
+    host: Host, node: Node, typed: str | None, consent: Override | None
+) -> None:
+    """L4. Two members without a path could not even learn of a new relay."""
+    pair = None if node.is_removed else _pair_without_other_relay(host, node)
+    if pair is None:
+        return
+    if consent is not None and consent.without_quorum:
+        if not host.dry_run:
+            removal_policy.require_typed_name(node.name, typed)
+        return
+    raise Refused(
+        "leave-only-relay",
+        f"cannot leave: {node.name} is the only member that can relay between"
+        f" {join_names(member.display for member in pair)}",
+        "first add a member with a public address, or forward a UDP port to one of those members."
+        " To leave anyway and cut them off from each other, add `--without-quorum --confirm"
+        f" {node.name}`",
+    )
+
+
+def _pair_without_other_relay(host: Host, node: Node) -> tuple[Member, Member] | None:
+    """Return two members that this node relays, and that no other member could relay."""
+    answers = path_status.ask(host, node, None)
+    topology = path_status.topology(host, node, None, answers, down=())
+    for one, other in combinations(answers, 2):
+        is_relayed_here = topology.link(one.key, other.key).relay == node.key
+        if is_relayed_here and topology.possible_relays(one.key, other.key) <= {node.key}:
+            return one, other
+    return None
 
 
 def _is_in_cluster(host: Host) -> bool:

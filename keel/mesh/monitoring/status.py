@@ -14,7 +14,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcd_status, liveness, liveness_file, path_status, recovery_status
+from keel.mesh.monitoring import etcd_status, liveness, liveness_file, recovery_status
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
@@ -30,7 +30,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
-from keel.mesh.reach import tolerance
+from keel.mesh.reach import path_status, tolerance
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.record_types import replace

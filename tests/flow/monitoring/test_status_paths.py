@@ -14,6 +14,7 @@ from keel.mesh.wireguard import firewall
 from keel.ports import Completed
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
+from tests.flow.commands import document, typed
 from tests.flow.held import codes, says, status_json, warned
 from tests.flow.steady import expect
 from tests.flow.world import World
@@ -263,3 +264,20 @@ def test_keel_s_tables_in_the_saved_firewall_cause_a_warning(world):
     saved.unlink()
     saved.mkdir()
     assert "firewall-saved" not in codes(world, "a")
+
+
+def test_the_only_relay_does_not_leave_until_another_member_can_relay(world):
+    assert typed(world, "a", "mesh etcd signer move b")[0] == 0
+    world.settle()
+    for option in ("--dry-run", "--yes"):
+        assert document(world, "a", f"mesh leave {option}")[1]["rule"] == "leave-only-relay"
+    assert typed(world, "a", "mesh leave --without-quorum --dry-run")[0] == 0
+    add_public_member(world)
+    assert typed(world, "a", "mesh leave --yes")[0] == 0
+
+
+def test_the_only_relay_leaves_with_the_options_of_the_hint(world):
+    assert typed(world, "a", "mesh etcd signer move b")[0] == 0
+    world.settle()
+    options = document(world, "a", "mesh leave --yes")[1]["remedy"].split("`")[1]
+    assert typed(world, "a", f"mesh leave {options}")[0] == 0

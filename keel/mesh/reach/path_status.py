@@ -1,4 +1,4 @@
-"""Collects the paths between the members, for the status. Read-only."""
+"""Collects the paths between the members, for the status and for `leave`. Read-only."""
 
 from collections.abc import Collection, Mapping
 
