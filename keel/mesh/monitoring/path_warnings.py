@@ -69,8 +69,8 @@ def ways_to_connect(mesh: MeshReport, name: str = "NAME") -> str:
     if not any(public(member.endpoints) for member in mesh.node.view.members):
         needs += ". No member has published a public address"
     return (
-        f"{needs}. If the addresses have changed, run `keel mesh sync --at {name}=ADDRESS:PORT`"
-        " with the new address of a reachable member"
+        f"{needs}. If a reachable member has a new address, run"
+        f" `keel mesh sync --at {name}=ADDRESS:PORT` on every other member"
     )
 
 

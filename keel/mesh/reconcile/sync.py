@@ -126,7 +126,7 @@ def _sync(
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:
         missing = tuple(errors[name].summary() for name in sorted(errors))
-        return Incomplete(value=synced, missing=missing, remedy=_remedy(reached))
+        return Incomplete(value=synced, missing=missing, remedy=_remedy(reached, manual))
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
@@ -139,7 +139,9 @@ def _resume_key_rotation(host: Host, spec: Spec) -> None:
         rekey.resume(host, spec)
 
 
-def _remedy(reached: Collection[str]) -> str:
+def _remedy(reached: Collection[str], manual: Collection[Member]) -> str:
+    if any(member.display in reached for member in manual):
+        return "run the same command on the members that did not respond. keel then finds them"
     remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
     if reached:
         return remedy

@@ -23,7 +23,9 @@ def test_the_same_command_on_every_member_restores_all_paths(world):
     status, _, errors = typed(world, "b", "mesh sync")
     assert status == Exit.INCOMPLETE
     assert "`keel mesh sync --at NAME=ADDRESS:PORT`" in errors[-1]
-    assert typed(world, "b", SYNC_AT)[1].startswith("Synchronized with a.")
+    _, output, errors = typed(world, "b", SYNC_AT)
+    assert output.startswith("Synchronized with a.")
+    assert "run the same command on the members that did not respond" in errors[-1]
     for name in "ca":
         typed(world, name, SYNC_AT)
     world.find_paths()
