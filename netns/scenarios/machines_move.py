@@ -3,8 +3,7 @@ help. After all members have moved at once, the command in the hint of status jo
 
 from __future__ import annotations
 
-import dataclasses
-import re
+import json
 from itertools import combinations
 
 from netns import etcdcluster, hints, mesh, tunnels
@@ -54,12 +53,21 @@ def all_move(lab: Lab, report: Report, found: Tunnels) -> None:
     for name in EVERYONE:
         lab.heal(name)
     report.note("all members have moved")
-    warnings = [hints.expect_raised(lab, report, name, "all-silent") for name in (B, C)]
+    warnings = [hints.expect_raised(lab, report, name, "member-down") for name in (B, C)]
     for warning in warnings:
-        filled = re.sub(r"--at \S+?`", f"--at {A}={lab.address(A)}:{WIREGUARD_PORT}`", warning.hint)
-        dataclasses.replace(warning, hint=filled).type("keel mesh sync --at")
+        type_hint(lab, report, warning)
     found.expect_all_pairs(report, EVERYONE)
     for warning in warnings:
         warning.expect_cleared()
     expect_direct(report, found)
     mesh.wait_until_whole(lab, EVERYONE)
+
+
+def type_hint(lab: Lab, report: Report, warning: hints.Raised) -> None:
+    """Give a member the new address of a. The sync is incomplete while the third member is lost."""
+    endpoint = f"{A}={lab.address(A)}:{WIREGUARD_PORT}"
+    command = warning.command("keel mesh sync --at").replace("NAME=ADDRESS:PORT", endpoint)
+    done = lab.exec(warning.name, [*command.split(), "--json"], check=False)
+    reached = json.loads(done.stdout).get("reached", [])
+    what = f"{warning.name}# {command}: exit status {done.returncode}, reached {reached}"
+    report.expect(A in reached, f"{what}\n{done.stderr}".strip())
