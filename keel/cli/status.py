@@ -25,6 +25,7 @@ from keel.mesh.monitoring.status_document import (
     summarize,
     to_json,
 )
+from keel.mesh.monitoring.verdict import verdict_text
 from keel.mesh.node import self_record, spec_file
 from keel.mesh.reach.tolerance import LinkKind
 from keel.ports import Host
@@ -104,6 +105,7 @@ def status_text(found: Status) -> str:
     node = found.node
     bound = "" if node.tcp_bound == "off" else f", TCP {node.tcp_bound}"
     parts = [
+        verdict_text(found.verdict),
         f"mesh {mesh.id} ({mesh.prefix}), roster {mesh.digest[:12]}\n"
         f"this node is {node.name or '<removed>'} at {node.address}, {node.mode}, WireGuard"
         f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}",

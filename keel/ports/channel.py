@@ -34,5 +34,9 @@ class Channel(Protocol):
     ) -> Mapping[IPv6Address, bytes | PeerError]:
         """Post to several members in parallel, with one timeout. Failures are returned."""
 
+    def round_trip_seconds(self, address: IPv6Address) -> float | None:
+        """Return the network's round trip to a member that has just responded, without the time
+        that the member took. Sends nothing. None if no connection to the member is open."""
+
     def close(self) -> None:
         """Close all connections. The next request opens a new one."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import select
 import socket
+import sys
 import threading
 from collections.abc import Mapping
 from functools import partial
@@ -22,6 +23,8 @@ KEEP_SECONDS = 15.0
 SILENCE_MILLISECONDS = 10_000
 """TCP_USER_TIMEOUT: the kernel closes a connection whose data stays unacknowledged for this long.
 The kernel's default is about 15 minutes."""
+MIN_RTT = slice(148, 152)
+"""The position of tcpi_min_rtt, in microseconds, in the kernel's `struct tcp_info`."""
 
 
 class HttpChannel:
@@ -91,6 +94,17 @@ class HttpChannel:
                 return error
 
         return in_parallel(ask, requests, meanwhile=meanwhile)
+
+    def round_trip_seconds(self, address: IPv6Address) -> float | None:
+        """Return the shortest round trip that the kernel has measured on the open connections."""
+        with self._lock:
+            sockets = [peer.sock for peer in self._peers.get(address, ()) if peer.sock]
+            infos = [
+                s.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, MIN_RTT.stop) for s in sockets
+            ]
+        times = [int.from_bytes(info[MIN_RTT], sys.byteorder) / 1e6 for info in infos]
+        # The field has its highest value while only retransmitted packets were acknowledged.
+        return min((time for time in times if 0 < time < CONNECT_SECONDS), default=None)
 
     def close(self) -> None:
         """Close all kept connections, for example because an address has changed."""

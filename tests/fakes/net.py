@@ -178,6 +178,9 @@ class FakeNet:
     def delay(self, one: str, other: str, one_way_seconds: float) -> None:
         self.one_way_seconds[one, other] = self.one_way_seconds[other, one] = one_way_seconds
 
+    def round_trip_seconds(self, near: FakeNode, far: FakeNode) -> float:
+        return 2 * self.one_way_seconds.get((near.name, far.name), self.default_one_way_seconds)
+
     def is_cut(self, one: str, other: str) -> bool:
         return frozenset((one, other)) in self._cuts
 
@@ -216,7 +219,7 @@ class FakeNet:
         self, session: _Session, address: IPv6Address, path: str, body: bytes
     ) -> tuple[bytes | PeerError, float]:
         near, far = session.near, session.far
-        back = 2 * self.one_way_seconds.get((near.name, far.name), self.default_one_way_seconds)
+        back = self.round_trip_seconds(near, far)
         if far.effects.dead:
             self._record(near.name, far.name, path, "unreachable")
             return _failed(address, "unreachable", "no answer", shut=True), CONNECT_SECONDS
@@ -411,6 +414,10 @@ class FakeChannel:
         if seconds > timeout_seconds:
             raise _failed(address, "timeout", "no answer in time")
         return result
+
+    def round_trip_seconds(self, address: IPv6Address) -> float | None:
+        far = self._net.owner_of(address)
+        return self._net.round_trip_seconds(self._node, far) if far else None
 
     def close(self) -> None:
         """Nothing is kept open here."""

@@ -49,6 +49,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
     clock_offset: timedelta | None
     heard: bool  # Packets from the member arrived during the ping.
     shut: bool  # The TCP connection to the member was neither accepted nor refused.
+    round_trip_seconds: float | None = None
     small_packets_only: bool = False
 
 
@@ -115,6 +116,7 @@ def collect(
         remote_time = broadcast.time_answered(answer)
         sample = samples.get(member.wireguard or "")
         silence = liveness.silent_seconds(sample, now=now)
+        round_trip = host.channel.round_trip_seconds(member.address) if remote_time else None
         return MemberReport(
             member=member,
             state=liveness.judge(sample, now=now, answered=remote_time is not None),
@@ -124,6 +126,7 @@ def collect(
             clock_offset=clock_skew.ahead_by(remote_time, started, ended) if remote_time else None,
             heard=peer is not None and peer.received_bytes > received_before,
             shut=isinstance(answer, PeerError) and answer.shut,
+            round_trip_seconds=round_trip,
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]

@@ -26,6 +26,7 @@ from keel.mesh.monitoring.path_warnings import relay_name
 from keel.mesh.monitoring.recovery_status import RecoverySummary
 from keel.mesh.monitoring.status import MemberReport, MeshReport, fault_tolerance
 from keel.mesh.monitoring.status_warnings import warnings
+from keel.mesh.monitoring.verdict import OverviewRow, Verdict, judge, overview
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.reach.relay_addresses import is_relayed
@@ -155,6 +156,8 @@ class Status(Struct, frozen=True, kw_only=True):
     """The result of `keel mesh status`."""
 
     schema: str = SCHEMA
+    verdict: Verdict
+    overview: tuple[OverviewRow, ...]
     mesh: MeshSummary
     node: NodeSummary = field(name="self")
     members: tuple[MemberRow, ...]
@@ -189,7 +192,10 @@ def summarize(
 ) -> Status:
     node = mesh.node
     shown_warnings = _without_implied(warnings(spec, mesh, etcd, now))
+    rows = overview(mesh, etcd)
     return Status(
+        verdict=judge(mesh, etcd, rows, shown_warnings),
+        overview=rows,
         mesh=MeshSummary(
             id=node.mesh, prefix=node.prefix.compressed, digest=roster.digest(node.roster)
         ),
