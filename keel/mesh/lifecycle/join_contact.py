@@ -123,7 +123,7 @@ def _remedy_inside_tunnel(*, shut: bool) -> str:
             "allow incoming traffic on the inviter's WireGuard interface, for example with"
             " `ufw allow in on keel0`, then run the same command again. WireGuard responded, so a"
             " firewall on the inviter probably drops the request. See docs/install.md for other"
-            " firewalls"
+            " firewalls. If the inviter has no firewall, run `keel mesh doctor` on both machines"
         )
     return (
         "run `keel mesh status` on the inviter to check that keel's services are running, and"

@@ -52,8 +52,9 @@ def remedy_for_no_member(mesh: MeshReport) -> str:
     if mesh.cut_off:
         name = "NAME"
         first = (
-            "no other member responds, so check this node's own network first. Then check that the"
-            " other members are running. A member behind NAT also appears down if its relay is down"
+            "no other member responds, so run `keel mesh doctor` to check this node's own network"
+            " first. Then check that the other members are running. A member behind NAT also"
+            " appears down if its relay is down"
         )
     else:
         name = mesh.members[0].member.display

@@ -13,7 +13,6 @@ from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import units
-from keel.ports import CHANNEL_PORT
 from keel.record_types import replace
 from keel.spec.model import Spec
 
@@ -102,7 +101,7 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWar
         found.append(warn("node-removed", detail=removed.summary(), remedy=removed.remedy()))
     found += _all_silent(mesh)
     for report in mesh.members:
-        found += _member_warnings(spec, mesh, report, now, local_remedy)
+        found += _member_warnings(mesh, report, now, local_remedy)
     found += _blocks(mesh)
     for clash in node.view.warnings:
         found.append(warn(clash.code, subject=node.name_of(clash.subject), detail=clash.text))
@@ -143,7 +142,7 @@ def _all_silent(mesh: MeshReport) -> Iterator[StatusWarning]:
 
 
 def _member_warnings(
-    spec: Spec, mesh: MeshReport, report: MemberReport, now: datetime, local_remedy: str
+    mesh: MeshReport, report: MemberReport, now: datetime, local_remedy: str
 ) -> Iterator[StatusWarning]:
     """`local_remedy` is set if the fault is probably on this node."""
     name = report.member.display
@@ -157,7 +156,7 @@ def _member_warnings(
     elif report.small_packets_only:
         yield path_warnings.small_packets_only(mesh, report.member)
     elif report.state is Liveness.SUSPECT:
-        remedy = local_remedy or (_remedy_for_no_answer(spec, report, now) if report.heard else "")
+        remedy = local_remedy or (_remedy_for_no_answer(report, now) if report.heard else "")
         yield warn("member-suspect", subject=name, detail=_describe_silence(report), remedy=remedy)
     offset = report.clock_offset
     if offset is not None and abs(offset) >= CLOCK_LIMIT:
@@ -189,28 +188,25 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def _remedy_for_no_answer(spec: Spec, report: MemberReport, now: datetime) -> str:
+def _remedy_for_no_answer(report: MemberReport, now: datetime) -> str:
     """Return the remedy for a member whose packets arrive, but which does not respond.
 
-    If there is no recent handshake, those packets are only failed attempts at a handshake.
+    If there is no recent handshake, those packets are only failed attempts at a handshake. A
+    routing rule on this node has the same signs as a firewall on the member, so neither is blamed.
     """
     name = report.member.display
+    doctor = f"Run `keel mesh doctor` on this node and on {name} to check routes and firewalls"
     handshake = report.peer.latest_handshake if report.peer else None
     if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
         return (
-            f"packets from {name} arrive, but the WireGuard handshake does not complete. The"
-            f" packets of this node probably do not reach {name}. Check the routers and firewalls"
-            f" on the way, and run `keel mesh status` on {name}"
+            f"packets from {name} arrive, but the WireGuard handshake does not complete. {doctor}."
+            " If that shows no cause, check the routers and firewalls between the two machines"
         )
     if report.shut:
-        return (
-            f"a firewall on {name} probably drops traffic from the mesh. With ufw, run `ufw allow"
-            f" in on {spec.network.wireguard.interface}` on {name}. For other firewalls, see"
-            " docs/install.md"
-        )
+        return f"packets from {name} arrive, but no connection to {name} opens. {doctor}"
     return (
         f"run `keel mesh status` again in 30 seconds, on this node and on {name}. If the warning"
-        f" remains, check that no firewall blocks TCP port {CHANNEL_PORT} inside the mesh"
+        " remains, run `keel mesh doctor` on both"
     )
 
 

@@ -68,12 +68,12 @@ def test_a_failed_sync_is_reported_until_the_next_sync_succeeds(world):
     assert codes(world, "a") == []
 
 
-def test_a_firewall_on_a_member_is_named_with_the_command_that_opens_it(world):
+def test_a_member_that_accepts_no_connection_is_not_blamed_and_doctor_is_named(world):
     world.net.shut.add("b")
     (told,) = warnings(world, "a")
     assert told.code == "member-suspect"
-    assert told.remedy.startswith("a firewall on b probably drops")
-    assert "`ufw allow in on keel0` on b" in told.remedy
+    assert told.remedy.startswith("packets from b arrive, but no connection to b opens")
+    assert "`keel mesh doctor` on this node and on b" in told.remedy
 
 
 def test_no_firewall_is_blamed_on_a_member_that_was_just_switched_off(world):
