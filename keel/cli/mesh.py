@@ -1,4 +1,4 @@
-"""The commands `keel mesh create|join|leave|up|doctor|log`."""
+"""The commands `keel mesh create|join|leave|up|log`."""
 
 import sys
 from typing import Any
@@ -17,7 +17,7 @@ from keel.mesh.lifecycle import (
 )
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring import command_log
-from keel.mesh.node import clock_check, self_record, spec_file, store
+from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.ports import Host
 from keel.record_types import fields_of
@@ -187,53 +187,6 @@ def up(host: Host) -> Report:
 
 def _node_fields(node: store.Node) -> dict[str, Any]:
     return {"mesh": node.mesh, "prefix": node.prefix.compressed, "address": node.address}
-
-
-@changes(
-    "keel mesh doctor",
-    flag("--accept-clock", "accept this node's clock as correct, even if it has gone back"),
-    read_only=lambda options: not options["accept_clock"],
-)
-def doctor(host: Host, *, accept_clock: bool) -> Report:
-    """Check this node's clock.
-
-    The command compares the clock with the times that the other members last reported, and with the
-    latest time that this node has seen. It also shows whether NTP is synchronized.
-
-    While the clock appears to be wrong, this node creates no invites, does not issue, renew or
-    revoke certificates, and starts no etcd cluster.
-    """
-    store.require(host)
-    accepted = clock_check.accept_clock(host) if accept_clock else None
-    verdict = clock_check.judge_clock(host)
-    seen = clock_check.load_highest_time(host)
-    why, remedy = clock_check.explain_clock(host)
-    now = codec.time_text(host.clock.now())
-    synchronized = host.machine.clock_synchronized()
-    highest = codec.time_text(seen.time) if seen else None
-    lines = [
-        f"Clock: {why or 'no problem found'}",
-        f"Current time: {now}",
-        f"Latest confirmed time: {highest or '<none>'}",
-        f"Members compared: {verdict.heard}, with a different time: {verdict.differ}",
-        f"Synchronized by NTP: {'yes' if synchronized else 'no'}",
-    ]
-    changed = []
-    if accepted:
-        lines.insert(0, f"Accepted {codec.time_text(accepted)} as the correct time.")
-        changed.append(f"clock {codec.time_text(accepted)} accepted")
-    clock = {
-        "right": not verdict.off,
-        "now": now,
-        "highest": highest,
-        "heard": verdict.heard,
-        "differ": verdict.differ,
-        "synchronized": synchronized,
-        "why": why or None,
-        "remedy": remedy or None,
-    }
-    notes = [f"hint: {remedy}"] if remedy else ()
-    return report("keel.doctor/1", "\n".join(lines), clock=clock, changed=changed, notes=notes)
 
 
 @reads("keel mesh log")

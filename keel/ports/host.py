@@ -23,7 +23,7 @@ from keel.ports.units import Units
 from keel.ports.wireguard import WireGuard
 from keel.types import Nonce
 
-if TYPE_CHECKING:  # Only `keel mesh adopt` needs the module.
+if TYPE_CHECKING:  # Only `keel mesh adopt` and `keel mesh doctor` need the module.
     from keel.ports.links import Links
 
 T = TypeVar("T")

@@ -12,6 +12,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
+MAIN_TABLE = 254
+
 
 class Link(Struct, frozen=True, kw_only=True):
     """A network interface. `routes` has the destinations of its routes in all routing tables."""
@@ -24,12 +26,28 @@ class Link(Struct, frozen=True, kw_only=True):
     routes: tuple[IPv4Network | IPv6Network, ...]
 
 
+class Rule(Struct, frozen=True, kw_only=True):
+    """A routing rule. `text` has the syntax of `ip rule`, without the priority."""
+
+    priority: int
+    destination: IPv4Network | IPv6Network
+    table: int | None  # None if the rule rejects the packet.
+    text: str
+
+
 class Links(Protocol):
     def link(self, name: str) -> Link | None:
         """The interface, or None if it does not exist."""
 
     def interface_for(self, address: IPv4Address | IPv6Address) -> str | None:
         """The interface through which a packet to the address leaves, or None without a route."""
+
+    def table_for(self, address: IPv6Address) -> int | None:
+        """The routing table that has the chosen route to the address, or None without a route."""
+
+    def rules(self) -> tuple[Rule, ...]:
+        """The routing rules by priority, except those that select only special packets, for
+        example by their source or their mark."""
 
     def udp_ports(self) -> frozenset[int]:
         """The local UDP ports that are in use."""

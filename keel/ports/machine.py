@@ -20,6 +20,15 @@ class Machine(Protocol):
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
         """The remote addresses of the open SSH connections."""
 
+    def firewall_rules(self) -> str:
+        """The output of `nft list ruleset`. It includes the rules of iptables-nft and ufw."""
+
+    def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
+        """The address, the program and the process ID of each IPv6 socket on this TCP port."""
+
+    def proxy_variables(self) -> Mapping[str, Mapping[str, str]]:
+        """The variables that end in `_proxy`, in any case, by the place where they are set."""
+
     def clock_synchronized(self) -> bool:
         """Whether NTP has synchronized the clock. False if that is unknown."""
 

@@ -1,7 +1,7 @@
 """Reads interfaces, addresses and routes from the kernel, with pyroute2.
 
-pyroute2 is slow to import, so only `keel mesh adopt` loads this module. The module uses only calls
-that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
+pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module. The
+module uses only calls that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
 """
 
 import socket
@@ -12,10 +12,17 @@ from typing import Any
 
 from pyroute2 import IPRoute, NetlinkError
 
-from keel.ports.links import Link
+from keel.ports.links import Link, Rule
 
 IFF_UP = 1
 RTN_UNICAST = 1  # The other types of route are for local, broadcast and multicast addresses.
+FR_ACT_TO_TBL = 1
+FIB_RULE_INVERT = 2
+_REJECTIONS = {6: "blackhole", 7: "unreachable", 8: "prohibit"}
+_SELECTORS = (
+    *("FRA_SRC", "FRA_FWMARK", "FRA_IIFNAME", "FRA_OIFNAME", "FRA_UID_RANGE", "FRA_L3MDEV"),
+    *("FRA_IP_PROTO", "FRA_SPORT_RANGE", "FRA_DPORT_RANGE"),
+)
 _DEFAULT_ROUTE = {socket.AF_INET: "0.0.0.0", socket.AF_INET6: "::"}  # noqa: S104  # not a bind
 
 
@@ -53,6 +60,21 @@ class NetlinkLinks:
             return socket.if_indextoname(route.get_attr("RTA_OIF"))
         return None
 
+    def table_for(self, address: IPv6Address) -> int | None:
+        with IPRoute() as kernel, suppress(NetlinkError):
+            route, *_ = kernel.route("get", dst=str(address))
+            return int(route.get_attr("RTA_TABLE"))
+        return None
+
+    def rules(self) -> tuple[Rule, ...]:
+        messages = []
+        with IPRoute() as kernel:
+            for family in _DEFAULT_ROUTE:
+                with suppress(NetlinkError):  # The kernel has no policy routing for this family.
+                    messages += kernel.get_rules(family=family)
+        rules = filter(None, map(general_rule, messages))
+        return tuple(sorted(rules, key=lambda rule: rule.priority))
+
     def udp_ports(self) -> frozenset[int]:
         """Read /proc, which also lists the sockets of the kernel's WireGuard."""
         lines = [
@@ -74,3 +96,31 @@ def destination(route: Any) -> str:
     """Return a route's destination as ADDRESS/LENGTH. A default route has no RTA_DST."""
     address = route.get_attr("RTA_DST") or _DEFAULT_ROUTE[route["family"]]
     return f"{address}/{route['dst_len']}"
+
+
+def general_rule(message: Any) -> Rule | None:
+    """Return the rule if it applies to an ordinary packet that this machine sends.
+
+    Such a packet has no mark, so wg-quick's rule `not fwmark MARK` applies.
+    """
+    selectors = {name for name in _SELECTORS if message.get_attr(name)}
+    if message.get_attr("FRA_IIFNAME") == "lo":  # This stands for the machine's own packets.
+        selectors.remove("FRA_IIFNAME")
+    is_inverted = bool(message["flags"] & FIB_RULE_INVERT)
+    if selectors != ({"FRA_FWMARK"} if is_inverted else set()):
+        return None
+    address = message.get_attr("FRA_DST") or _DEFAULT_ROUTE[message["family"]]
+    network = ip_network(f"{address}/{message['dst_len']}", strict=False)
+    words = [f"not fwmark {message.get_attr('FRA_FWMARK'):#x}" if is_inverted else "from all"]
+    if network.prefixlen:
+        words.append(f"to {network}")
+    table = None
+    if message["action"] == FR_ACT_TO_TBL:
+        table = message.get_attr("FRA_TABLE")
+        words.append(f"lookup {table}")
+    elif message["action"] in _REJECTIONS:
+        words.append(_REJECTIONS[message["action"]])
+    else:
+        return None
+    priority = message.get_attr("FRA_PRIORITY") or 0
+    return Rule(priority=priority, destination=network, table=table, text=" ".join(words))

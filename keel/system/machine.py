@@ -92,6 +92,30 @@ class LinuxMachine:
         listed = self._proc.run(["ss", "-H", "-t", "-n", "-p", "state", "established"]).stdout
         return remote_addresses(listed.decode("utf-8", "replace"), program="sshd")
 
+    def firewall_rules(self) -> str:
+        """Leave out the counters and the elements of named sets, which can be very many."""
+        argv = ["nft", "--stateless", "--terse", "list", "ruleset"]
+        return self._proc.run(argv).stdout.decode("utf-8", "replace")
+
+    def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
+        listed = self._proc.run(["ss", "-H", "-6", "-l", "-t", "-n", "-p", f"sport = :{port}"])
+        pattern = rf'(?:\*|\[([0-9a-f:.]+)\])\S*:{port} .*\(\("(.*?)",pid=(\d+)'
+        sockets = re.findall(pattern, listed.stdout.decode("utf-8", "replace"))
+        return tuple((IPv6Address(host or "::"), name, int(pid)) for host, name, pid in sockets)
+
+    def proxy_variables(self) -> Mapping[str, Mapping[str, str]]:
+        """sudo removes the variables from this process, so their usual sources are read too."""
+        logins = b""
+        with contextlib.suppress(OSError):
+            logins = (self._root / "etc/environment").read_bytes()
+        services = self._proc.run(["systemctl", "show-environment"], check=False).stdout
+        own = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
+        return {
+            "/etc/environment": _proxy_assignments(logins),
+            "systemd's environment": _proxy_assignments(services),
+            "this shell": own,
+        }
+
     def clock_synchronized(self) -> bool:
         """Query systemd, because keel's units are not allowed to call adjtimex."""
         argv = ["timedatectl", "show", "--property=NTPSynchronized", "--value"]
@@ -213,6 +237,12 @@ class LinuxMachine:
         caller reads the value back."""
         with contextlib.suppress(OSError):
             (self._sysctl / setting.name).write_text(f"{value}\n")
+
+
+def _proxy_assignments(lines: bytes) -> dict[str, str]:
+    """Parse lines of the form NAME=VALUE. systemd quotes a value as $'VALUE'."""
+    pattern = r"""(?im)^[ \t]*(?:export )?(\w+_proxy)=(?:\$?'|")?([^'"\n]*)"""
+    return dict(re.findall(pattern, lines.decode("utf-8", "replace")))
 
 
 def _changed_at(path: Path) -> int:

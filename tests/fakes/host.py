@@ -88,7 +88,7 @@ class FakeNode:
         self.units.after = clock.after
         self.installation = FakeInstallation(self.effects)
         self.machine = FakeMachine(self.effects, name, (Endpoint(host=inside, port=1),))
-        self.links = FakeLinks()
+        self.links = FakeLinks(self.wireguard.devices)
         self.console = RecordingConsole()
         self.locks = CountedLocks(self.effects, self.clock, self.console)
         self.etcd_at: EtcdAt = _no_etcd

@@ -253,6 +253,9 @@ class FakeMachine:
     """The version of etcd-server in apt's indexes."""
     apt_fails: bool = False
     apt_queries: int = 0
+    firewall: str = "table inet keel {\n}\n"
+    listening: dict[int, tuple[IPv6Address, str, int]] = field(default_factory=dict)
+    proxies: dict[str, dict[str, str]] = field(default_factory=dict)
 
     def hostname(self) -> str:
         return self.name
@@ -265,6 +268,15 @@ class FakeMachine:
 
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
         return self.sessions
+
+    def firewall_rules(self) -> str:
+        return self.firewall
+
+    def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
+        return (self.listening[port],) if port in self.listening else ()
+
+    def proxy_variables(self) -> dict[str, dict[str, str]]:
+        return self.proxies
 
     def clock_synchronized(self) -> bool:
         return self.ntp

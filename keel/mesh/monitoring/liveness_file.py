@@ -18,5 +18,6 @@ def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]
     """Sample the counters and save them. `answers` has each member's latest reply or error."""
     answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
     samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
-    store.save_hint(host, host.paths.liveness, samples)
+    if not host.dry_run:
+        store.save_hint(host, host.paths.liveness, samples)
     return samples

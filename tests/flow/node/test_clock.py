@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.cli import mesh
+from keel.cli import doctor
 from keel.errors import Refused
 from keel.mesh.etcd.ca import enrol, signing
 from keel.mesh.etcd.local import service as local_etcd
@@ -188,12 +188,12 @@ def test_doctor_reports_a_wrong_clock_unless_it_is_accepted(alone, accept):
     node = alone.net.nodes["a"]
     node.machine.ntp = False
     node.clock.wrong_by = -YEAR
-    report = mesh.doctor.run(alone.host("a"), accept_clock=accept)
+    report = doctor.doctor.run(alone.host("a"), check=False, accept_clock=accept)
     document: dict[str, dict[str, object]] = report.document  # type: ignore[assignment]
     assert document["clock"]["right"] is accept
-    assert ("Clock: no problem found" in report.text) is accept
+    assert ("(clock-wrong)" in report.text) is not accept
     assert ("Accepted" in report.text) is accept
-    assert bool(report.notes) is not accept
+    assert ("`keel mesh doctor --accept-clock`" in report.text) is not accept
 
 
 # --- flows that check the clock before they issue a certificate

@@ -145,6 +145,12 @@ def load(host: Host) -> Copies:
     return host.load(Copies, host.paths.snapshot_copies) or Copies()
 
 
+def last_attempts(host: Host, wanted: Backup) -> dict[str, Copied | None]:
+    """Return the last attempt for each destination, or None if there has been no attempt."""
+    attempts = {last.place: last for last in load(host).places}
+    return {place: attempts.get(place) for place in map(_label, wanted.copies)}
+
+
 def _last_tries(wanted: Backup, copied: Copies) -> list[Copied]:
     places = set(map(_label, wanted.copies))
     return [last for last in copied.places if last.place in places]

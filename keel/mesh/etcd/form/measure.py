@@ -3,6 +3,7 @@
 import statistics
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv6Address
+from pathlib import Path
 
 from keel import VERSION, codec
 from keel.errors import PeerError
@@ -85,13 +86,18 @@ def measure(host: Host, spec: Spec, peers: Iterable[IPv6Address]) -> Measured:
 
 def check_disk(host: Host) -> DiskCheck:
     """Measure the disk. This runs in the worker, which may read etcd's directories."""
-    data = host.paths.etcd_data.parent
-    directory = data if host.files.exists(data) else host.paths.mesh
+    directory = data_directory(host)
     return DiskCheck(
         foreign=_foreign(host),
         free_bytes=host.machine.free_bytes(directory),
         sync_seconds=host.machine.sync_seconds(directory),
     )
+
+
+def data_directory(host: Host) -> Path:
+    """Return the directory for etcd's data, or else an existing directory near it."""
+    data = host.paths.etcd_data.parent
+    return next(path for path in (data, host.paths.mesh, *data.parents) if host.files.exists(path))
 
 
 def answer(request: Request) -> Measured:

@@ -112,17 +112,24 @@ def _check_member(member: Examined) -> Iterator[Check]:
     offset = "this node" if ahead is None else f"{ahead:+.0f} s"
     yield judge("clock", offset, abs(ahead or 0) < CLOCK_SECONDS)
     yield judge("mtu", str(report.mtu or "<none>"), (report.mtu or 0) >= MIN_MTU)
-    yield judge("disk-free", f"{report.free_bytes >> 20} MiB", report.free_bytes >= FREE_BYTES)
-    if (sync := report.sync_seconds) is None:
-        yield judge("disk-sync", "<unknown>", None)
-    else:
-        yield judge("disk-sync", f"{sync * 1000:.1f} ms", sync <= SYNC_SECONDS)
+    yield check_free(member.name, report.free_bytes)
+    yield check_sync(member.name, report.sync_seconds)
     etcd = parse_version(report.etcd or "")
     least = parse_version(LEAST_ETCD)
     same_series = etcd[:2] == least[:2]
     yield judge("etcd-version", report.etcd or "<none>", etcd >= least and same_series)
     foreign = report.foreign
     yield judge("foreign-etcd", foreign.value, foreign not in FOREIGN, FOREIGN.get(foreign, ""))
+
+
+def check_free(name: str, free_bytes: int) -> Check:
+    return _judge([name], "disk-free", f"{free_bytes >> 20} MiB", free_bytes >= FREE_BYTES)
+
+
+def check_sync(name: str, seconds: float | None) -> Check:
+    if seconds is None:
+        return _judge([name], "disk-sync", "<unknown>", None)
+    return _judge([name], "disk-sync", f"{seconds * 1000:.1f} ms", seconds <= SYNC_SECONDS)
 
 
 def _check_path(source: str, target: str, link: Link) -> list[Check]:

@@ -1,0 +1,312 @@
+"""Observes this machine and the mesh through the ports, and passes the facts to the checks.
+
+Invariants:
+(D1) The examination changes nothing. The disk is measured with an unnamed file.
+(D2) The examination sends packets only to members of the mesh, and none before a join.
+(D3) An error in one check becomes a finding, and the other checks still run.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import cached_property
+
+from msgspec import Struct
+
+from keel import codec
+from keel.errors import KeelError, PortTaken
+from keel.mesh.channel.worker_api import DiskCheck
+from keel.mesh.doctor import (
+    findings,
+    firewall_check,
+    machine_checks,
+    reach_checks,
+    recovery_checks,
+    route_check,
+)
+from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.machine_checks import ClockFacts, Listener
+from keel.mesh.doctor.reach_checks import Nat, NatKind
+from keel.mesh.doctor.route_check import Address, Network, Route, Routes
+from keel.mesh.etcd.backup import copies
+from keel.mesh.etcd.form import measure
+from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.monitoring import status, status_warnings
+from keel.mesh.monitoring.etcd_status import EtcdReport
+from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.status import MeshReport
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
+from keel.mesh.node import clock_check, self_record, spec_file, store, units
+from keel.mesh.node.store import Node
+from keel.mesh.reach import reach_exchange
+from keel.mesh.reach.endpoints import direct_endpoints
+from keel.mesh.reach.relay_addresses import is_relayed
+from keel.ports import CHANNEL_PORT, Host, WgDevice
+from keel.record_types import replace
+from keel.spec.model import Spec
+from keel.types import LOCALHOST, RELAY_NETWORK, Endpoint
+from keel.unit_names import ETCD_UNIT
+
+TUNNEL_KINDS = ("wireguard", "tun")
+
+
+class Diagnosis(Struct, frozen=True, kw_only=True):
+    in_mesh: bool
+    clock: ClockFacts
+    nat: Nat
+    checks: tuple[Check, ...]
+
+
+def examine(host: Host) -> Diagnosis:
+    """Run all checks. Before a join, run those that concern only this machine."""
+    host = replace(host, dry_run=True)  # The status then saves no samples (D1).
+    return _Examination(host, store.load(host)).run()
+
+
+class _Examination:
+    def __init__(self, host: Host, node: Node | None) -> None:
+        self.host = host
+        self.node = node
+        self.spec = Spec()
+        self.device: WgDevice | None = None
+        self.mesh: MeshReport | None = None
+        self.warnings: list[StatusWarning] = []
+        self.nat = Nat(kind=NatKind.UNKNOWN, seen={})
+        self.checks: dict[Topic, Check] = {}
+
+    def run(self) -> Diagnosis:
+        clock = self._clock_facts()
+        self.checks[Topic.CLOCK] = machine_checks.clock(clock)
+        self._run(Topic.SETUP, self._setup)
+        etcd = self._collect_status() if self.node else None
+        self._run(Topic.ROUTES, self._routes)
+        self._run(Topic.FIREWALL, self._firewall)
+        self._run(Topic.DISK, self._disk)
+        self._run(Topic.UNITS, self._units)
+        self._run(Topic.PROXY, self._proxy)
+        if self.runs_etcd:
+            self._run(Topic.FOREIGN_ETCD, self._foreign_etcd)
+        if self.mesh and etcd and not self.mesh.removed:
+            self._check_mesh(self.mesh, etcd)
+        checks = findings.combine(self.checks.values(), self._remaining_warnings())
+        return Diagnosis(in_mesh=self.node is not None, clock=clock, nat=self.nat, checks=checks)
+
+    def _run(self, topic: Topic, check: Callable[[], Check]) -> None:
+        try:
+            self.checks[topic] = check()
+        except KeelError as error:  # D3
+            self.checks[topic] = findings.of_error(topic, error)
+
+    def _remaining_warnings(self) -> list[StatusWarning]:
+        """Leave out the warnings that a finding already covers."""
+        codes = {finding.code for check in self.checks.values() for finding in check.findings}
+        if "recovery-key-missing" in codes:
+            codes.add("signer-unexported")
+        if "udp-silent" in codes:
+            codes |= {"member-down", "member-suspect"}
+        if self.mesh and self.mesh.removed:
+            return [warning for warning in self.warnings if warning.code == "node-removed"]
+        return [warning for warning in self.warnings if warning.code not in codes]
+
+    @cached_property
+    def runs_etcd(self) -> bool:
+        return self_record.is_capable(self.host, self.spec)
+
+    @cached_property
+    def etcd_disk(self) -> DiskCheck:
+        return measure.check_disk(self.host)
+
+    def _clock_facts(self) -> ClockFacts:
+        host = self.host
+        verdict = clock_check.judge_clock(host)
+        seen = clock_check.load_highest_time(host)
+        why, remedy = (
+            clock_check.explain_clock(host) if self.node else (verdict.why, verdict.remedy)
+        )
+        return ClockFacts(
+            right=not verdict.off,
+            now=codec.time_text(host.clock.now()),
+            highest=codec.time_text(seen.time) if seen else None,
+            heard=verdict.heard,
+            differ=verdict.differ,
+            synchronized=host.machine.clock_synchronized(),
+            why=why or None,
+            remedy=remedy or None,
+        )
+
+    def _setup(self) -> Check:
+        """Load the spec and the interface for the other checks."""
+        self.spec = spec_file.load(self.host)
+        wanted = self.spec.network.wireguard
+        self.device = self.host.wireguard.show(wanted.interface)
+        if self.device is not None:
+            detail = f"{wanted.interface} ({self.device.backend}) on UDP port {self.device.port}"
+            return Check(Topic.SETUP, detail)
+        if wanted.port not in self.host.links().udp_ports():
+            return Check(Topic.SETUP, f"the spec is valid, and UDP port {wanted.port} is free")
+        error = PortTaken(wanted.port)
+        finding = Finding(
+            code=error.code,
+            text=error.summary(),
+            evidence=(f"a socket has the port, and {wanted.interface} does not exist",),
+            remedy=f"{error.remedy()}. If the port belongs to a wg0, see docs/adopt.md",
+        )
+        return Check(Topic.SETUP, SEE_BELOW, (finding,))
+
+    def _collect_status(self) -> EtcdReport | None:
+        if self.checks[Topic.SETUP].detail == findings.FAILED:
+            return None  # The status would fail with the same error.
+        host = self.host
+        host.console.waiting("Checking the other members")
+        try:
+            self.mesh, etcd = status.collect_all(State(host, self.node, self.spec))
+        except KeelError as error:
+            self.checks[Topic.STATUS] = findings.of_error(Topic.STATUS, error)
+            return None
+        self.warnings += status_warnings.warnings(self.spec, self.mesh, etcd, host.clock.now())
+        others = sum(findings.topic_of(warning) is Topic.STATUS for warning in self.warnings)
+        detail = SEE_BELOW if others else "no other warning"
+        self.checks[Topic.STATUS] = Check(Topic.STATUS, detail)
+        return etcd
+
+    def _routes(self) -> Check:
+        links = self.host.links()
+        node = self.node
+        if node is None or self.device is None:
+            table = links.table_for(route_check.ALL_MESHES[-1])
+            return route_check.check_before_join(links.rules(), table)
+
+        def routes_to(addresses: Iterable[Address]) -> list[Route]:
+            unique = dict.fromkeys(addresses)
+            return [Route(address=one, interface=links.interface_for(one)) for one in unique]
+
+        members = [member.address for member in store.others(node)]
+        inside: dict[Network, list[Route]] = {
+            node.prefix: routes_to([*members, node.prefix[1]]),
+            RELAY_NETWORK: routes_to([RELAY_NETWORK[-2]]),
+        }
+        endpoints = direct_endpoints(self.host, node)
+        silent = {}
+        working: set[str | None] = set()
+        for report in self.mesh.members if self.mesh else ():
+            endpoint = report.peer.endpoint if report.peer else None
+            if report.state is not Liveness.UP:
+                hosts = (each.host for each in endpoints[report.member.key])
+                silent[report.member.display] = routes_to(hosts)
+            else:
+                working.add(links.interface_for(endpoint.host) if endpoint else None)
+        used = {route.interface for routes in silent.values() for route in routes} - working
+        return route_check.check_member(
+            Routes(
+                interface=self.device.name,
+                rules=links.rules(),
+                inside=inside,
+                silent=silent,
+                tunnels=[name for name in used if name and self._is_other_tunnel(name)],
+                any_responds=bool(working),
+            )
+        )
+
+    def _is_other_tunnel(self, interface: str) -> bool:
+        """keel runs over a tunnel on purpose if this node publishes its address in that tunnel."""
+        link = self.host.links().link(interface)
+        if link is None or link.kind not in TUNNEL_KINDS:
+            return False
+        own = {endpoint.host for endpoint in self_record.own_endpoints(self.host, self.spec)}
+        return own.isdisjoint(address.ip for address in link.addresses)
+
+    def _firewall(self) -> Check:
+        wanted = self.spec.network.wireguard
+        peers = [peer.endpoint for peer in self.device.peers] if self.device else []
+        direct = [endpoint for endpoint in peers if endpoint and not is_relayed(endpoint)]
+        endpoints = direct or self_record.own_endpoints(self.host, self.spec)
+        needs = firewall_check.Needs(
+            interface=wanted.interface,
+            udp_port=wanted.port,
+            versions={endpoint.host.version for endpoint in endpoints},
+            peer_ports={endpoint.port for endpoint in endpoints},
+            tcp_ports=(CLIENT_PORT, PEER_PORT, CHANNEL_PORT) if self.runs_etcd else (CHANNEL_PORT,),
+            has_own_table=self.node is not None and self.device is not None,
+        )
+        return firewall_check.check(self.host.machine.firewall_rules(), needs)
+
+    def _disk(self) -> Check:
+        host = self.host
+        state = next(path for path in host.paths.mesh.parents if host.files.exists(path))
+        etcd = self.etcd_disk if self.runs_etcd else None
+        free_bytes = host.machine.free_bytes(state)
+        return machine_checks.disk(state, free_bytes, measure.data_directory(host), etcd)
+
+    def _units(self) -> Check:
+        """On a member the status has the findings. Before a join, only a mask is a problem."""
+        own = self.mesh.units if self.mesh else units.inspect_units(self.host)
+        if self.mesh:
+            is_faulty = own.wrong or not own.listens
+            return Check(Topic.UNITS, SEE_BELOW if is_faulty else "keel's units are running")
+        masked = [unit for unit, why in own.wrong.items() if why == units.MASKED]
+        found = (
+            Finding(
+                code="unit-idle",
+                text=warn("unit-idle", subject=unit, detail=units.MASKED).text,
+                evidence=(f"systemd reports the unit as {own.states[unit].enabled}",),
+                remedy=units.unmask_hint(unit, own.states[unit]),
+            )
+            for unit in masked
+        )
+        return Check(Topic.UNITS, SEE_BELOW if masked else "no unit is masked", tuple(found))
+
+    def _proxy(self) -> Check:
+        prefix = self.node.prefix if self.node else None
+        return machine_checks.proxy(self.host.machine.proxy_variables(), prefix)
+
+    def _foreign_etcd(self) -> Check:
+        own = (LOCALHOST, self.node.address) if self.node else (LOCALHOST,)
+        listeners = [
+            Listener(address=address, port=port, program=program, pid=pid)
+            for port in (CLIENT_PORT, PEER_PORT)
+            for address, program, pid in self.host.machine.listeners(port)
+            if address.is_unspecified or address in own
+        ]
+        etcd_pid = self.host.units.state(ETCD_UNIT).main_pid
+        foreign = [listener for listener in listeners if listener.pid != etcd_pid]
+        return machine_checks.foreign_etcd(self.etcd_disk.foreign, foreign)
+
+    def _check_mesh(self, mesh: MeshReport, etcd: EtcdReport) -> None:
+        self.checks[Topic.RECOVERY_KEY] = recovery_checks.recovery_key(mesh.recovery)
+        if etcd.in_cluster:
+            self._run(Topic.COPIES, lambda: self._copies(mesh))
+        if not mesh.members:
+            return
+        silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
+        has_cause = any(self.checks[topic].findings for topic in (Topic.ROUTES, Topic.FIREWALL))
+        now = self.host.clock.now()
+        self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, has_local_cause=has_cause)
+        self.checks[Topic.PACKET_SIZE] = reach_checks.packet_size(mesh)
+        self._run(Topic.NAT, lambda: self._nat(mesh, etcd))
+
+    def _nat(self, mesh: MeshReport, etcd: EtcdReport) -> Check:
+        wanted = self.spec.network.wireguard
+        up = [report.member for report in mesh.members if report.state is Liveness.UP]
+        seen = self._seen_at(mesh.node, up)
+        links = self.host.links()
+        # The kernel routes each of the machine's own addresses to the loopback, even a tunnel's.
+        own = [at.host for at in seen.values() if links.interface_for(at.host) == "lo"]
+        own += [at.host for at in self.host.machine.underlay_endpoints(wanted.port)]
+        self.nat = reach_checks.classify(seen, own, wanted.port)
+        is_limited = status.fault_tolerance(mesh, etcd).limited_by is not None
+        published = () if wanted.host_names else wanted.endpoints
+        return reach_checks.nat(self.nat, mesh, published, limits_tolerance=is_limited)
+
+    def _seen_at(self, node: Node, members: list[Member]) -> dict[str, Endpoint]:
+        """Ask the members from which endpoint they receive this node's packets."""
+        return {
+            member.display: path.endpoint
+            for member, answer in reach_exchange.ask(self.host, node, members).items()
+            for path in answer.paths
+            if path.member == node.key and path.endpoint
+        }
+
+    def _copies(self, mesh: MeshReport) -> Check:
+        if attempts := copies.last_attempts(self.host, self.spec.backup):
+            return recovery_checks.own_copies(attempts, self.host.clock.now())
+        return recovery_checks.copies_elsewhere([report.member for report in mesh.members])

@@ -1,0 +1,99 @@
+"""The results of the checks, and their order. Pure."""
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from msgspec import Struct
+
+from keel.errors import KeelError, Refused
+from keel.mesh.monitoring.warning_catalog import StatusWarning
+
+FAILED = "the check failed"
+SEE_BELOW = "see below"
+
+
+class Topic(StrEnum):
+    """The checks, in the order of the output. A cause comes before the faults that it can cause."""
+
+    SETUP = "setup"
+    ROUTES = "routes"
+    FIREWALL = "firewall"
+    CLOCK = "clock"
+    DISK = "disk"
+    FOREIGN_ETCD = "foreign-etcd"
+    UNITS = "units"
+    UDP = "udp"
+    PACKET_SIZE = "packet-size"
+    STATUS = "status"
+    NAT = "nat"
+    PROXY = "proxy"
+    RECOVERY_KEY = "recovery-key"
+    COPIES = "copies"
+
+
+_WARNINGS = {
+    Topic.SETUP: (
+        *("node-removed", "spec-invalid", "clone", "wireguard-key-twice"),
+        *("interface-missing", "interface-changed"),
+    ),
+    Topic.FIREWALL: ("firewall-saved",),
+    Topic.CLOCK: ("clock-off",),
+    Topic.UNITS: ("unit-idle", "channel-down"),
+    Topic.UDP: ("member-down", "member-suspect", "all-silent"),
+    Topic.PACKET_SIZE: ("path-mtu",),
+    Topic.RECOVERY_KEY: ("recovery-outdated", "signer-unexported"),
+    Topic.COPIES: ("copies-ended", "snapshot-not-copied", "snapshot-copy-unencrypted"),
+}
+"""The warnings of `keel mesh status` that belong to a check. All others belong to STATUS."""
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """A problem. `text` and `evidence` have only what was observed, and never a guess."""
+
+    code: str
+    text: str
+    evidence: tuple[str, ...]
+    remedy: str
+
+
+class Check(Struct, frozen=True):
+    """`detail` summarizes the observations in a few words, whether or not there is a finding."""
+
+    topic: Topic
+    detail: str
+    findings: tuple[Finding, ...] = ()
+
+
+def topic_of(warning: StatusWarning) -> Topic:
+    topics = (topic for topic, codes in _WARNINGS.items() if warning.code in codes)
+    return next(topics, Topic.STATUS)
+
+
+def of_warning(warning: StatusWarning) -> Finding:
+    """The text of a warning already has the measured values."""
+    kind = "critical warning" if warning.severity == "critical" else "warning"
+    evidence = f"`keel mesh status` shows this {kind}"
+    return Finding(
+        code=warning.code, text=warning.text, evidence=(evidence,), remedy=warning.remedy
+    )
+
+
+def of_error(topic: Topic, error: KeelError) -> Check:
+    """Turn an error into a finding, so that the other checks still run."""
+    finding = Finding(
+        code=error.rule if isinstance(error, Refused) else error.code,
+        text=error.summary(),
+        evidence=(f"this error stopped the check {topic}",),
+        remedy=error.remedy(),
+    )
+    return Check(topic, FAILED, (finding,))
+
+
+def combine(checks: Iterable[Check], warnings: Iterable[StatusWarning]) -> tuple[Check, ...]:
+    """Sort the checks, and append each warning to the findings of its check."""
+    by_topic = {check.topic: check for check in checks}
+    for warning in warnings:
+        topic = topic_of(warning)
+        check = by_topic.get(topic, Check(topic, SEE_BELOW))
+        by_topic[topic] = Check(topic, check.detail, (*check.findings, of_warning(warning)))
+    return tuple(by_topic[topic] for topic in Topic if topic in by_topic)

@@ -1,0 +1,175 @@
+"""Judges this machine's clock, disk, proxy variables and other etcd servers. Pure."""
+
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv6Address, IPv6Network
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.mesh.channel.worker_api import DiskCheck
+from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.etcd.form import preflight
+from keel.mesh.membership.members import join_names
+from keel.ports.local_etcd import ForeignEtcd
+from keel.types import NAME_DOMAIN
+
+STATE_BYTES = 16 << 20  # keel's own state is small, even with a large roster.
+PROXIES = ("all_proxy", "http_proxy", "https_proxy")
+_FOREIGN = {
+    ForeignEtcd.STRAY: "/var/lib/etcd/default has etcd data that keel did not create",
+    ForeignEtcd.DATA: "/var/lib/keel-etcd has etcd data without keel's marker",
+    ForeignEtcd.RUNNING: "etcd.service runs without keel's configuration",
+}
+
+
+class ClockFacts(Struct, frozen=True, kw_only=True):
+    """The field `clock` of `keel mesh doctor --json`."""
+
+    right: bool
+    now: str
+    highest: str | None
+    heard: int
+    differ: int
+    synchronized: bool
+    why: str | None
+    remedy: str | None
+
+
+class Listener(Struct, frozen=True, kw_only=True):
+    """A process other than etcd.service that has an address and port on which etcd must listen."""
+
+    address: IPv6Address
+    port: int
+    program: str
+    pid: int
+
+
+def clock(facts: ClockFacts) -> Check:
+    ntp = "synchronized by NTP" if facts.synchronized else "not synchronized by NTP"
+    detail = f"{facts.now}, {ntp}"
+    if facts.why is None:
+        return Check(Topic.CLOCK, detail)
+    finding = Finding(
+        code="clock-unconfirmed" if facts.right else "clock-wrong",
+        text=facts.why,
+        evidence=(
+            f"the clock shows {facts.now}, and is {ntp}",
+            f"latest confirmed time: {facts.highest or '<none>'}",
+            f"members compared: {facts.heard}, with a different time: {facts.differ}",
+        ),
+        remedy=facts.remedy or "",
+    )
+    return Check(Topic.CLOCK, detail, (finding,))
+
+
+def disk(state: Path, state_free: int, data: Path, etcd: DiskCheck | None) -> Check:
+    """`etcd` has the measurements of the directory `data`, or is None if this node runs no etcd."""
+    findings = []
+    if state_free < STATE_BYTES:
+        findings.append(_disk_full(state, state_free, STATE_BYTES, "keel's state"))
+    if etcd is None:
+        return Check(Topic.DISK, f"{state_free >> 20} MiB free", tuple(findings))
+    free = preflight.check_free("this node", etcd.free_bytes)
+    sync = preflight.check_sync("this node", etcd.sync_seconds)
+    if free.remedy:
+        findings.append(_disk_full(data, etcd.free_bytes, preflight.FREE_BYTES, "etcd"))
+    if sync.remedy:
+        limit = f"{preflight.SYNC_SECONDS * 1000:.0f} ms"
+        findings.append(
+            Finding(
+                code="disk-slow",
+                text="the disk is too slow for etcd",
+                evidence=(f"a small durable write in {data} takes {sync.value}, limit {limit}",),
+                remedy=f"run `vmstat 1 5` to see whether the disk is busy. Then {sync.remedy}",
+            )
+        )
+    return Check(Topic.DISK, f"{free.value} free, sync time {sync.value}", tuple(findings))
+
+
+def _disk_full(directory: Path, free_bytes: int, least_bytes: int, user: str) -> Finding:
+    return Finding(
+        code="disk-space",
+        text=f"the disk has too little free space for {user}",
+        evidence=(f"{directory} has {free_bytes >> 20} MiB free",),
+        remedy=(
+            f"run `df -h {directory}` to find the file system, and free at least"
+            f" {least_bytes >> 20} MiB on it"
+        ),
+    )
+
+
+def foreign_etcd(foreign: ForeignEtcd, listeners: Sequence[Listener]) -> Check:
+    findings = []
+    if step := preflight.FOREIGN.get(foreign):
+        findings.append(
+            Finding(
+                code="etcd-foreign",
+                text="this node has an etcd that keel does not manage",
+                evidence=(_FOREIGN[foreign],),
+                remedy=f"run `systemctl status etcd`. If that etcd is not needed, {step}",
+            )
+        )
+    if listeners:
+        findings.append(
+            Finding(
+                code="etcd-port-taken",
+                text="another program listens on a port that keel's etcd needs",
+                evidence=tuple(
+                    f"{one.program} (process {one.pid}) listens on [{one.address}]:{one.port}"
+                    for one in listeners
+                ),
+                remedy=(
+                    f"run `systemctl status {listeners[0].pid}` to find the program's unit. Stop"
+                    " the program, or make it listen only on other addresses"
+                ),
+            )
+        )
+    return Check(Topic.FOREIGN_ETCD, SEE_BELOW if findings else "none", tuple(findings))
+
+
+def proxy(places: Mapping[str, Mapping[str, str]], prefix: IPv6Network | None) -> Check:
+    """A proxy's URL can have a password, so no value is shown. `prefix` is None before a join."""
+    evidence = []
+    missing: dict[str, None] = {}
+    is_set = False
+    for place, variables in places.items():
+        names = [name for name, value in variables.items() if value and name.lower() in PROXIES]
+        is_set |= bool(names)
+        if names and (lacking := list(_not_exempt(variables, prefix))):
+            missing |= dict.fromkeys(lacking)
+            evidence.append(
+                f"{place} sets {join_names(names)}, and no_proxy lacks {join_names(lacking)}"
+            )
+    if not evidence:
+        return Check(Topic.PROXY, "no_proxy exempts the mesh" if is_set else "no proxy is set")
+    finding = Finding(
+        code="proxy-set",
+        text=(
+            "programs that use the proxy variables send their requests for the mesh to the proxy."
+            " keel and etcd ignore these variables"
+        ),
+        evidence=tuple(evidence),
+        remedy=(
+            f'in a shell, run `export no_proxy="$no_proxy,{",".join(missing)}"`. Add the same'
+            " entries to no_proxy and NO_PROXY wherever the proxy is set"
+        ),
+    )
+    return Check(Topic.PROXY, "a proxy is set", (finding,))
+
+
+def _not_exempt(variables: Mapping[str, str], prefix: IPv6Network | None) -> Iterator[str]:
+    lists = (value for name, value in variables.items() if name.lower() == "no_proxy")
+    entries = {entry.strip() for value in lists for entry in value.split(",")}
+    if "*" in entries:
+        return
+    if not entries & {NAME_DOMAIN, f".{NAME_DOMAIN}"}:
+        yield f".{NAME_DOMAIN}"
+    if prefix is not None and not any(_contains(entry, prefix) for entry in entries):
+        yield str(prefix)
+
+
+def _contains(entry: str, prefix: IPv6Network) -> bool:
+    with contextlib.suppress(ValueError):
+        return prefix.subnet_of(IPv6Network(entry, strict=False))
+    return False

@@ -1,0 +1,170 @@
+"""Follows the first packet of a connection through the output of `nft list ruleset`. Pure.
+
+Invariants:
+(N1) A packet counts as dropped only if no unknown condition could change that. So a rule with an
+     unknown condition is assumed to match if it can accept the packet, and not to match otherwise.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+MAX_DEPTH = 16  # The kernel allows no deeper jumps.
+
+_FAMILIES = {4: ("ip", "inet"), 6: ("ip6", "inet")}
+_VALUES = r"(?P<negated>!= )?(?P<values>\{[^}]*\}|\S+)"
+_CONDITION = re.compile(
+    r"\b(?P<key>[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol"
+    rf"|ip6 nexthdr|(?:tcp|udp|th) [sd]port) (?!vmap |set ){_VALUES}"
+)
+_HEADER = re.compile(r"(?<!\S)(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
+_NO_EFFECT = re.compile(
+    r'\bcomment ".*"|\bcounter\b|\blog\b(?: prefix ".*?")?(?: (?:level|flags|group) \S+)*'
+)
+_VERDICT = re.compile(r"(?<!\S)(accept|drop|reject|return|queue|(?:jump|goto) \S+)(?: with .*)?$")
+_HOOK = re.compile(r"type filter hook (\w+) .*policy (\w+);")
+
+
+class Packet(Struct, frozen=True, kw_only=True):
+    """An `interface` of None is an unknown interface that is not in `not_interfaces`."""
+
+    hook: str
+    version: int
+    protocol: str
+    port: int
+    source_port: int | None = None
+    interface: str | None = None
+    not_interfaces: tuple[str, ...] = ()
+
+
+class Table(Struct, frozen=True):
+    family: str
+    name: str
+    chains: dict[str, list[str]]
+
+
+class Drop(Struct, frozen=True):
+    """The place at which a packet is dropped. `rule` may be the chain's policy."""
+
+    table: Table
+    chain: str
+    rule: str
+
+
+def parse(text: str) -> tuple[Table, ...]:
+    """nft indents a chain with one tab, and a rule with two tabs."""
+    tables: list[Table] = []
+    rules: list[str] = []
+    for line in text.splitlines():
+        if table := re.match(r"table (\S+) (\S+) \{", line):
+            tables.append(Table(table[1], table[2], {}))
+        elif chain := re.match(r"\tchain (\S+) \{", line):
+            rules = tables[-1].chains.setdefault(chain[1], [])
+        elif line.startswith("\t\t"):
+            rules.append(line.strip())
+        elif line.strip() == "}":
+            rules = []  # The lines of a set or a map are not rules.
+    return tuple(tables)
+
+
+def find_drop(tables: Sequence[Table], packet: Packet) -> Drop | None:
+    """Every base chain sees the packet, so an accept in one chain does not overrule another."""
+    for table in tables:
+        if table.family not in _FAMILIES[packet.version]:
+            continue
+        for chain, policy in _base_chains(table, packet.hook):
+            verdict = _follow(table, chain, packet, MAX_DEPTH)
+            if isinstance(verdict, Drop):
+                return verdict
+            if verdict is None and policy == "drop":
+                return Drop(table, chain, "policy drop")
+    return None
+
+
+def _base_chains(table: Table, hook: str) -> Iterator[tuple[str, str]]:
+    for chain, rules in table.chains.items():
+        for match in filter(None, map(_HOOK.match, rules)):
+            if match[1] == hook:
+                yield chain, match[2]
+
+
+def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool | None:
+    """Return the drop, True if the packet may be accepted, or None if the chain returns."""
+    may_have_returned = False
+    for rule in table.chains.get(chain, ()):
+        text = _NO_EFFECT.sub("", rule).strip()
+        verdict = _VERDICT.search(text)
+        matches = _matches(text[: verdict.start()] if verdict else text, packet)
+        if matches is False:
+            continue
+        if _is_opaque(text) or not depth:
+            return True
+        action, _, target = verdict[1].partition(" ") if verdict else ("", "", "")
+        result = _follow(table, target, packet, depth - 1) if target else None
+        if action in ("accept", "queue") or result is True:
+            return True
+        if action in ("drop", "reject"):
+            result = Drop(table, chain, rule)
+        if matches and result:
+            return None if may_have_returned else result
+        if matches and action in ("return", "goto"):
+            return None
+        may_have_returned |= action in ("return", "goto")
+    return None
+
+
+def _is_opaque(text: str) -> bool:
+    """Whether the rule has verdicts that this module cannot follow."""
+    if re.fullmatch(r"ct state vmap \{[^}]*\}", text):
+        return bool(re.search(r"\bnew\b", text))
+    return bool(re.search(r"\bvmap\b|\bqueue\b|\bxt target\b|\b(jump|goto) \{", text))
+
+
+def _matches(conditions: str, packet: Packet) -> bool | None:
+    """Return None if the result depends on something that is unknown."""
+    own_headers = (packet.protocol, "ip" if packet.version == 4 else "ip6")
+    if any(header not in own_headers for header in _HEADER.findall(conditions)):
+        return False
+    results = [_holds(condition, packet) for condition in _CONDITION.finditer(conditions)]
+    if False in results:
+        return False
+    has_unknown = None in results or _CONDITION.sub("", conditions).strip()
+    return None if has_unknown else True
+
+
+def _holds(condition: re.Match[str], packet: Packet) -> bool | None:
+    key = condition["key"]
+    values = re.findall(r'[^\s,{}"]+', condition["values"])
+    if key.endswith("port"):
+        port = packet.port if key.endswith("dport") else packet.source_port
+        result = _has_port(values, port)
+    elif " " not in key:
+        result = _has_interface(values, packet)
+    else:
+        facts: Mapping[str, str] = {
+            "ct state": "new",
+            "ct status": "",
+            "meta nfproto": f"ipv{packet.version}",
+        }
+        is_known = all(re.fullmatch(r"[a-z][a-z0-9-]*", value) for value in values)
+        result = facts.get(key, packet.protocol) in values if is_known else None
+    return None if result is None else result != bool(condition["negated"])
+
+
+def _has_port(values: Sequence[str], port: int | None) -> bool | None:
+    ranges = [re.fullmatch(r"(\d+)(?:-(\d+))?", value) for value in values]
+    if port is None or None in ranges:
+        return None
+    return any(int(ends[1]) <= port <= int(ends[2] or ends[1]) for ends in ranges if ends)
+
+
+def _has_interface(values: Sequence[str], packet: Packet) -> bool | None:
+    if packet.interface is None:
+        return False if set(values) <= set(packet.not_interfaces) else None
+    if any(value.startswith("@") for value in values):
+        return None
+    name = packet.interface
+    return any(
+        name.startswith(value[:-1]) if value.endswith("*") else name == value for value in values
+    )

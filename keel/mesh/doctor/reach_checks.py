@@ -1,0 +1,186 @@
+"""Judges which members this node reaches, and how the other members see this node. Pure."""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from datetime import datetime
+from enum import StrEnum
+from ipaddress import IPv4Address, IPv6Address
+
+from msgspec import Struct
+
+from keel.mesh.doctor.findings import Check, Finding, Topic, of_warning
+from keel.mesh.invite.fallback import public
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring import path_warnings
+from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.status import MemberReport, MeshReport
+from keel.mesh.monitoring.warning_catalog import StatusWarning
+from keel.record_types import replace
+from keel.types import Endpoint
+
+FIX_EARLIER = "fix the findings above first, then run `keel mesh doctor` again"
+
+
+class NatKind(StrEnum):
+    """The values appear in JSON."""
+
+    UNKNOWN = "unknown"
+    NONE = "none"
+    KEEPS_PORT = "keeps-port"
+    CHANGES_PORT = "changes-port"
+    VARIES = "varies"
+
+
+_NAT_TEXTS = {
+    NatKind.UNKNOWN: "unknown, because no member reports a direct path",
+    NatKind.NONE: "none, seen at {}",
+    NatKind.KEEPS_PORT: "NAT that keeps the port, seen at {}",
+    NatKind.CHANGES_PORT: "NAT that changes the port, seen at {}",
+    NatKind.VARIES: "NAT with another address or port for each member",
+}
+
+
+class Nat(Struct, frozen=True, kw_only=True):
+    """The field `nat` of `keel mesh doctor --json`.
+
+    `seen` has the endpoint from which each member receives this node's packets.
+    """
+
+    kind: NatKind
+    seen: Mapping[str, Endpoint]
+
+
+def udp(
+    mesh: MeshReport, warnings: Sequence[StatusWarning], now: datetime, *, has_local_cause: bool
+) -> Check:
+    """`warnings` are those about silent members. `has_local_cause` means that this node's routes or
+    firewall have a finding."""
+    up = [report.member for report in mesh.members if report.state is Liveness.UP]
+    relayed = [member.display for member in up if path_warnings.relay_name(mesh, member)]
+    detail = f"{len(up)} of {len(mesh.members)} other members respond"
+    if relayed:
+        detail += f", {join_names(relayed)} through a relay"
+    reports = {report.member.display: report for report in mesh.members}
+    findings = []
+    is_silent = not any(report.heard or report.state is Liveness.UP for report in mesh.members)
+    if is_silent and len(reports) > 1 and mesh.device and not has_local_cause:
+        findings.append(_no_packets(mesh, now))
+        warnings = [warning for warning in warnings if warning.code == "all-silent"]
+    for warning in warnings:
+        finding = of_warning(warning)
+        report = reports.get(warning.subject)
+        if report is not None:
+            finding = replace(finding, evidence=(_describe_peer(report, now),))
+        if has_local_cause:
+            finding = replace(finding, remedy=FIX_EARLIER)
+        elif report is not None and report.heard and mesh.device:
+            remedy = (
+                f"run `keel mesh doctor` on {warning.subject}. If that shows no cause, check the"
+                " routers and firewalls between the two machines"
+            )
+            finding = replace(finding, remedy=remedy)
+        findings.append(finding)
+    return Check(Topic.UDP, detail, tuple(findings))
+
+
+def _no_packets(mesh: MeshReport, now: datetime) -> Finding:
+    return Finding(
+        code="udp-silent",
+        text="no UDP packet arrived from any other member during the check",
+        evidence=(
+            *(_describe_peer(report, now) for report in mesh.members),
+            "the checks of this node's routes and firewall found no cause",
+        ),
+        remedy=(
+            "run `keel mesh status` on another member. If the other members are running, check"
+            " whether this node's router or provider blocks UDP."
+            f" {path_warnings.ways_to_connect(mesh)}"
+        ),
+    )
+
+
+def _describe_peer(report: MemberReport, now: datetime) -> str:
+    name = report.member.display
+    peer = report.peer
+    if peer is None:
+        return f"WireGuard has no peer for {name}"
+    facts = [f"endpoint {peer.endpoint or '<none>'}", "no handshake"]
+    if peer.latest_handshake:
+        facts[1] = f"last handshake {(now - peer.latest_handshake).total_seconds():.0f} s ago"
+    facts.append("packets arrive" if report.heard else "no packet arrived")
+    return f"{name}: {', '.join(facts)}"
+
+
+def packet_size(mesh: MeshReport) -> Check:
+    """The ping of `keel mesh status` is larger than a packet, and `path-mtu` is the finding."""
+    up = [report.member.display for report in mesh.members if report.state is Liveness.UP]
+    if not up or mesh.device is None:
+        return Check(Topic.PACKET_SIZE, "no member responds to full-size packets")
+    return Check(Topic.PACKET_SIZE, f"packets of {mesh.device.mtu} bytes reach {join_names(up)}")
+
+
+def classify(
+    seen: Mapping[str, Endpoint], own: Collection[IPv4Address | IPv6Address], port: int
+) -> Nat:
+    """`own` has this machine's addresses, and `port` is WireGuard's port.
+
+    A member in the same private network sees no translation, so it says nothing about the NAT.
+    """
+    translated = set(seen.values()) - {Endpoint(host=host, port=port) for host in own}
+    if not translated:
+        kind = NatKind.NONE if seen else NatKind.UNKNOWN
+    elif len(translated) > len({endpoint.host.version for endpoint in translated}):
+        kind = NatKind.VARIES
+    elif all(endpoint.port == port for endpoint in translated):
+        kind = NatKind.KEEPS_PORT
+    else:
+        kind = NatKind.CHANGES_PORT
+    return Nat(kind=kind, seen=seen)
+
+
+def nat(
+    found: Nat, mesh: MeshReport, published: Sequence[Endpoint], *, limits_tolerance: bool
+) -> Check:
+    """NAT and relays are no faults. `published` has the endpoints in the spec.
+
+    `limits_tolerance` means that direct paths would give etcd a higher fault tolerance.
+    """
+    seen = tuple(f"{name} sees this node at {at}" for name, at in sorted(found.seen.items()))
+    findings = list(_wrong_endpoint(found, published, seen))
+    relays = {r.member.display: path_warnings.relay_name(mesh, r.member) for r in mesh.members}
+    paths = [f"this node reaches {name} through {relay}" for name, relay in relays.items() if relay]
+    if paths and limits_tolerance:
+        findings.append(
+            Finding(
+                code="path-relayed",
+                text="this node needs a relay, and the paths limit etcd's fault tolerance",
+                evidence=(*paths, *seen),
+                remedy=(
+                    "a new path can take two minutes to become direct. If the finding remains,"
+                    " forward a UDP port to this node, add the public address and port to"
+                    " network.wireguard.endpoints in the spec, and run `keel spec apply`. See"
+                    " docs/nat.md"
+                ),
+            )
+        )
+    endpoints = list(found.seen.values())
+    example = next(iter(public(endpoints) or endpoints), None)
+    return Check(Topic.NAT, _NAT_TEXTS[found.kind].format(example), tuple(findings))
+
+
+def _wrong_endpoint(
+    found: Nat, published: Sequence[Endpoint], seen: tuple[str, ...]
+) -> Iterator[Finding]:
+    """Compare only addresses, because a router may forward one port and send from another."""
+    actual = {endpoint.host for endpoint in public(found.seen.values())}
+    versions = {host.version for host in actual}
+    stated = [endpoint for endpoint in public(published) if endpoint.host.version in versions]
+    if stated and actual.isdisjoint(endpoint.host for endpoint in published):
+        yield Finding(
+            code="endpoint-differs",
+            text="no member sees this node at an address that the spec publishes",
+            evidence=(f"the spec publishes {join_names(map(str, stated))}", *seen),
+            remedy=(
+                "if this node is not reachable at the published address, correct"
+                " network.wireguard.endpoints in /etc/keel/spec.yaml, and run `keel spec apply`"
+            ),
+        )

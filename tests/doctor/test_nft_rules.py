@@ -1,0 +1,90 @@
+"""A packet counts as dropped only if the rules leave no doubt."""
+
+import pytest
+
+from keel.mesh.doctor.nft_rules import Packet, find_drop, parse
+
+UDP = Packet(hook="input", version=4, protocol="udp", port=51820, not_interfaces=("lo", "keel0"))
+TCP = Packet(hook="input", version=6, protocol="tcp", port=4780, interface="keel0")
+
+
+def ruleset(rules, policy="drop", family="inet", **chains):
+    chains["input"] = f"type filter hook input priority filter; policy {policy};\n{rules}"
+    chains["forward"] = "type filter hook forward priority filter; policy drop;"
+    lines = [f"table {family} filter {{"]
+    for name, text in chains.items():
+        lines += [f"\tchain {name} {{", *(f"\t\t{line}" for line in text.splitlines()), "\t}", ""]
+    return "\n".join((*lines, "\tset blocked {", "\t\ttype ipv4_addr", "\t}", "}"))
+
+
+def dropped(text):
+    """Return the protocols of the packets that are dropped."""
+    return " ".join(packet.protocol for packet in (UDP, TCP) if find_drop(parse(text), packet))
+
+
+@pytest.mark.parametrize(
+    ("rule", "protocols"),
+    [
+        ('iif "lo" accept', "udp tcp"),
+        ("ct state established,related counter accept", "udp tcp"),
+        ("ct state vmap { invalid : drop, established : accept }", "udp tcp"),
+        ("ct status dnat accept", "udp tcp"),
+        ("icmpv6 type { nd-router-advert, nd-neighbor-solicit } accept", "udp tcp"),
+        ("meta l4proto ipv6-icmp accept", "udp tcp"),
+        ("udp sport 67 udp dport 68 accept", "udp tcp"),
+        ('tcp dport 22 accept comment "udp dport 51820 accept"', "udp tcp"),
+        ("udp dport 51820 accept", "tcp"),
+        ("udp dport { 53, 51000-52000 } ct state new accept", "tcp"),
+        ("udp dport @open accept", "tcp"),
+        ("ip saddr 203.0.113.0/24 accept", "tcp"),
+        ("meta nfproto ipv4 accept", "tcp"),
+        ('iifname "eth0" accept', "tcp"),
+        ('iifname != "keel0" accept', "tcp"),
+        ('iifname "keel0" tcp dport { 2379, 2380, 4780 } accept', "udp"),
+        ("iifname @trusted accept", ""),
+        ('iifname "keel*" meta l4proto tcp accept', "udp"),
+        ("meta l4proto 17 accept", ""),
+        ("ct state vmap { new : accept }", ""),
+        ('iifname vmap { "eth0" : jump other }', ""),
+        ("queue flags bypass to 0", ""),
+    ],
+)
+def test_what_passes_a_chain_that_drops_by_default(rule, protocols):
+    assert dropped(ruleset(rule)) == protocols
+
+
+@pytest.mark.parametrize(
+    ("rule", "protocols"),
+    [
+        ('udp dport 51820 counter log prefix "no way: " level info drop', "udp"),
+        ("reject with icmpx admin-prohibited", "udp tcp"),
+        ('iifname "keel0" drop', "tcp"),
+        ("ip saddr @blocked drop", ""),
+        ("ct state invalid drop", ""),
+        ("limit rate over 10/second drop", ""),
+        ("return\ndrop", ""),
+    ],
+)
+def test_what_a_rule_certainly_drops(rule, protocols):
+    assert dropped(ruleset(rule, "accept")) == protocols
+
+
+@pytest.mark.parametrize(
+    ("rules", "other", "protocols"),
+    [
+        ("jump other\ndrop", "udp dport 51820 accept", "tcp"),
+        ("jump other", "tcp dport 4780 drop", "tcp"),
+        ("jump other", "fib daddr type local return\ndrop", ""),
+        ("jump other\ndrop", "fib daddr type local return\ndrop", "udp tcp"),
+        ("meta mark 0x1 jump other", "drop", ""),
+        ("goto other\ndrop", "counter", ""),
+        ("jump other\ndrop", "jump other", ""),
+    ],
+)
+def test_jumps(rules, other, protocols):
+    assert dropped(ruleset(rules, "accept", other=other)) == protocols
+
+
+def test_a_table_sees_only_its_family_and_an_accept_does_not_overrule_another_table():
+    text = f"{ruleset('accept')}\n{ruleset('', family='ip6')}"
+    assert dropped(text) == "tcp"
