@@ -149,7 +149,7 @@ MESH = GroupWithHeadings(
         _entry("rotate-key", "rotate_key.rotate_key", "replace this node's WireGuard key"),
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
-        _entry("doctor", "mesh.doctor", "check this node's clock"),
+        _entry("doctor", "doctor.doctor", "find the cause of a problem on this node"),
         _entry("sync", "sync.sync", "exchange the list of members with the other members now"),
         _entry("resolve", "resolve.resolve", "look up the host names in the members' endpoints"),
         _entry("up", "mesh.up", "bring up the WireGuard interface and its firewall rules"),
