@@ -181,6 +181,8 @@ class Paths:
         """The time when `keel mesh etcd tend` last finished (keel.mesh.node.last_pass)."""
         self.alerts_checked = self.run / "looked"
         """The time of the last check for alerts, in monotonic seconds."""
+        self.leaderless = self.run / "leaderless.json"
+        """The time when a sync found this node's etcd without a leader."""
         self.signer_compared = self.run / "holder-compared"
         """Exists once the signer has compared its state with the state of most members."""
         self.unproven_claims = self.run / "doubted.json"
