@@ -3,9 +3,9 @@
 An alert is identified by its code and subject. Its text may change while it is open.
 
 An alert is raised after five minutes, so that a restart does not cause one. The codes in `AT_ONCE`
-cannot result from a restart, and are raised immediately. Each channel is notified once, then once a
-day, and once more when the alert is resolved. A channel that never accepted an alert is not
-notified of its resolution.
+cannot result from a restart, and are raised immediately. A warning's own `at_once` overrides its
+code. Each channel is notified once, then once a day, and once more when the alert is resolved. A
+channel that never accepted an alert is not notified of its resolution.
 """
 
 from collections.abc import Iterable, Mapping
@@ -54,6 +54,7 @@ class Alert(StateRecord, frozen=True, kw_only=True):
     text: str
     remedy: str
     since: datetime
+    at_once: bool | None = None
     over: datetime | None = None
     told: Mapping[str, datetime] = field(default_factory=dict)
 
@@ -86,8 +87,13 @@ def new_alert(warning: StatusWarning, now: datetime) -> Alert:
     return Alert(**{**fields_of(warning), "since": warning.since or now})
 
 
-def update(alerts: Alerts, warnings: Iterable[StatusWarning], now: datetime) -> Alerts:
-    """Open and resolve alerts to match the warnings. A warning that returns is a new alert."""
+def update(
+    alerts: Alerts, warnings: Iterable[StatusWarning], now: datetime, *, complete: bool = True
+) -> Alerts:
+    """Open and resolve alerts to match the warnings. A warning that returns is a new alert.
+
+    If the list of warnings is not `complete`, no alert that was raised is resolved.
+    """
     new = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
     kept = []
     for old in alerts.open:
@@ -95,7 +101,7 @@ def update(alerts: Alerts, warnings: Iterable[StatusWarning], now: datetime) -> 
         if key in new and old.over is None:
             kept.append(replace(new.pop(key), since=old.since, told=old.told, extra=old.extra))
         elif key not in new and old.told:
-            kept.append(replace(old, over=old.over or now))
+            kept.append(replace(old, over=old.over or now) if complete else old)
     return replace(alerts, open=(*kept, *new.values())[:MAX_OPEN])
 
 
@@ -110,7 +116,14 @@ def _event(alert: Alert, sent: datetime | None, now: datetime) -> Event | None:
     # abs() keeps a time that was recorded while the clock was ahead from delaying an alert.
     if sent is not None:
         return Event.REMINDER if abs(now - sent) >= REMIND else None
-    return Event.RAISED if alert.code in AT_ONCE or abs(now - alert.since) >= HOLD else None
+    at_once = alert.code in AT_ONCE if alert.at_once is None else alert.at_once
+    return Event.RAISED if at_once or abs(now - alert.since) >= HOLD else None
+
+
+def is_raised(alerts: Alerts, code: str) -> bool:
+    """Whether an alert with this code was raised, and is not resolved."""
+    unresolved = (alert for alert in alerts.open if alert.over is None)
+    return any(alert.code == code and JOURNAL in alert.told for alert in unresolved)
 
 
 def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: datetime) -> Alerts:

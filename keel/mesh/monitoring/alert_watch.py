@@ -1,11 +1,16 @@
 """The checks for alerts that `keel mesh sync` makes between two runs of `keel mesh etcd tend`, and
 the file for the node exporter.
 
+A lost quorum is alerted within two minutes. etcd notices the loss within 10 s, and the next sync
+comes within 65 s. That sync notes the time and starts a tend, which waits until ELECTION_SECONDS
+have passed. The rest of the two minutes is for the status and the delivery.
+
 This module imports no X.509 code. That would add 50% to the CPU time of a sync, which runs every
 minute.
 """
 
 import json
+import math
 from collections.abc import Collection, Iterable
 from datetime import datetime, timedelta
 
@@ -15,10 +20,17 @@ from keel.mesh.monitoring import alert_state, warning_catalog
 from keel.mesh.node import last_pass, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.ports.etcd import EtcdStatus
 from keel.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"
 Gauge = tuple[str, str, str]  # The name, the help text, and the sample's line in the textfile.
+NO_QUORUM = "etcd-no-quorum"
+ELECTION_SECONDS = 25.0
+"""etcd may have no leader for this long without an alert. An election is repeated every 5 to 10 s,
+so two elections in a row may fail."""
+POLL_SECONDS = 1.0
+STATUS_SECONDS = 5.0
 
 
 def load_alerts(host: Host) -> alert_state.Alerts:
@@ -37,17 +49,55 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
 
 
 def _is_alert_due(host: Host, node: Node) -> bool:
-    """Whether an open alert is due, or a new urgent problem can be seen without a ping."""
+    """Whether an open alert is due, or an urgent change can be seen without a ping."""
     alerts = load_alerts(host)
+    local = _ask_etcd(host)
+    _note_leader(host, local)
     if alert_state.due(alerts, alert_state.JOURNAL, host.clock.now()):
         return True
-    try:
-        errors = host.etcd_at(LOCALHOST).status(timeout_seconds=5.0).errors
-    except EtcdError:  # This includes nodes that run no etcd.
-        errors = ()
+    if local is not None and _is_leaderless(local) != alert_state.is_raised(alerts, NO_QUORUM):
+        return True
+    errors = local.errors if local else ()
     codes = {warning_catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
     codes |= {clash.code for clash in node.view.warnings}
     return bool((codes & alert_state.AT_ONCE) - {alert.code for alert in alerts.open})
+
+
+def is_leader_lost(host: Host) -> bool:
+    """Whether etcd has had no leader for longer than an election takes.
+
+    If a sync has only just found etcd without a leader, wait for the election.
+    """
+    while (seconds := last_pass.age(host, host.paths.leaderless)) < math.inf:
+        if not _is_leaderless(_ask_etcd(host)):
+            host.files.remove(host.paths.leaderless)
+            break
+        if seconds >= ELECTION_SECONDS:
+            return True
+        host.console.waiting("Waiting for etcd to elect a leader")
+        host.clock.sleep(POLL_SECONDS)
+    return False
+
+
+def _note_leader(host: Host, local: EtcdStatus | None) -> None:
+    """Keep the time since which etcd has had no leader."""
+    is_noted = last_pass.age(host, host.paths.leaderless) < math.inf
+    if _is_leaderless(local) and not is_noted:
+        last_pass.stamp(host, host.paths.leaderless)
+    elif is_noted and not _is_leaderless(local):
+        host.files.remove(host.paths.leaderless)
+
+
+def _is_leaderless(local: EtcdStatus | None) -> bool:
+    """etcd responds only after it has had a leader. So an etcd that is starting does not count."""
+    return local is not None and not local.leader
+
+
+def _ask_etcd(host: Host) -> EtcdStatus | None:
+    try:
+        return host.etcd_at(LOCALHOST).status(timeout_seconds=STATUS_SECONDS)
+    except EtcdError:  # This includes nodes that run no etcd.
+        return None
 
 
 def report_silent_tend(host: Host) -> None:

@@ -9,6 +9,7 @@ Invariants:
 (A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
      alert.
 (A3) A failure to write the metrics stops no alert, because the metrics are written last.
+(A4) A status that cannot be collected resolves no alert.
 """
 
 import hashlib
@@ -24,12 +25,19 @@ from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import alert_state, metrics, status, status_warnings
 from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
-from keel.mesh.monitoring.alert_watch import Gauge, load_alerts, write_textfile
-from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning, of_failure, warn
+from keel.mesh.monitoring.alert_watch import (
+    NO_QUORUM,
+    Gauge,
+    is_leader_lost,
+    load_alerts,
+    write_textfile,
+)
+from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning, of_failure, task_failed
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
+from keel.record_types import replace
 from keel.spec.model import AlertChannel, CommandTarget, MailChannel, Spec, WebhookChannel
 from keel.unit_names import ALERT_UNIT
 
@@ -45,13 +53,18 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     """Check the status, update alerts and metrics, and start the unit that sends the alerts."""
     host = state.host
     channels = channel_names(state.spec)
-    if _is_status_recent(host, failures):
+    leader_lost = is_leader_lost(host)
+    is_urgent = leader_lost and not alert_state.is_raised(load_alerts(host), NO_QUORUM)
+    if not is_urgent and _is_status_recent(host, failures):
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
     warnings, gauges = _take_status(state, failures, now)
+    if leader_lost:
+        warnings = [replace(w, at_once=True) if w.code == NO_QUORUM else w for w in warnings]
     with store.locked(host):
         before = load_alerts(host)
-        alerts = alert_state.keep_channels(alert_state.update(before, warnings, now), channels)
+        alerts = alert_state.update(before, warnings, now, complete=gauges is not None)  # (A4)
+        alerts = alert_state.keep_channels(alerts, channels)
         notices = alert_state.due(alerts, JOURNAL, now)
         alerts = alert_state.mark_sent(alerts, JOURNAL, notices, now)
         if alerts != before:
@@ -63,7 +76,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    write_textfile(host, now, {warning.code for warning in warnings}, gauges)  # (A3)
+    write_textfile(host, now, {warning.code for warning in warnings}, gauges or ())  # (A3)
     if unit_failed:
         raise Refused(
             "alert-not-told",
@@ -97,20 +110,18 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 
 def _take_status(
     state: State, failures: Failures, now: datetime
-) -> tuple[list[StatusWarning], list[Gauge]]:
-    """Return the current warnings and gauges.
+) -> tuple[list[StatusWarning], list[Gauge] | None]:
+    """Return the current warnings, and the gauges or None if the status cannot be collected.
 
-    A failed step raises an alert immediately. So each failure gets its own warning, even if the
-    status has merged it into another warning, or if the status cannot be collected.
+    A failed step usually raises an alert immediately. So each failure gets its own warning, even if
+    the status has merged it into another warning, or if the status cannot be collected.
     """
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
         warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
-        detail = error.summary()
-        status_failed = warn("etcd-failed", subject="status", detail=detail, remedy=error.remedy())
-        return [*failed, status_failed], []
+        return [*failed, task_failed("status", error.rule, error.summary(), error.remedy())], None
     merged = [warning for warning in failed if warning not in warnings]
     return [*warnings, *merged], list(metrics.gauges(mesh, etcd))
 

@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec import Struct
 
+from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError
 from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcdstate import Failure
 from keel.mesh.node.step_titles import title_of
@@ -41,6 +42,8 @@ class StatusWarning(Struct, frozen=True, kw_only=True):
     subject: str = ""
     since: datetime | None = None
     """When the problem began. If that is unknown, the alert counts from the first detection."""
+    at_once: bool | None = None
+    """Whether the alert is raised immediately. None leaves that to the warning's code."""
 
 
 _critical = partial(WarningKind, Severity.CRITICAL)
@@ -346,6 +349,8 @@ KINDS: Mapping[str, WarningKind] = {
 }
 
 ALARMS = {Alarm.FULL: "etcd-full", Alarm.CORRUPT: "etcd-corrupt"}
+TEMPORARY_ERRORS = frozenset({DeadlinePassed.code, LockHeld.code, EtcdError.code, PeerError.code})
+"""A slow machine or an election can cause these errors, and the next attempt may succeed."""
 
 
 def of_failure(failure: Failure) -> StatusWarning:
@@ -355,7 +360,12 @@ def of_failure(failure: Failure) -> StatusWarning:
     """
     if failure.code in KINDS:
         return replace(warn(failure.code, remedy=failure.remedy), text=failure.text)
-    return warn("etcd-failed", subject=failure.subject, detail=failure.text, remedy=failure.remedy)
+    return task_failed(failure.subject, failure.code, failure.text, failure.remedy)
+
+
+def task_failed(task: str, error_code: str, text: str, remedy: str) -> StatusWarning:
+    warning = warn("etcd-failed", subject=task, detail=text, remedy=remedy)
+    return replace(warning, at_once=False) if error_code in TEMPORARY_ERRORS else warning
 
 
 def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> StatusWarning:
