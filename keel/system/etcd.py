@@ -27,7 +27,7 @@ from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
 OWNER = "etcd"
-MASK_SECONDS = 20.0
+MASK_SECONDS = 90.0  # systemd does not respond during a reload, which is long on a slow machine
 LISTEN_SETTINGS = ("ETCD_LISTEN_PEER_URLS=", "ETCD_LISTEN_CLIENT_URLS=")
 MAX_LAID_BYTES = 1 << 20
 LOG_HEAD_BYTES = 16 << 10  # more than the whole log that `etcdutl snapshot restore` writes

@@ -83,7 +83,7 @@ def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed
             os.close(exited)
             process.wait()
     if output is None:
-        raise DeadlinePassed(f"`{shlex.join(argv)}`", "the program to exit")
+        raise DeadlinePassed("keel", f"{argv[0]} to exit")
     return Completed(returncode=process.returncode, stdout=output[0], stderr=output[1])
 
 

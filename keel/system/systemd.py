@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 
 from keel.ports import Processes, UnitRuns, UnitState
 
-BLOCK_SECONDS = 90.0
-"""systemd's default timeout for a start or a stop. The units that keel waits for need far less."""
-ASK_SECONDS = 20.0
+TIMEOUT_SECONDS = 90.0
+"""systemd's default timeout for a start or a stop. A query gets the same time, because systemd does
+not respond during a reload, which can take a minute on a slow machine."""
 
 _PROPERTIES = (
     "--property=ActiveState,SubState,MainPID,InvocationID,UnitFileState,NeedDaemonReload,NRestarts"
@@ -38,14 +38,14 @@ class Systemd:
 
     def start(self, *units: str, block: bool = True) -> None:
         wait = [] if block else ["--no-block"]
-        self._systemctl("start", *wait, "--", *units, seconds=BLOCK_SECONDS)
+        self._systemctl("start", *wait, "--", *units)
 
     def stop(self, unit: str) -> None:
-        self._systemctl("stop", "--", unit, seconds=BLOCK_SECONDS)
+        self._systemctl("stop", "--", unit)
 
     def restart(self, unit: str, *, block: bool = True) -> None:
         wait = [] if block else ["--no-block"]
-        self._systemctl("restart", *wait, "--", unit, seconds=BLOCK_SECONDS)
+        self._systemctl("restart", *wait, "--", unit)
 
     def enable(self, *units: str) -> None:
         # A reload takes a second on a small machine, and systemd does not respond during it.
@@ -55,7 +55,7 @@ class Systemd:
         self._systemctl("disable", "--quiet", "--", unit)
 
     def reload_configuration(self) -> None:
-        self._systemctl("daemon-reload", seconds=BLOCK_SECONDS)
+        self._systemctl("daemon-reload")
 
     def schedule(self, unit: str, *, seconds: float) -> None:
         """Create a transient timer, which does not survive a reboot. systemd-run fails if the timer
@@ -67,7 +67,7 @@ class Systemd:
             when = f"--on-startup={self._monotonic() - int(started) / 1e6 + seconds:.3f}s"
         accuracy = "--timer-property=AccuracySec=1s"  # the default is a minute
         argv = ["systemd-run", "--quiet", f"--unit={unit}", when, accuracy]
-        self._proc.run(argv, timeout_seconds=ASK_SECONDS)
+        self._proc.run(argv, timeout_seconds=TIMEOUT_SECONDS)
 
     def unschedule(self, unit: str) -> None:
         self._systemctl("stop", "--", _timer_of(unit), check=False)  # status 5: no such timer
@@ -75,8 +75,10 @@ class Systemd:
     def scheduled(self, unit: str) -> bool:
         return self.state(_timer_of(unit)).active == "active"
 
-    def _systemctl(self, *arguments: str, seconds: float = ASK_SECONDS, check: bool = True) -> str:
-        done = self._proc.run(["systemctl", *arguments], timeout_seconds=seconds, check=check)
+    def _systemctl(self, *arguments: str, check: bool = True) -> str:
+        done = self._proc.run(
+            ["systemctl", *arguments], timeout_seconds=TIMEOUT_SECONDS, check=check
+        )
         return done.stdout.decode("utf-8", "replace")
 
 

@@ -38,7 +38,9 @@ T = TypeVar("T")
 
 NamedFiles = tuple[tuple[str, bytes], ...]
 
-LOCK_WAIT_SECONDS = 20.0  # This is ample, because no process holds the lock during a remote call.
+LOCK_WAIT_SECONDS = 90.0
+"""No process holds the lock during a remote call. But a process may run several programs under the
+lock, and a slow machine needs seconds for each."""
 PASS_SECONDS = 60.0  # An ordinary tend takes far less.
 FLOODED_ROSTER_BYTES = 2 << 20  # A roster of 200 members has a fifth of this size.
 _RELATIVE = Paths(Path())

@@ -7,13 +7,16 @@ Invariants:
 (P2) A step that fails does not stop the later steps, even if the cause is a bug.
 (P3) A step's failure stays in failures.json until that step succeeds.
 (P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
+(P5) A step that has timed out on this machine is repeated within seconds. Otherwise one timeout on
+     a slow machine would delay a change until the next run of the etcd timer.
 """
 
 import traceback
 from collections.abc import Callable
+from datetime import timedelta
 from functools import cached_property
 
-from keel.errors import Internal, KeelError, StateCorrupt
+from keel.errors import DeadlinePassed, Internal, KeelError, LockHeld, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol, renew, revocation
@@ -53,6 +56,7 @@ MAX_ROUNDS = 3
 ROUNDS_SECONDS = 30.0  # No round begins later, because the unit gives a pass two minutes.
 STATE_SECONDS = 5.0
 """An older State is read again, because messages may have arrived while a step was waiting."""
+FAST_RETRY_FOR = timedelta(minutes=5)  # After that, the etcd timer repeats a step that times out.
 
 CANNOT_RUN_ETCD = StepResult(name="etcd", result=Result.NOTHING, text="this node cannot run etcd")
 REMOVED = "removed"  # The step of a node that knows that it was removed.
@@ -87,7 +91,9 @@ class Pass:
             signer_has_moved = error.rule == "not-the-holder" and self.state.authority is not None
             if not (signer_catches_up or signer_has_moved):
                 self._record(name, error)
-                return StepResult(name=name, result=Result.FAILED, text=error.summary())
+                text = error.summary()
+                retry = self._timed_out_lately(name)
+                return StepResult(name=name, result=Result.FAILED, text=text, open=retry)
             result = nothing(error.summary())
         if any(failure.subject == name for failure in self.failures.entries):
             self._record(name, None)
@@ -96,6 +102,15 @@ class Pass:
             vars(self).pop("local_status", None)
             vars(self).pop("etcd_unit", None)
         return replace(result, name=name)
+
+    def _timed_out_lately(self, step: str) -> bool:
+        """Whether the fast timer should repeat a failed step (P5)."""
+        now = self.host.clock.now()
+        return any(
+            failure.subject == step and abs(now - failure.since) < FAST_RETRY_FOR
+            for failure in self.failures.entries
+            if failure.code in (DeadlinePassed.code, LockHeld.code)
+        )
 
     def _call(self, name: str) -> StepResult:
         if self._changes != self.host.files.changes or self._expiry.passed(self.host.clock):
