@@ -1,0 +1,1 @@
+"""The status as a web page: `keel mesh page`."""

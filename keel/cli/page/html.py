@@ -1,0 +1,90 @@
+"""Renders the status as one self-contained HTML page. Only this module imports jinja2.
+
+Invariants:
+(H1) Names and texts come from other machines, so every value is escaped. No template marks a value
+     as safe, and every attribute is quoted.
+(H2) A character that is not printable is shown as an escape sequence. Such a character could hide
+     or reorder the text of a command.
+(H3) The page has no script and loads nothing. Its Content-Security-Policy allows only the page's
+     own style sheet and icon, in case a template breaks (H1).
+"""
+
+import base64
+import hashlib
+from datetime import UTC, datetime
+from functools import cache
+
+import jinja2
+
+import keel
+from keel.cli import render
+from keel.cli.page import backups, drawing, timeline
+from keel.errors import KeelError
+from keel.mesh.monitoring import verdict
+from keel.mesh.monitoring.status_document import Status
+from keel.ports.page_server import Page
+
+
+def status_page(
+    status: Status, stored: backups.Backups, now: datetime, refresh_seconds: int | None = None
+) -> Page:
+    return _render(
+        "status.html",
+        now,
+        refresh_seconds,
+        status=status,
+        backups=stored,
+        health_text=verdict.health_text(status.verdict),
+        facts_text=verdict.facts_text(status.verdict),
+        drawing=drawing.draw(status.overview, status.paths),
+        bars=timeline.bars(status.etcd, now),
+        marks=timeline.marks(),
+    )
+
+
+def error_page(error: KeelError, now: datetime, refresh_seconds: int) -> Page:
+    return _render("error.html", now, refresh_seconds, error=error)
+
+
+def _render(name: str, now: datetime, refresh_seconds: int | None, **values: object) -> Page:
+    templates = _templates()
+    style = templates.get_template("page.css").render()
+    digest = base64.b64encode(hashlib.sha256(style.encode()).digest()).decode()
+    policy = (  # H3
+        f"default-src 'none'; style-src 'sha256-{digest}'; img-src data:; base-uri 'none';"
+        " form-action 'none'"
+    )
+    html = templates.get_template(name).render(
+        values, now=now, refresh_seconds=refresh_seconds, policy=policy, version=keel.VERSION
+    )
+    return Page(html=html.encode(), policy=policy)
+
+
+@cache
+def _templates() -> jinja2.Environment:
+    templates = jinja2.Environment(
+        loader=jinja2.PackageLoader("keel.cli", "page"),
+        autoescape=True,  # H1
+        finalize=_printable,  # H2
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        auto_reload=False,  # After an upgrade, new templates might not fit the running code.
+    )
+    templates.filters |= {
+        "relative_to": timeline.relative_text,
+        "round_trip": drawing.round_trip_text,
+        "utc": _utc_text,
+    }
+    return templates
+
+
+def _printable(value: object) -> object:
+    """Prepare a value for output. The result of a macro is HTML, and has passed here already."""
+    if isinstance(value, float):
+        return round(value, 1)
+    return value if hasattr(value, "__html__") else render.harmless(str(value))
+
+
+def _utc_text(when: datetime) -> str:
+    return f"{when.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

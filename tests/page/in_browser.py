@@ -1,0 +1,154 @@
+"""The page in headless Chromium, served by the real server. `make page-test` runs these tests."""
+
+import pytest
+
+from keel.cli.page import backups, html
+from keel.cli.status import collect_status
+from keel.ports.page_server import Page
+from keel.record_types import replace
+from keel.system import page_server
+from keel.system.clock import SystemClock
+from tests.flow.arranged import given
+from tests.flow.growing import three_voters
+from tests.page.chromium import DESKTOP, PHONE, chromium
+from tests.page.pages_kit import (
+    MARKED_TEXTS,
+    MARKUP,
+    lose,
+    page_of,
+    page_with_markup,
+    with_members,
+)
+
+world = given(three_voters)
+
+IS_TOO_WIDE = "document.documentElement.scrollWidth > screen.width"
+EDGES = "(({left, top, right, bottom}) => [left, top, right, bottom])(e.getBoundingClientRect())"
+
+
+@pytest.fixture(scope="module")
+def tab():
+    with chromium() as opened:
+        yield opened
+
+
+@pytest.fixture
+def show(tab):
+    """Return a function that serves a page, opens the page, and returns its URL."""
+    with page_server.serve(0, Page(html=b"", policy=""), SystemClock()) as server:
+
+        def publish_and_open(page, **screen):
+            url = f"http://127.0.0.1:{server.port}/"
+            server.publish(page)
+            tab.open(url, **screen)
+            return url
+
+        publish_and_open.server = server
+        yield publish_and_open
+
+
+def color(tab, selector, attribute="color"):
+    (text,) = tab.each(selector, f"getComputedStyle(e).{attribute}")
+    return [int(part) for part in text.removeprefix("rgb(").removesuffix(")").split(",")]
+
+
+def luminance(rgb):
+    """The relative luminance, as WCAG defines it."""
+    parts = (value / 255 for value in rgb)
+    red, green, blue = (c / 12.92 if c <= 0.04045 else ((c + 0.055) / 1.055) ** 2.4 for c in parts)
+    return 0.2126 * red + 0.7152 * green + 0.0722 * blue
+
+
+def contrast(one, other):
+    darker, lighter = sorted((luminance(one), luminance(other)))
+    return (lighter + 0.05) / (darker + 0.05)
+
+
+def is_inside(inner, outer):
+    return all(outer[i] <= inner[i] and inner[i + 2] <= outer[i + 2] for i in (0, 1))
+
+
+def test_a_healthy_mesh(world, tab, show):
+    world.net.delay("a", "b", 0.125)
+    url = show(page_of(world, "a"))
+    assert tab.each("#verdict h1, #verdict p") == [
+        "All is well.",
+        "3 of 3 members up. etcd serves and tolerates 1 failure.",
+    ]
+    red, green, _ = color(tab, "h1")
+    assert green > red
+    assert tab.each("#drawing .member.up .name") == ["a", "b", "c"]
+    assert len(tab.each("#drawing .line.direct")) == 3
+    assert "250 ms" in tab.each("#drawing .label")
+    assert tab.each("#warnings") == []
+    assert all(tab.each("#certificates .bar", "e.getBoundingClientRect().width > 100"))
+    assert len(tab.each("#certificates .bar")) == 6
+    assert (tab.requests(), tab.complaints()) == ([url], [])
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", [DESKTOP, PHONE])
+def test_a_member_is_down(world, tab, show, width, scheme):
+    lose(world, "c")
+    show(page_of(world, "a"), width=width, scheme=scheme)
+    assert tab.each("#verdict p") == ["2 of 3 members up. etcd serves and tolerates no failure."]
+    assert tab.each("#drawing .member.down .name") == ["c"]
+    assert len(tab.each("#drawing .line.none")) == 2
+    assert tab.each("#warnings .problem")[0].startswith("Critical: c is down")
+    assert "keel mesh status" in tab.each("#warnings code")
+    red, green, _ = heading = color(tab, "h1")
+    assert red > green
+    assert contrast(heading, color(tab, "#verdict", "backgroundColor")) > 4.5
+    background = color(tab, "body", "backgroundColor")
+    assert contrast(color(tab, "footer"), background) > 4.5
+    assert (luminance(background) < 0.1) == (scheme == "dark")
+    assert not tab.evaluate(IS_TOO_WIDE)
+    assert tab.complaints() == []
+
+
+@pytest.mark.parametrize("width", [DESKTOP, PHONE])
+def test_markup_from_other_machines_is_shown_as_text(world, tab, show, width):
+    url = show(page_with_markup(world, "a"), width=width)
+    assert tab.each("#x, script, img, a") == []
+    assert tab.evaluate("window.ran") is None
+    assert (tab.requests(), tab.complaints()) == ([url], [])
+    shown = tab.evaluate("document.body.textContent").replace("`", "")
+    assert [text for text in MARKED_TEXTS if MARKUP.replace("`", "") + text not in shown] == []
+    assert MARKUP in tab.evaluate("document.title")
+    assert not tab.evaluate(IS_TOO_WIDE)
+
+
+def test_the_policy_of_a_saved_page_blocks_a_script_that_escaping_has_missed(world, tab, tmp_path):
+    file = tmp_path / "page.html"
+    script = b"<script>window.ran=1</script>"
+    file.write_bytes(page_of(world, "a").html.replace(b"<main>", b"<main>" + script))
+    tab.open(file.as_uri())
+    assert tab.evaluate("window.ran") is None
+    (complaint,) = tab.complaints()
+    assert "Content Security Policy" in complaint
+
+
+@pytest.mark.parametrize("count", [1, 2, 5, 9, 30])
+def test_every_name_is_inside_the_drawing(world, tab, show, count):
+    status = with_members(collect_status(world.host("a")), count, "database-frankfurt")
+    show(page_of(world, "a", status), width=PHONE)
+    (frame,) = tab.each("#drawing", EDGES)
+    names = tab.each("#drawing .name", EDGES)
+    assert len(names) == count
+    assert all(is_inside(name, frame) for name in names)
+    cards = tab.each("#drawing .member rect", EDGES)
+    assert all(map(is_inside, names, cards))
+    assert not tab.evaluate(IS_TOO_WIDE)
+
+
+def test_the_page_reloads_itself(world, tab, show):
+    host = world.host("a")
+    status = collect_status(host)
+    show(html.status_page(status, backups.Backups(), host.clock.now(), refresh_seconds=1))
+    later = replace(status, verdict=replace(status.verdict, members_up=2))
+    show.server.publish(page_of(world, "a", later))
+    for _ in range(10):  # On a slow machine, a reload may come before the new page.
+        tab.wait_for_load()
+        if tab.each("meta[http-equiv=refresh]") == []:
+            break
+    assert tab.each("#verdict p")[0].startswith("2 of 3 members up.")

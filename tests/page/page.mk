@@ -1,0 +1,14 @@
+# The status page in a real browser. pytest collects in_browser.py only if the file is named, so the
+# other tests do not need Chromium.
+
+.PHONY: browser-deps
+browser-deps: lab-deps
+	@netns/deps chromium fonts-dejavu-core
+
+.PHONY: page-test
+page-test: browser-deps venv ## test the status page in headless Chromium
+	$(PY) -m pytest tests/page/in_browser.py
+
+.PHONY: screenshot
+screenshot: browser-deps venv ## draw the README's picture of the status page again
+	$(PY) -m tests.page.screenshot docs/page.png
