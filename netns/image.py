@@ -99,7 +99,7 @@ APPLIANCE = Recipe(
     parent=BARE,
     packages=(
         *("python3", "python3-cryptography", "python3-nacl", "python3-requests"),
-        *("python3-waitress", "python3-ruamel.yaml", "python3-msgspec"),
+        *("python3-waitress", "python3-ruamel.yaml", "python3-msgspec", "python3-jinja2"),
         *("python3-prometheus-client", "python3-pyroute2", "etcd-server", "etcd-client", "age"),
     ),
 )

@@ -39,12 +39,12 @@ images: lab-deps
 # Targets that mostly wait (etcd-test, scenarios) run in parallel with targets that only compute, so
 # that no core is idle. image-test runs in parallel with all of them.
 .PHONY: check check-lab
-check: lab-deps ## run all checks, including the tests in the lab
+check: lab-deps browser-deps ## run all checks, including the tests in the lab
 	$(MAKE) --jobs=6 image-test check-lab
 
 check-lab:
 	$(MAKE) --output-sync=target \
-		packages images etcd-test lint lint-certificates lint-alerts lab-test
+		packages images etcd-test lint lint-certificates lint-alerts lab-test page-test
 	$(MAKE) scenarios
 
 .PHONY: bench

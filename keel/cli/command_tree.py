@@ -148,6 +148,7 @@ MESH = GroupWithHeadings(
         ),
         _entry("rotate-key", "rotate_key.rotate_key", "replace this node's WireGuard key"),
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
+        _entry("page", "page.command.page", "serve the status as a web page on localhost"),
         _entry("log", "mesh.log", "show the history of joins, removals and commands"),
         _entry("doctor", "doctor.doctor", "find the cause of a problem on this node"),
         _entry("sync", "sync.sync", "exchange the list of members with the other members now"),

@@ -31,6 +31,7 @@ from keel.types import LOCALHOST
 
 if TYPE_CHECKING:
     from keel.ports.links import Links
+    from keel.ports.page_server import Page, PageServer
 
 
 def compose(
@@ -45,7 +46,7 @@ def compose(
     units = Systemd(proc)
     machine = LinuxMachine(proc, clock)
 
-    # The next four functions import modules that status and sync do not need.
+    # The next functions import modules that status and sync do not need.
     def permit() -> None:
         from keel.entrypoints import etcd_start_check
 
@@ -65,6 +66,11 @@ def compose(
         from keel.system.snapshot_file import SnapshotReader
 
         return SnapshotReader(paths, files, machine, clock, console).open_snapshot(file, name)
+
+    def serve_page(port: int, first: Page) -> AbstractContextManager[PageServer]:
+        from keel.system import page_server
+
+        return page_server.serve(port, first, clock)
 
     def private_client(port: int) -> tuple[GatewayClient, Path]:
         pems = newest_client_files(host)
@@ -92,6 +98,7 @@ def compose(
         open_member=private_etcd.open_member,
         overlay=EtcdUnit(paths, files=files, units=units, proc=proc, before_birth=permit),
         worker=run_here,
+        serve_page=serve_page,
     )
     return host
 

@@ -1,6 +1,7 @@
 """Host: all the ports that a flow may use."""
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -23,8 +24,9 @@ from keel.ports.units import Units
 from keel.ports.wireguard import WireGuard
 from keel.types import Nonce
 
-if TYPE_CHECKING:  # Only `keel mesh adopt` and `keel mesh doctor` need the module.
+if TYPE_CHECKING:  # Only a few commands need these modules.
     from keel.ports.links import Links
+    from keel.ports.page_server import Page, PageServer
 
 T = TypeVar("T")
 
@@ -52,6 +54,7 @@ class Host(Struct, frozen=True, kw_only=True):
     open_member: OpenMember
     alerts: Alerts
     worker: WorkerCall
+    serve_page: Callable[[int, "Page"], AbstractContextManager["PageServer"]]
     dry_run: bool = False
 
     def begin(self, *steps: Plan | Row) -> None:

@@ -63,6 +63,7 @@ ORDINARY = {
     "ADDRESS:PORT": ("203.0.113.7:51820",),
     "NAME=ADDRESS:PORT": ("b=203.0.113.2:51820",),
     "NODE|FILE": ("b", "new"),
+    "PORT": ("8080",),
     "FILE": ("passphrase", "export", "empty", "new"),
     "KEY": (age.recipient_of(b"ordinary"),),
     "PATH": ("export", "directory"),

@@ -21,7 +21,16 @@ from tests.flow.arranged import given
 from tests.flow.growing import three_voters
 
 world = given(three_voters)
-WORDS = {"USER", "TIME", "FINGERPRINT", "PACKAGE", "INTERFACE", "ADDRESS:PORT", "NAME=ADDRESS:PORT"}
+WORDS = {
+    "USER",
+    "TIME",
+    "FINGERPRINT",
+    "PACKAGE",
+    "INTERFACE",
+    "ADDRESS:PORT",
+    "NAME=ADDRESS:PORT",
+    "PORT",
+}
 """The metavars for which `read_word` is the right reader."""
 
 

@@ -20,6 +20,7 @@ REPOSITORY = Path(keel.__file__).parent.parent
 IDLE = (
     "pyroute2",
     "ruamel",
+    "jinja2",
     "requests",
     "http",
     "logging",

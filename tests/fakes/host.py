@@ -33,6 +33,7 @@ from tests.fakes.machine import (
     FakeUnits,
     RecordingConsole,
 )
+from tests.fakes.page_server import FakePageServer
 from tests.fakes.wireguard import FakeWireGuard
 
 Handler = Callable[[str, IPv6Address, bytes], tuple[int, bytes]]
@@ -100,6 +101,7 @@ class FakeNode:
         self.open_snapshot: OpenSnapshot = _no_snapshot
         self.open_member: OpenMember = _no_snapshot
         self.alerts = FakeAlerts(self.effects)
+        self.page_server = FakePageServer()
         self.overlay_etcd_installed = False
         self._channel: Channel | None = None
         self.overheard: list[str] = []
@@ -129,6 +131,7 @@ class FakeNode:
             open_member=self.open_member,
             alerts=self.alerts,
             worker=lambda word: worker.answer(self.host, word),
+            serve_page=self.page_server.serve,
         )
 
     def connect(self, channel: Channel) -> None:
