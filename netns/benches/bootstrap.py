@@ -48,6 +48,9 @@ REST_SECONDS = 120
 COMMANDS = 7
 BOOTSTRAP_RATIO, JOIN_TRIPS, LEARNER_SECONDS = 1.3, 10.0, 15.0
 VERSION_RATIO = 4.0
+STATUS = "keel mesh status"
+DOWN_SECONDS = 180
+DOWN_DELAY_SECONDS = 2.0
 STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"
 
 
@@ -148,18 +151,39 @@ def bare_start(lab: Lab) -> float:
 
 def commands(lab: Lab, trip: float) -> list[Row]:
     """Time keel's short commands and etcdctl's in turn, on b, which may be the leader."""
-    env = 'eval "$(keel mesh etcd env)"; exec python3 - "$@"'
-    asked = (
-        "keel --version",
-        "etcdctl version",
-        "etcdctl endpoint status --cluster",
-        "keel mesh status",
+    found = _timed(
+        lab, "keel --version", "etcdctl version", "etcdctl endpoint status --cluster", STATUS
     )
+    return [*command_rows(found, trip), member_down(lab, found[STATUS][0])]
+
+
+def member_down(lab: Lab, healthy_seconds: float) -> Row:
+    """Time the status on b while d is down. d has joined last, so it is not the leader."""
+    lab.cut(D)
+    lab.wait(partial(_is_down, lab, D), DOWN_SECONDS, "b to show d as down")
+    seconds, _ = _timed(lab, STATUS)[STATUS]
+    lab.heal(D)
+    return Row(
+        what="`keel mesh status` with a member down",
+        keel=f"{seconds:.2f} s",
+        beside=f"all members up {healthy_seconds:.2f} s",
+        goal=rows.at_most([seconds - healthy_seconds], DOWN_DELAY_SECONDS, " s longer"),
+    )
+
+
+def _is_down(lab: Lab, name: Name) -> bool:
+    states = {member["name"]: member["state"] for member in mesh.status(lab, B)["members"]}
+    return bool(states[name] == "down")
+
+
+def _timed(lab: Lab, *asked: str) -> dict[str, tuple[float, float]]:
+    """Run the commands on b in turn. Return the median wall and CPU seconds of each."""
+    env = 'eval "$(keel mesh etcd env)"; exec python3 - "$@"'
     argv = ["sh", "-c", env, "stopwatch", str(COMMANDS), *asked]
     found: dict[str, Any] = json.loads(
         lab.exec(B, argv, input=STOPWATCH.read_text(), timeout=300).stdout
     )
-    return command_rows({command: middle(pairs) for command, pairs in found.items()}, trip)
+    return {command: middle(pairs) for command, pairs in found.items()}
 
 
 def middle(pairs: Sequence[tuple[float, float]]) -> tuple[float, float]:
@@ -171,7 +195,7 @@ def middle(pairs: Sequence[tuple[float, float]]) -> tuple[float, float]:
 def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[Row]:
     """The rows for the commands' median times."""
     version, bare_version = found["keel --version"][0], found["etcdctl version"][0]
-    status_wall, status = found["keel mesh status"]
+    status_wall, status = found[STATUS]
     bare_wall = found["etcdctl endpoint status --cluster"][0]
     waits = (status_wall - status) / trip
     return [
@@ -185,7 +209,7 @@ def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[
             what="`keel mesh status`",
             keel=f"{status_wall:.2f} s ({status:.2f} s of CPU time + {waits:.1f} round trips)",
             beside=f"`etcdctl endpoint status --cluster` {bare_wall:.2f} s",
-            goal="one round trip",
+            goal="two round trips and 0.2 s of CPU time",
         ),
     ]
 

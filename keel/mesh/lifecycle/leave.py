@@ -153,7 +153,7 @@ def _check_relayed_pairs(
 
 def _pair_without_other_relay(host: Host, node: Node) -> tuple[Member, Member] | None:
     """Return two members that this node relays, and that no other member could relay."""
-    answers = path_status.ask(host, node, None)
+    answers = path_status.ask(host, node, store.others(node))
     topology = path_status.topology(host, node, None, answers, down=())
     for one, other in combinations(answers, 2):
         is_relayed_here = topology.link(one.key, other.key).relay == node.key

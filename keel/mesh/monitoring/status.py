@@ -1,6 +1,6 @@
 """Collects the status of this node and the other members. Writes only the liveness samples."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import cache, partial
 
@@ -9,6 +9,8 @@ from msgspec import Struct
 from keel import codec
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
+from keel.mesh.channel.exchange import HelloAnswer
+from keel.mesh.channel.messages import Answered
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
@@ -31,6 +33,8 @@ from keel.mesh.node import (
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status, tolerance
+from keel.mesh.reach.current_paths import load_findings
+from keel.mesh.reach.messages import ReachAnswer
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.record_types import replace
@@ -38,6 +42,11 @@ from keel.spec.model import Spec
 from keel.types import SigningKey
 
 MAX_FIREWALL_BYTES = 4 << 20  # A larger /etc/nftables.conf is not checked.
+SILENT_PING_SECONDS = 1.5
+"""The timeout for a member whose packets have stopped. It covers a handshake on a slow link."""
+
+Pings = dict[Member, Answered[HelloAnswer] | KeelError]
+Paths = dict[Member, ReachAnswer]
 
 
 class MemberReport(Struct, frozen=True, kw_only=True):
@@ -100,19 +109,14 @@ def collect(
     node = state.node
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
-    # The members are asked for their paths once, during the ping.
-    ask_paths = cache(partial(path_status.ask, host, node, meanwhile))
-    answers = broadcast.ping(host, node, store.others(node), full=True, meanwhile=ask_paths)
+    answers, paths, device = _survey(host, node, before, meanwhile)
     ended = host.clock.now()
-    device = host.wireguard.show(spec.network.wireguard.interface)
     samples = liveness_file.update(host, device, answers).peers
     now = host.clock.monotonic()
 
     def report_on(member: Member) -> MemberReport:
         answer = answers.get(member)
         peer = find_peer(device, member.wireguard)
-        peer_before = find_peer(before, member.wireguard)
-        received_before = peer_before.received_bytes if peer_before else 0
         remote_time = broadcast.time_answered(answer)
         sample = samples.get(member.wireguard or "")
         silence = liveness.silent_seconds(sample, now=now)
@@ -124,7 +128,7 @@ def collect(
             silent_seconds=silence,
             silent_at_most=silence if remote_time else liveness.silent_at_most(sample, now=now),
             clock_offset=clock_skew.ahead_by(remote_time, started, ended) if remote_time else None,
-            heard=peer is not None and peer.received_bytes > received_before,
+            heard=_was_heard(member, before, device),
             shut=isinstance(answer, PeerError) and answer.shut,
             round_trip_seconds=round_trip,
         )
@@ -146,7 +150,7 @@ def collect(
         node=node,
         device=device,
         members=tuple(replace(r, small_packets_only=r.member in small) for r in reports),
-        topology=path_status.topology(host, node, device, ask_paths(), down),
+        topology=path_status.topology(host, node, device, paths, down),
         tcp_bound=host.machine.tcp_bound_now(),
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},
@@ -163,6 +167,62 @@ def collect(
         },
         rosters_agree=len(hellos) == len(reports) and digests == {roster.digest(node.roster)},
     )
+
+
+def _survey(
+    host: Host, node: Node, before: WgDevice | None, meanwhile: Meanwhile | None
+) -> tuple[Pings, Paths, WgDevice | None]:
+    """Ping the members and ask for their paths, all at once. Also return the interface afterwards.
+
+    A member whose packets have stopped gets a short timeout. If a packet arrives from that member
+    in this time, it may just have returned, and is asked again with the full timeout.
+    """
+    pings: Pings = {}
+    paths: Paths = {}
+
+    def ask(members: Collection[Member], seconds: float, during: Meanwhile | None = None) -> None:
+        def ask_paths() -> None:
+            found = path_status.ask(host, node, members, timeout_seconds=seconds, meanwhile=during)
+            paths.update(found)
+
+        pings.update(
+            broadcast.ping(
+                host, node, members, full=True, timeout_seconds=seconds, meanwhile=ask_paths
+            )
+        )
+
+    def read_again() -> WgDevice | None:
+        return replace(before, peers=host.wireguard.peers(before.name)) if before else None
+
+    silent = _silent_members(host, node, before)
+    rest = [member for member in store.others(node) if member not in silent]
+    ask(silent, SILENT_PING_SECONDS, partial(ask, rest, rpc.PING_SECONDS, meanwhile))
+    after = read_again()
+    responded = broadcast.answered(pings)
+    if returned := [m for m in silent if m not in responded and _was_heard(m, before, after)]:
+        ask(returned, rpc.PING_SECONDS)
+        after = read_again()
+    return pings, paths, after
+
+
+def _silent_members(host: Host, node: Node, device: WgDevice | None) -> list[Member]:
+    """Return the members that are silent for the path finder, or down by the last samples."""
+    now = host.clock.monotonic()
+    samples = liveness.take(liveness_file.load(host), device, now=now).peers
+    findings = load_findings(host)
+    silent = {
+        key
+        for key, sample in samples.items()
+        if findings.silent.get(key) == sample.received_bytes
+        or (liveness.silent_seconds(sample, now=now) or 0) >= liveness.DOWN_SECONDS
+    }
+    return [member for member in store.others(node) if member.wireguard in silent]
+
+
+def _was_heard(member: Member, before: WgDevice | None, after: WgDevice | None) -> bool:
+    earlier = find_peer(before, member.wireguard)
+    later = find_peer(after, member.wireguard)
+    return later is not None and later.received_bytes > (earlier.received_bytes if earlier else 0)
 
 
 def _local_warnings(

@@ -23,6 +23,10 @@ class Findings(StateRecord, frozen=True, kw_only=True):
     relayed: Mapping[str, Endpoint] = {}
 
 
+def load_findings(host: Host) -> Findings:
+    return store.load_hint(host, Findings, host.paths.path_findings) or Findings()
+
+
 def current_paths(
     host: Host, node: Node, device: WgDevice | None, *, responded: Collection[SigningKey] = ()
 ) -> Mapping[SigningKey, MemberPath]:
@@ -36,7 +40,7 @@ def current_paths(
 def paths_of_peers(
     host: Host, node: Node, peers: Iterable[WgPeerState], *, responded: Collection[SigningKey] = ()
 ) -> Mapping[SigningKey, MemberPath]:
-    findings = store.load_hint(host, Findings, host.paths.path_findings) or Findings()
+    findings = load_findings(host)
     heard = {member.wireguard for member in node.view.members if member.key in responded}
     sources: dict[WgKey | None, Endpoint | None] = {
         peer.key: findings.relayed.get(peer.key, peer.endpoint)

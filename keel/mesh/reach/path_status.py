@@ -14,12 +14,19 @@ from keel.ports import Host, Meanwhile, WgDevice
 from keel.types import SigningKey
 
 
-def ask(host: Host, node: Node, meanwhile: Meanwhile | None) -> Mapping[Member, ReachAnswer]:
+def ask(
+    host: Host,
+    node: Node,
+    members: Collection[Member],
+    *,
+    timeout_seconds: float = rpc.PING_SECONDS,
+    meanwhile: Meanwhile | None = None,
+) -> Mapping[Member, ReachAnswer]:
     """Ask the members for their paths. In a mesh of two, this node knows the only path."""
-    others = store.others(node)
-    asked = {member: AskReach() for member in others if len(others) > 1 and member.speaks(REACH)}
+    is_needed = len(store.others(node)) > 1
+    asked = {member: AskReach() for member in members if is_needed and member.speaks(REACH)}
     replies = rpc.call_all(
-        host, node, asked, REACH, ReachAnswer, timeout_seconds=rpc.PING_SECONDS, meanwhile=meanwhile
+        host, node, asked, REACH, ReachAnswer, timeout_seconds=timeout_seconds, meanwhile=meanwhile
     )
     return rpc.bodies(replies)
 
