@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,24 @@ from keel import codec
 from keel.errors import Exit
 
 NOTHING_TO_DO = "Nothing to do."
+
+
+class Color(Enum):
+    """The values are the parameters of the terminal's escape sequence."""
+
+    RED = "1;31"
+    GREEN = "32"
+    YELLOW = "33"
+
+
+class Span(Struct, frozen=True):
+    """A part of a line. The color adds emphasis only: the text must be clear without it."""
+
+    text: str
+    color: Color | None = None
+
+
+Line = tuple[Span, ...]
 
 
 class Report(Struct, frozen=True, kw_only=True):
@@ -30,6 +49,17 @@ class Report(Struct, frozen=True, kw_only=True):
     """Replaces `text` with -v, if it is set."""
     idle: bool = False
     """A periodic command found nothing to do. Such a report is not written to the journal."""
+    lines: tuple[Line, ...] = ()
+    """`text` with colors. Replaces `text` if colors are wanted."""
+    redraws: bool = False
+    """On a terminal, the report replaces the previous report."""
+
+
+def lines_report(lines: Iterable[Line], document: object, *, exit: Exit = Exit.DONE) -> Report:
+    """Return a report whose text has colors."""
+    colored = tuple(lines)
+    text = "\n".join("".join(span.text for span in line) for line in colored)
+    return Report(text=text, lines=colored, document=document, exit=exit)
 
 
 def report(

@@ -4,15 +4,16 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
-from keel.cli.command_types import Report, report
+from keel.cli.command_types import Color, Line, Report, Span, report
 from keel.errors import KeelError, PeerError, Refused
 from keel.outcome import Plan, Waiting
 from keel.record_types import fields_of
 
 MAX_TEXT = 1000
 DRY_RUN = "Dry run: nothing was changed."
-_RED_BOLD = "\x1b[1;31m"
 _RESET = "\x1b[0m"
+_CLEAR_SCREEN = "\x1b[H\x1b[J"
+_CUT_OFF = "(The rest does not fit on the screen.)"
 
 
 def wants_color(choice: str, stream: TextIO, environ: Mapping[str, str]) -> bool:
@@ -22,9 +23,30 @@ def wants_color(choice: str, stream: TextIO, environ: Mapping[str, str]) -> bool
     return stream.isatty() and not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
 
+def colored(lines: Iterable[Line]) -> str:
+    """Return harmless text. Its only escape sequences are the colors."""
+    return "\n".join("".join(map(_paint, line)) for line in lines)
+
+
+def _paint(span: Span) -> str:
+    text = harmless(span.text)
+    return f"\x1b[{span.color.value}m{text}{_RESET}" if span.color else text
+
+
+def screen(text: str, height: int) -> str:
+    """Return the text as a new screen, cut off so that its first line does not scroll away.
+
+    The cursor takes the last line. A height of 0 is unknown.
+    """
+    lines = text.split("\n")
+    if 2 < height <= len(lines):
+        lines = [*lines[: height - 2], _CUT_OFF]
+    return _CLEAR_SCREEN + "\n".join(lines)
+
+
 def error_text(error: KeelError, *, color: bool = False) -> str:
     """Return the two lines of an error: what is wrong, and what to do."""
-    label = f"{_RED_BOLD}error:{_RESET}" if color else "error:"
+    label = _paint(Span("error:", Color.RED)) if color else "error:"
     summary = harmless(error.summary())
     remedy = harmless(error.remedy())
     if len(summary) > MAX_TEXT:  # a summary may quote a command line or another program's output

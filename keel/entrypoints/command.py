@@ -131,9 +131,24 @@ def _print_report(report: Report, call: parser.Invocation, stdout: TextIO, stder
         if report.document is not None:
             _write_data(stdout, render.json_text(report.document))
     elif text := _select_text(report, stdout, verbose=call.verbose):
-        _write_data(stdout, render.harmless(text.rstrip("\n")))
+        if report.lines and render.wants_color(call.color, stdout, os.environ):
+            text = render.colored(report.lines)
+        else:
+            text = render.harmless(text.rstrip("\n"))
+        _write_data(stdout, _redrawn(text, stdout) if report.redraws else text)
     for note in report.notes:
         _write_note(stderr, f"keel: {render.harmless(note)}")
+
+
+def _redrawn(text: str, stdout: TextIO) -> str:
+    """Where the screen cannot be cleared, a blank line separates the reports."""
+    if not stdout.isatty() or os.environ.get("TERM") == "dumb":
+        return f"{text}\n"
+    try:
+        height = os.get_terminal_size(stdout.fileno()).lines
+    except (OSError, ValueError):
+        height = 0
+    return render.screen(text, height)
 
 
 def _select_text(report: Report, stdout: TextIO, *, verbose: bool) -> str:

@@ -347,7 +347,8 @@ def test_an_unknown_option_names_the_help_of_its_own_command(run):
 def test_common_options_count_before_between_and_after_the_words():
     assert parse(TREE, ("--color=always", "mesh", "status", "-v")).verbose
     call = parse(TREE, ("-v", "mesh", "--color", "never", "status"))
-    assert (call.verbose, call.color, call.options) == (True, "never", {"check": False})
+    flags = {"long": False, "check": False, "watch": False}
+    assert (call.verbose, call.color, call.options) == (True, "never", flags)
 
 
 def test_help_shows_the_example(run, capsys):

@@ -1,4 +1,4 @@
-"""Compares the output of `keel mesh status` with golden files.
+"""Compares the output of `keel mesh status --long` with golden files.
 
 up.txt has the whole JSON document and the text of a healthy member. Every other file has only the
 lines of text that are not in up.txt. fields.txt lists the fields of the document.
@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from keel.cli import status
+from keel.cli.command_types import lines_report
+from keel.cli.status_text import status_lines
 from keel.mesh.monitoring.status_document import Status, to_json
 from keel.record_types import replace
 
@@ -51,11 +52,15 @@ def steady_text(text: str) -> str:
     return _SECONDS.sub(r"\1:00Z", text)
 
 
+def status_text(found: Status, *, long: bool = False) -> str:
+    return lines_report(status_lines(found, long=long), None).text
+
+
 def expect(state: str, found: Status, *more: str) -> None:
     """Assert that the status, followed by the lines in `more`, matches the state's golden file."""
     found = steady(found)
     document = to_json(found)
-    text = steady_text("\n".join((status.status_text(found), *more, "")))
+    text = steady_text("\n".join((status_text(found, long=True), *more, "")))
     golden = GOLDEN / f"{state}.txt"
     if golden == WHOLE:
         text = steady_text(json.dumps(document, indent=2, sort_keys=True)) + "\n\n" + text
@@ -65,6 +70,9 @@ def expect(state: str, found: Status, *more: str) -> None:
     if os.environ.get("KEEL_GOLDEN") == "write":
         golden.write_text(text)
     assert text == golden.read_text()
+    short = status_text(found).splitlines()
+    assert set(short) <= set(status_text(found, long=True).splitlines())
+    assert [line for line in short if len(line) > 80] == []
     assert dict(_fields(document, "document")).items() <= FIELDS.items()
 
 

@@ -148,7 +148,7 @@ def find(view: View, text: str) -> Member:
         raise Refused(
             "member-unknown",
             f"{text} is not a member of this mesh",
-            "run `keel mesh status` to see the names and addresses of the members",
+            "run `keel mesh status --long` to see the names and addresses of the members",
         )
     if len(matches) > 1:
         which = ", ".join(f"{member.display} ({member.address.compressed})" for member in matches)

@@ -77,8 +77,8 @@ def from_genesis(genesis_raw: bytes, mesh: MeshId | None = None) -> Roster:
         raise Refused(
             "foreign-genesis",
             f"received the first record of mesh {founding.mesh}, but expected mesh {mesh}",
-            "run `keel mesh status` on both nodes, and compare the mesh IDs. Only nodes with the"
-            " same mesh ID can work together",
+            "run `keel mesh status --long` on both nodes, and compare the mesh IDs. Only nodes"
+            " with the same mesh ID can work together",
         )
     return Roster(founding=founding, entries={}, distance={founding.genesis.ed25519: 0})
 

@@ -155,17 +155,23 @@ def test_env_without_a_certificate_names_the_command_that_issues_one(world):
     assert typed(world, "a", "mesh etcd env")[0] == 0
 
 
+def unwrapped(text):
+    return " ".join(text.split())
+
+
 def test_a_blocked_or_offline_voter_gives_one_warning(world):
     formed(world)
     typed(world, "a", "mesh status")  # samples the time of c's last packet
     typed(world, "b", "mesh remove c")
     _, out, _ = typed(world, "b", "mesh status")
-    assert "cannot check whether etcd is serving on that member (member-blocked)" in out
+    assert "cannot check whether etcd is serving on that member (member-blocked)" in unwrapped(out)
     assert "etcd-voter-silent" not in out
     world.off("c", seconds=0)
     world.timers("a", seconds=90)
     _, out, _ = typed(world, "a", "mesh status")
-    assert "Without this voter, the etcd cluster has no fault tolerance (member-down)" in out
+    assert "Without this voter, the etcd cluster has no fault tolerance (member-down)" in unwrapped(
+        out
+    )
     assert "etcd-voter-silent" not in out
 
 

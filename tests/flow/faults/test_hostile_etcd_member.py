@@ -212,7 +212,7 @@ def test_a_damaged_state_file_is_reported_and_does_not_stop_the_status(world, na
     path.write_bytes(b"garbage")
     found = status_json(world.host("c"))
     assert str(path) in json.dumps(found["warnings"])
-    assert status.status_text(status.collect_status(world.host("c")))
+    assert status.status.run(world.host("c"), check=False, long=True).text
     seen = status_json(world.host("a"))["members"]
     assert isinstance(seen, list)
     assert {one["name"]: one["state"] for one in seen}["c"] == "up"

@@ -185,7 +185,7 @@ def test_whatever_a_member_answers_the_others_look_and_sync(world, name):
     body, time = ANSWERS[name]
     answers(world, "b", body=body, time=time)
     before = roster.digest(world.loaded("a").roster)
-    shown = status.status_text(status.collect_status(world.host("a")))
+    shown = status.status.run(world.host("a"), check=False, long=True).text
     assert all(char.isprintable() or char == "\n" for char in shown)
     world.sync("a")
     assert roster.digest(world.loaded("a").roster) == before

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel.cli import status as cli
+from keel.cli import status as cli, status_details
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import validation
 from keel.mesh.monitoring import status, status_warnings
@@ -267,7 +267,7 @@ def test_the_age_of_the_last_packet_is_shown_only_as_precisely_as_it_is_known(
     assert expected in told.text
     (member,) = cli.collect_status(world.host("a")).members
     member = replace(member, rx_age_seconds=ago, rx_age_at_most_seconds=at_most)
-    _, row = cli.members_text([member]).splitlines()
+    _, row = status_details.members_text([member]).splitlines()
     assert row.split()[-2] == shown
 
 

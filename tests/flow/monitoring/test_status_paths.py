@@ -16,7 +16,7 @@ from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.held import codes, says, status_json, warned
-from tests.flow.steady import expect
+from tests.flow.steady import expect, status_text
 from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on
 from tests.records import replace
@@ -50,7 +50,7 @@ def tolerances(world, names="abc"):
 
 
 def text(world, name):
-    return cli.status.run(world.host(name), check=False).text
+    return cli.status.run(world.host(name), check=False, long=True).text
 
 
 def row(world, name, member):
@@ -114,7 +114,8 @@ def test_a_relayed_path_lowers_the_fault_tolerance_on_every_member_without_a_war
 def test_the_text_names_what_limits_the_fault_tolerance(world, names, sentence):
     found = cli.collect_status(world.host("a"))
     limited = replace(found, etcd=replace(found.etcd, fault_tolerance_limited_by=names))
-    assert f"The paths limit the fault tolerance: {sentence}" in cli.status_text(limited)
+    shown = " ".join(status_text(limited).split())
+    assert f"The paths limit the fault tolerance: {sentence}" in shown
 
 
 def test_a_relay_address_is_never_shown(world):

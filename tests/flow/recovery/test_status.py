@@ -52,7 +52,7 @@ def test_without_a_key_the_status_names_the_command_and_the_senior_member(plain)
     assert (summary["recoverable"], summary["recipient"]) == (False, None)
     assert codes(plain, "a") == []
     type_first(plain, "a", summary["remedy"], "mesh recovery-key")
-    assert READY in typed(plain, "c", "mesh status")[1]
+    assert READY in typed(plain, "c", "mesh status --long")[1]
 
 
 def test_with_a_key_every_member_is_ready_and_no_export_is_asked_for(world):

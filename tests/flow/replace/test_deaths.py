@@ -56,7 +56,7 @@ def test_the_new_machine_has_the_old_name_whatever_its_host_is_called(tmp_path):
     world = signer_replaced(tmp_path)
     assert world.loaded("x").name == "a"
     assert world.loaded("x").address != world.loaded("a").address
-    assert "this node is a at " in run(world, "x", "mesh status")
+    assert "this node is a at " in run(world, "x", "mesh status --long")
 
 
 def test_a_member_that_another_member_invited_is_replaced(tmp_path):

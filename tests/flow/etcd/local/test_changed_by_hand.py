@@ -29,7 +29,7 @@ def warning_texts(world, name, code):
 
 
 def status_text(world, name):
-    return status.status_text(status.collect_status(world.host(name)))
+    return status.status.run(world.host(name), check=False, long=True).text
 
 
 def added(url, *, learner):

@@ -1,0 +1,158 @@
+"""The text of `keel mesh etcd status`, and the details that `keel mesh status --long` adds."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from keel import codec
+from keel.cli import render
+from keel.mesh.etcd.cluster.member_list import Source
+from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.etcd_status import ClusterPhase
+from keel.mesh.monitoring.status_document import EtcdMemberRow, EtcdSummary, MemberRow, Status
+
+LIMIT_HINT = "make the UDP port of one more member reachable. See docs/fault-tolerance.md"
+
+_SOURCES = {
+    Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
+    Source.RECORD: (
+        "etcd did not return its member list. The list below is the last one from the signer,\n"
+        "and shows any learner as a voter."
+    ),
+}
+"""Where the list of members comes from, if etcd cannot return the current list."""
+
+_NO_CLUSTER = (
+    "There is no etcd cluster yet. It needs three members that can run etcd.\n"
+    "Run `keel mesh invite` to add members; the third one starts the cluster when it joins.\n"
+    "If the mesh already has three such members, run `keel mesh etcd form`."
+)
+
+
+def paragraphs(found: Status) -> Iterator[str]:
+    """Return the details of --long."""
+    mesh = found.mesh
+    node = found.node
+    bound = "" if node.tcp_bound == "off" else f", TCP {node.tcp_bound}"
+    yield (
+        f"mesh {mesh.id} ({mesh.prefix}), roster {mesh.digest[:12]}\n"
+        f"this node is {node.name or '<removed>'} at {node.address}, {node.mode}, WireGuard"
+        f" {node.backend or '<missing>'}, MTU {node.mtu or '<unknown>'}{bound}"
+    )
+    if found.members:
+        yield members_text(found.members)
+    if found.etcd.phase is not ClusterPhase.NONE:
+        yield _etcd_text(found.etcd)
+    if found.recovery.recoverable and not found.verdict.removed:
+        yield "recovery: ready, `keel mesh replace` can replace any dead member"
+
+
+def cluster_paragraphs(found: Status) -> Iterator[str]:
+    """Return the output of `keel mesh etcd status`."""
+    etcd = found.etcd
+    yield _etcd_text(etcd)
+    if etcd.fault_tolerance_limited_by is not None:
+        yield f"{limit_text(etcd.fault_tolerance_limited_by)}\n  hint: {LIMIT_HINT}"
+    if found.rotation is not None:
+        # Without a signer, the warning signer-lost has the next step.
+        hint = f"\n  hint: {rotation_hint(etcd.signer)}" if etcd.signer else ""
+        yield rotation_text(found.rotation) + hint
+    rows = [
+        (certificate.kind, codec.format_time(certificate.not_after), certificate.serial)
+        for certificate in etcd.certificates
+    ]
+    if rows:
+        yield render.table(("CERTIFICATE", "EXPIRES", "SERIAL"), rows)
+
+
+def rotation_text(rotation: RotationSummary) -> str:
+    text = f"root rotation: {rotation.phase} since {codec.time_text(rotation.since)}"
+    if rotation.waits_for:
+        text += f", waiting for {', '.join(rotation.waits_for)}"
+    elif rotation.phase is RotationPhase.SWITCHED:
+        text += ", waiting for you"
+    return text
+
+
+def rotation_hint(signer: str) -> str:
+    return f"run `keel mesh etcd rotate-ca` on {signer} to see the next step"
+
+
+def limit_text(names: Sequence[str]) -> str:
+    limit = "there is no quorum in which all voters reach each other"
+    if names:
+        limit = f"writes can stop if {join_names(names)} {'fails' if len(names) == 1 else 'fail'}"
+    return f"The paths limit the fault tolerance: {limit}."
+
+
+def members_text(members: Iterable[MemberRow]) -> str:
+    rows = [
+        (
+            member.name,
+            member.state,
+            member.address,
+            _endpoint(member),
+            _last_packet(member),
+            _seconds(member.clock_offset_seconds),
+        )
+        for member in members
+    ]
+    return render.table(("NAME", "STATE", "ADDRESS", "ENDPOINT", "HEARD", "CLOCK"), rows)
+
+
+def _endpoint(member: MemberRow) -> str:
+    if member.relay:
+        return f"through {member.relay}"
+    return f"{member.endpoint} ({member.endpoint_source})" if member.endpoint else ""
+
+
+def _etcd_text(etcd: EtcdSummary) -> str:
+    heading = f"etcd: {etcd.phase}, signer {etcd.signer or '<none>'}"
+    if etcd.removed_signer:
+        heading += f" ({etcd.removed_signer} was removed)"
+    lines = [heading]
+    if etcd.phase is ClusterPhase.READY and not (etcd.waiting or etcd.removed_signer):
+        lines.append(_NO_CLUSTER)
+    if etcd.voters:
+        lines += _cluster_lines(etcd)
+    for wait in etcd.waiting:
+        lines.append(f"{wait.what} is waiting for {wait.waiting_for}: {wait.why}")
+    for failure in etcd.failures:
+        since = codec.time_text(failure.since)
+        lines.append(f"failing since {since}: {failure.text} ({failure.code})")
+    return "\n".join(lines)
+
+
+def _cluster_lines(etcd: EtcdSummary) -> Iterator[str]:
+    if etcd.source is not Source.ETCD:
+        yield _SOURCES[etcd.source]
+    names = {member.id: member.name for member in etcd.members}
+    leader = names.get(etcd.leader, etcd.leader) if etcd.leader else "<none>"
+    voters = "1 voter" if etcd.voters == 1 else f"{etcd.voters} voters"
+    yield (
+        f"cluster {etcd.cluster_id}: {voters}, quorum {etcd.quorum},"
+        f" fault tolerance {etcd.fault_tolerance}, leader {leader}"
+    )
+    rows = [
+        (member.name, member.id, member.role, _health(member), member.address)
+        for member in etcd.members
+    ]
+    yield render.table(("NAME", "ID", "ROLE", "HEALTH", "ADDRESS"), rows)
+
+
+def _health(member: EtcdMemberRow) -> str:
+    if member.healthy:
+        return "healthy"
+    return "not serving" if member.answers else "silent"
+
+
+def _last_packet(member: MemberRow) -> str:
+    """Return the age of the last packet: one number if the age is known, otherwise a range."""
+    ago = _seconds(member.rx_age_seconds)
+    at_most = _seconds(member.rx_age_at_most_seconds)
+    if not ago or ago == at_most:
+        return ago
+    return f"{ago.removesuffix('s')}-{at_most}" if at_most else f">{ago}"
+
+
+def _seconds(value: float | None) -> str:
+    return "" if value is None else f"{value:.0f}s"

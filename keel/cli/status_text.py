@@ -1,0 +1,205 @@
+"""The text of `keel mesh status`: the verdict, the table of members, and the warnings.
+
+The lines fit in 80 columns. Only the details of --long, and a command or a path that is longer
+than a line, may be wider.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import combinations, groupby
+
+from keel.cli import render, status_details
+from keel.cli.command_types import Color, Line, Span
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.status_document import Status, WarningRow
+from keel.mesh.monitoring.verdict import (
+    EtcdState,
+    Health,
+    MemberState,
+    OverviewRow,
+    health_text,
+    verdict_text,
+)
+from keel.mesh.monitoring.warning_catalog import Severity
+from keel.mesh.reach.tolerance import LinkKind
+
+COLUMNS = 80
+HEADERS = ("NAME", "STATE", "PATH", "RTT", "ETCD", "ROLE")
+GAP = "  "
+EMPTY = "-"
+_WORD = re.compile(r"(?:`[^`\n]+`|\S)+")  # A quoted command counts as one word.
+
+_HEALTH_COLORS = {Health.OK: Color.GREEN, Health.WARNING: Color.YELLOW, Health.CRITICAL: Color.RED}
+_SEVERITY_COLORS = {Severity.WARNING: Color.YELLOW, Severity.CRITICAL: Color.RED}
+_STATE_COLORS = {
+    MemberState.UP: Color.GREEN,
+    MemberState.SUSPECT: Color.YELLOW,
+    MemberState.DOWN: Color.RED,
+    MemberState.BLOCKED: Color.YELLOW,
+    MemberState.REMOVED: Color.RED,
+}
+_ETCD_CELLS = {
+    EtcdState.NONE: Span(EMPTY),
+    EtcdState.STARTING: Span("starting", Color.YELLOW),
+    EtcdState.SERVING: Span("serving", Color.GREEN),
+    EtcdState.NOT_SERVING: Span("not serving", Color.RED),
+    EtcdState.UNKNOWN: Span("unknown", Color.YELLOW),
+}
+
+
+def status_lines(found: Status, *, long: bool = False) -> list[Line]:
+    verdict = found.verdict
+    health = Span(health_text(verdict), _HEALTH_COLORS[verdict.health])
+    paragraphs = [_table(found.overview), _plain(_notes(found))]
+    if long:
+        paragraphs += [_plain(text.split("\n")) for text in status_details.paragraphs(found)]
+    paragraphs.append(list(_warning_lines(found.warnings)))
+    lines: list[Line] = [(health, Span(verdict_text(verdict).removeprefix(health.text)))]
+    for paragraph in filter(None, paragraphs):
+        lines += [(), *paragraph]
+    return lines
+
+
+def _plain(texts: Iterable[str]) -> list[Line]:
+    return [(Span(text),) for text in texts]
+
+
+def _table(members: Sequence[OverviewRow]) -> list[Line]:
+    """Return the table. Names are never shortened, because commands need them.
+
+    If the table is too wide, it first leaves out the names of relays. Then a name that is still too
+    long gets a line of its own, as in the output of df(1).
+    """
+    header = [Span(text) for text in HEADERS]
+    rows = [header, *(_cells(member, names_relay=True) for member in members)]
+    if sum(_widths(rows)) + len(GAP) * (len(HEADERS) - 1) > COLUMNS:
+        rows = [header, *(_cells(member, names_relay=False) for member in members)]
+    _, *widths = _widths(rows)
+    room = COLUMNS - sum(widths) - len(GAP) * len(widths)
+    name_width = max(len(name.text) for name, *_ in rows if len(name.text) <= room)
+    lines: list[Line] = []
+    for name, *cells in rows:
+        if len(name.text) > name_width:
+            lines += [(name,), _aligned([Span(""), *cells], [name_width, *widths])]
+        else:
+            lines.append(_aligned([name, *cells], [name_width, *widths]))
+    return lines
+
+
+def _widths(rows: Sequence[Sequence[Span]]) -> list[int]:
+    return [max(len(cell.text) for cell in column) for column in zip(*rows, strict=True)]
+
+
+def _aligned(cells: Sequence[Span], widths: Sequence[int]) -> Line:
+    spans = []
+    for cell, width in zip(cells, widths, strict=True):
+        spans += [cell, Span(" " * (width - len(cell.text)) + GAP)]
+    return tuple(spans[:-1])
+
+
+def _cells(member: OverviewRow, *, names_relay: bool) -> list[Span]:
+    roles = ("leader" if member.leader else member.etcd_role, "signer" if member.signer else None)
+    return [
+        Span(member.name),
+        Span(member.state, _STATE_COLORS[member.state]),
+        Span(_path(member, names_relay=names_relay)),
+        Span(_round_trip(member.round_trip_seconds)),
+        _ETCD_CELLS[member.etcd],
+        Span(", ".join(filter(None, roles)) or EMPTY),
+    ]
+
+
+def _path(member: OverviewRow, *, names_relay: bool) -> str:
+    if member.relay and names_relay:
+        return f"via {member.relay}"
+    return member.path or "this node"
+
+
+def _round_trip(seconds: float | None) -> str:
+    if seconds is None:
+        return EMPTY
+    return "<1 ms" if seconds < 0.001 else f"{seconds * 1000:.0f} ms"
+
+
+def _notes(found: Status) -> Iterator[str]:
+    """Return what the operator should know although it is not a warning."""
+    if found.verdict.removed:
+        return
+    if len(found.overview) == 1:
+        yield "Run `keel mesh invite` to add a member."
+    yield from _path_notes(found)
+    etcd = found.etcd
+    if etcd.fault_tolerance_limited_by is not None:
+        yield from _wrap(status_details.limit_text(etcd.fault_tolerance_limited_by))
+        yield from _hint(status_details.LIMIT_HINT)
+    yield from _etcd_notes(found)
+    if found.rotation is not None:
+        yield from _wrap(status_details.rotation_text(found.rotation))
+        if etcd.signer is not None:  # Otherwise the warning signer-lost has the next step.
+            yield from _hint(status_details.rotation_hint(etcd.signer))
+    recovery = found.recovery
+    if not recovery.recoverable:
+        yield from _wrap(f"recovery: not ready, because {recovery.why}")
+        yield from _hint(recovery.remedy or "")
+
+
+def _path_notes(found: Status) -> Iterator[str]:
+    """Describe the paths between the other members that are up, except the direct paths."""
+    up = [row.name for row in found.overview if row.state is MemberState.UP and not row.is_self]
+    pairs = set(combinations(up, 2))
+    peers: dict[tuple[str, str | None], list[str]] = {}  # by member and relay
+    unreported: set[str] = set()
+    for row in found.paths:
+        name, peer = row.between
+        if row.path is LinkKind.DIRECT or row.between not in pairs:
+            continue
+        if row.path is LinkKind.UNKNOWN:
+            unreported.update(row.between)
+        else:
+            peers.setdefault((name, row.relay), []).append(peer)
+    for (name, relay), names in peers.items():
+        if relay:
+            yield from _wrap(f"{name} reaches {join_names(names)} through {relay}.")
+        else:
+            yield from _wrap(f"{name} has no path to {join_names(names)}.")
+            yield from _hint(f"run `keel mesh status` on {name}, and follow its hints")
+    if unreported:
+        yield from _wrap(
+            f"{join_names(unreported)} did not report their paths. keel assumes that they reach"
+            " each other."
+        )
+
+
+def _etcd_notes(found: Status) -> Iterator[str]:
+    """Explain the verdict if no warning does. Only members of the cluster warn about voters."""
+    names = [row.name for row in found.overview if row.etcd is EtcdState.NOT_SERVING]
+    if names and not found.warnings:
+        yield from _wrap(f"etcd is not serving on {join_names(names)}.")
+        yield from _hint(f"run `keel mesh status` on {names[0]}, and follow its hints")
+
+
+def _warning_lines(warnings: Iterable[WarningRow]) -> Iterator[Line]:
+    """Consecutive warnings with the same remedy share one hint."""
+    for remedy, alike in groupby(warnings, key=lambda warning: warning.remedy):
+        for warning in alike:
+            label = f"{warning.severity}:"
+            first, *rest = _wrap(f"{label} {warning.text} ({warning.code})")
+            yield Span(label, _SEVERITY_COLORS[warning.severity]), Span(first.removeprefix(label))
+            yield from _plain(rest)
+        yield from _plain(_hint(remedy))
+
+
+def _hint(remedy: str) -> list[str]:
+    return _wrap(remedy, first="  hint: ", indent=" " * len("  hint: "))
+
+
+def _wrap(text: str, *, first: str = "", indent: str = "  ") -> list[str]:
+    """Break a text into lines. A command stays on one line, so that it can be copied."""
+    words = _WORD.findall(render.harmless(text))
+    lines = [first + "".join(words[:1])]
+    for word in words[1:]:
+        if len(lines[-1]) + 1 + len(word) <= COLUMNS:
+            lines[-1] += f" {word}"
+        else:
+            lines.append(indent + word)
+    return lines
