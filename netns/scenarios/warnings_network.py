@@ -60,7 +60,7 @@ def removed_while_off(lab: Lab, report: Report) -> None:
     down.expect_cleared()
     lab.start(C)
     silent = hints.expect_raised(lab, report, C, "all-silent")
-    silent.type("keel mesh status", on=A)
+    silent.type("keel mesh status --long", on=A)
     report.expect(mesh.is_whole(mesh.status(lab, A), (A, B)), "a does not list c")
     token = lab.exec(A, ["sh", "-c", silent.command("keel mesh invite")]).stdout.strip()
     join = f"{silent.command('keel mesh join')}; test $? = 3"

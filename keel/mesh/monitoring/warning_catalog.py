@@ -116,9 +116,10 @@ KINDS: Mapping[str, WarningKind] = {
     "all-silent": _critical(
         "no packet has arrived from any other member {detail}. This node may be cut off, it may"
         " have been removed while it was offline, or all other members may be down",
-        "check this node's network first. Then run `keel mesh status` on another member. If that"
-        " member does not list this node's address, run `keel mesh invite` there and `keel mesh"
-        " join` on this node. The join reports that this node was removed, and shows the next step",
+        "check this node's network first. Then run `keel mesh status --long` on another member. If"
+        " that member does not list this node's address, run `keel mesh invite` there and `keel"
+        " mesh join` on this node. The join reports that this node was removed, and shows the next"
+        " step",
     ),
     "node-removed": _critical(
         "{detail}", "run `keel mesh leave` on this node. It can then join again with a new invite"
