@@ -57,7 +57,7 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
         in_mesh=diagnosis.in_mesh,
         nat=diagnosis.nat,
         checks=[
-            {"name": each.topic, "ok": not each.findings, "detail": each.detail}
+            {"name": each.topic, "result": each.result, "detail": each.detail}
             for each in diagnosis.checks
         ],
         findings=findings,
@@ -70,10 +70,7 @@ def diagnosis_text(diagnosis: Diagnosis) -> str:
     verdict = _verdict(findings)
     if not diagnosis.in_mesh:
         verdict += f" {NOT_IN_MESH}"
-    rows = [
-        (check.topic, "problem" if check.findings else "ok", check.detail)
-        for check in diagnosis.checks
-    ]
+    rows = [(check.topic, check.result, check.detail) for check in diagnosis.checks]
     table = render.table(("CHECK", "RESULT", "DETAIL"), rows)
     numbered = (_finding_text(number, finding) for number, finding in enumerate(findings, 1))
     return "\n\n".join((verdict, table, *numbered))

@@ -7,4 +7,4 @@ from keel.mesh.doctor.recovery_checks import copies_elsewhere
 
 def test_a_member_that_announces_nothing_may_copy():
     check = copies_elsewhere([SimpleNamespace(display="b", speaks=lambda kind: False)])
-    assert (check.detail, check.findings) == ("unknown, because keel on b is too old", ())
+    assert (check.result, check.detail) == ("unknown", "keel on b is too old to announce copies")

@@ -40,6 +40,7 @@ from keel.mesh.node import clock_check, self_record, spec_file, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
+from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.record_types import replace
@@ -186,22 +187,24 @@ class _Examination:
             RELAY_NETWORK: routes_to([RELAY_NETWORK[-2]]),
         }
         endpoints = direct_endpoints(self.host, node)
-        silent = {}
+        paths = self.mesh.topology.reports[node.key] if self.mesh else {}
+        direct = {key for key, path in paths.items() if path.kind is PathKind.DIRECT}
+        indirect = {}
         working: set[str | None] = set()
         for report in self.mesh.members if self.mesh else ():
             endpoint = report.peer.endpoint if report.peer else None
-            if report.state is not Liveness.UP:
+            if report.state is not Liveness.UP or report.member.key not in direct:
                 hosts = (each.host for each in endpoints[report.member.key])
-                silent[report.member.display] = routes_to(hosts)
+                indirect[report.member.display] = routes_to(hosts)
             else:
                 working.add(links.interface_for(endpoint.host) if endpoint else None)
-        used = {route.interface for routes in silent.values() for route in routes} - working
+        used = {route.interface for routes in indirect.values() for route in routes} - working
         return route_check.check_member(
             Routes(
                 interface=self.device.name,
                 rules=links.rules(),
                 inside=inside,
-                silent=silent,
+                indirect=indirect,
                 tunnels=[name for name in used if name and self._is_other_tunnel(name)],
                 any_responds=bool(working),
             )
@@ -279,6 +282,11 @@ class _Examination:
             return
         silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
         has_cause = any(self.checks[topic].findings for topic in (Topic.ROUTES, Topic.FIREWALL))
+        if has_cause:  # The usual hint would suggest that the other voters may be lost.
+            self.warnings = [
+                replace(w, remedy=reach_checks.FIX_EARLIER) if w.code == "etcd-no-quorum" else w
+                for w in self.warnings
+            ]
         now = self.host.clock.now()
         self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, has_local_cause=has_cause)
         self.checks[Topic.PACKET_SIZE] = reach_checks.packet_size(mesh)

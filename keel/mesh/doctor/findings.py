@@ -62,6 +62,14 @@ class Check(Struct, frozen=True):
     topic: Topic
     detail: str
     findings: tuple[Finding, ...] = ()
+    is_known: bool = True  # False if there was nothing to observe.
+
+    @property
+    def result(self) -> str:
+        """The values appear in JSON."""
+        if self.findings:
+            return "problem"
+        return "ok" if self.is_known else "unknown"
 
 
 def topic_of(warning: StatusWarning) -> Topic:

@@ -31,7 +31,7 @@ class NatKind(StrEnum):
 
 
 _NAT_TEXTS = {
-    NatKind.UNKNOWN: "unknown, because no member reports a direct path",
+    NatKind.UNKNOWN: "no member reports a direct path",
     NatKind.NONE: "none, seen at {}",
     NatKind.KEEPS_PORT: "NAT that keeps the port, seen at {}",
     NatKind.CHANGES_PORT: "NAT that changes the port, seen at {}",
@@ -114,7 +114,7 @@ def packet_size(mesh: MeshReport) -> Check:
     """The ping of `keel mesh status` is larger than a packet, and `path-mtu` is the finding."""
     up = [report.member.display for report in mesh.members if report.state is Liveness.UP]
     if not up or mesh.device is None:
-        return Check(Topic.PACKET_SIZE, "no member responds to full-size packets")
+        return Check(Topic.PACKET_SIZE, "no member responds to full-size packets", is_known=False)
     return Check(Topic.PACKET_SIZE, f"packets of {mesh.device.mtu} bytes reach {join_names(up)}")
 
 
@@ -164,7 +164,8 @@ def nat(
         )
     endpoints = list(found.seen.values())
     example = next(iter(public(endpoints) or endpoints), None)
-    return Check(Topic.NAT, _NAT_TEXTS[found.kind].format(example), tuple(findings))
+    detail = _NAT_TEXTS[found.kind].format(example)
+    return Check(Topic.NAT, detail, tuple(findings), is_known=bool(found.seen))
 
 
 def _wrong_endpoint(

@@ -19,7 +19,7 @@ def recovery_key(recovery: RecoverySummary) -> Check:
     """If a key does not work for longer than a few minutes, `recovery-outdated` is the finding."""
     if recovery.recipient is not None:
         detail = "ready" if recovery.recoverable else f"not ready, because {recovery.why}"
-        return Check(Topic.RECOVERY_KEY, detail)
+        return Check(Topic.RECOVERY_KEY, detail, is_known=recovery.recoverable)
     finding = Finding(
         code="recovery-key-missing",
         text="the mesh has no recovery key, with which any member could replace dead members",
@@ -69,7 +69,8 @@ def copies_elsewhere(others: Sequence[Member]) -> Check:
             Topic.COPIES, f"made by {join_names(names)}; run this command there for the age"
         )
     if names := [member.display for member in others if not member.speaks(RECOVERY_KEY)]:
-        return Check(Topic.COPIES, f"unknown, because keel on {join_names(names)} is too old")
+        detail = f"keel on {join_names(names)} is too old to announce copies"
+        return Check(Topic.COPIES, detail, is_known=False)
     finding = Finding(
         code="copy-missing",
         text="no member copies etcd's snapshots to a place outside the mesh",

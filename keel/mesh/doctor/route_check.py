@@ -29,15 +29,15 @@ class Route(Struct, frozen=True, kw_only=True):
 class Routes(Struct, frozen=True, kw_only=True):
     """The routes of a member.
 
-    `inside` has the routes to addresses in the networks that belong on `interface`. `silent` has
-    the routes to the endpoints of each member that does not respond. `tunnels` are the interfaces
-    of other VPNs that keel is not known to run over.
+    `inside` has the routes to addresses in the networks that belong on `interface`. `indirect`
+    has the routes to the endpoints of each member that does not respond on a direct path. `tunnels`
+    are the interfaces of other VPNs that keel is not known to run over.
     """
 
     interface: str
     rules: tuple[Rule, ...]
     inside: Mapping[Network, Sequence[Route]]
-    silent: Mapping[str, Sequence[Route]]
+    indirect: Mapping[str, Sequence[Route]]
     tunnels: Collection[str]
     any_responds: bool
 
@@ -47,7 +47,7 @@ def check_member(routes: Routes) -> Check:
     for network, chosen in routes.inside.items():
         if wrong := [route for route in chosen if route.interface != routes.interface]:
             findings.append(_diverted(network, wrong[0], routes))
-    for name, chosen in routes.silent.items():
+    for name, chosen in routes.indirect.items():
         if chosen and all(_is_in_the_way(route, routes) for route in chosen):
             findings.append(_endpoint_diverted(name, chosen, routes.rules))
     detail = SEE_BELOW if findings else f"packets for the mesh go to {routes.interface}"
@@ -120,13 +120,13 @@ def _endpoint_diverted(name: str, chosen: Sequence[Route], rules: Sequence[Rule]
             f"run `{_ip(chosen[0].address)} route`, and check that this node has a route to the"
             " other members outside any other VPN"
         )
-    problem = "has no route to its endpoints"
+    problem = f"has no route to the endpoints of {name}"
     if any(route.interface for route in chosen):
-        problem = "sends the packets for its endpoints into another tunnel"
+        problem = f"sends its packets for {name} into another tunnel"
     described = dict.fromkeys(_describe_rule(rule) for each in added.values() for rule in each)
     return Finding(
         code="route-to-endpoint",
-        text=f"{name} does not respond, and this node {problem}",
+        text=f"this node has no direct path to {name}, and {problem}",
         evidence=(*map(_describe_route, chosen), *described),
         remedy=remedy,
     )

@@ -73,11 +73,26 @@ def test_a_rule_that_takes_the_packets_for_an_endpoint(world, table, text):
     assert "`ip -4 rule add to 203.0.113.2/32 lookup main priority 5269`" in finding["remedy"]
 
 
+def test_a_rule_that_forces_a_relay_comes_before_the_relay(world):
+    node = world.net.nodes["a"]
+    add_vpn(node)
+    node.links.policy.append(rule("203.0.113.2/32", 52))
+    world.net.cut("a", "b")
+    world.find_paths(seconds=40)
+    assert codes(world) == ["route-to-endpoint", "path-relayed"]
+
+
 def test_a_node_without_a_default_route(world):
     world.net.nodes["a"].links.default = None
     cut_off(world)
+    world.net.clock.sleep(60)
     assert codes(world)[:2] == ["route-to-endpoint"] * 2
-    assert "`ip -4 route`" in first(world)["remedy"]
+    found = diagnosis(world)
+    assert "`ip -4 route`" in found["findings"][0]["remedy"]
+    assert "etcd-no-quorum" in codes(world)
+    assert "keel mesh replace" not in str(found)
+    unknown = [check["name"] for check in found["checks"] if check["result"] == "unknown"]
+    assert unknown == ["packet-size", "nat"]
 
 
 @pytest.mark.parametrize("why", ["another member responds", "this node's endpoint is in it"])
