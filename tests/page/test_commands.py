@@ -1,6 +1,8 @@
-"""`keel mesh page`, on simulated nodes."""
+"""`keel mesh page` and `keel mesh status --html`, on simulated nodes."""
 
+import os
 import re
+import stat
 from html import unescape
 
 import pytest
@@ -23,8 +25,54 @@ def text_of(html):
     return " ".join(unescape(re.sub("<[^>]*>", "", body)).split())
 
 
-def saved(world):
-    return text_of(page_of(world, "a").html)
+def saved(world, name="a"):
+    file = world.net.nodes[name].root / "page.html"
+    assert typed(world, name, f"mesh status --html {file}")[0] == Exit.DONE
+    return text_of(file.read_bytes())
+
+
+@pytest.fixture
+def file(world):
+    return world.net.nodes["a"].root / "page.html"
+
+
+def test_html_writes_the_page_and_still_prints_the_status(world, file):
+    status, out, notes = typed(world, "a", f"mesh status --html {file}")
+    assert (status, notes) == (Exit.DONE, [f"keel: wrote the page to {file}"])
+    assert out.startswith("All is well.")
+    assert "All is well.3 of 3 members up." in text_of(file.read_bytes())
+    assert b'http-equiv="refresh"' not in file.read_bytes()
+    assert stat.S_IMODE(file.stat().st_mode) == 0o644
+
+
+def test_html_replaces_an_earlier_page_and_keeps_its_mode(world, file):
+    file.touch(mode=0o600)
+    assert "All is well." in saved(world)
+    lose(world, "c")
+    assert typed(world, "a", f"mesh status --check --html {file}")[0] == Exit.DIFFERS
+    assert "c is down" in text_of(file.read_bytes())
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+def test_html_cannot_be_combined_with_watch(world, file):
+    assert typed(world, "a", f"mesh status --watch --html {file}")[0] == Exit.USAGE
+
+
+OTHER_FILES = {
+    "text": lambda path: path.write_text("<!doctype html>\nmy own page\n"),
+    "directory": os.mkdir,
+    "pipe": os.mkfifo,
+    "link": lambda path: path.symlink_to("nowhere"),
+}
+
+
+@pytest.mark.parametrize("kind", OTHER_FILES)
+def test_html_replaces_no_other_file(world, file, kind):
+    OTHER_FILES[kind](file)
+    inode = file.lstat().st_ino
+    status, error = document(world, "a", f"mesh status --html {file}")
+    assert (status, error["rule"]) == (Exit.REFUSED, "page-file")
+    assert file.lstat().st_ino == inode
 
 
 def test_the_page_follows_the_mesh_until_ctrl_c(world):

@@ -1,1 +1,1 @@
-"""The status as a web page: `keel mesh page`."""
+"""The status as a web page: `keel mesh page` and `keel mesh status --html`."""

@@ -35,6 +35,8 @@ def page(host: Host, *, port: str) -> Iterator[Report]:
     Other machines cannot connect. To open the page on your own computer, forward the port with
     `ssh -L 4781:127.0.0.1:4781 SERVER`. The page has no password, so every user of this node can
     read the page while the command runs. The page contains no keys and no data from etcd.
+
+    To write the page to a file instead, run `keel mesh status --html FILE`.
     """
     from keel.cli.page import html  # --help and the completion do not need jinja2.
 

@@ -13,16 +13,23 @@ import base64
 import hashlib
 from datetime import UTC, datetime
 from functools import cache
+from pathlib import Path
 
 import jinja2
 
 import keel
 from keel.cli import render
 from keel.cli.page import backups, drawing, timeline
-from keel.errors import KeelError
+from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.monitoring import verdict
 from keel.mesh.monitoring.status_document import Status
+from keel.ports import Host
 from keel.ports.page_server import Page
+
+SIGNATURE = b"<!doctype html>\n<!-- keel status page -->\n"
+"""The beginning of every page. `write` replaces no other file."""
+MAX_FILE_BYTES = 16 << 20
+FILE_MODE = 0o644
 
 
 def status_page(
@@ -44,6 +51,28 @@ def status_page(
 
 def error_page(error: KeelError, now: datetime, refresh_seconds: int) -> Page:
     return _render("error.html", now, refresh_seconds, error=error)
+
+
+def write(host: Host, status: Status, file: Path) -> None:
+    """Write the page to a file. An earlier page is replaced atomically, and keeps its mode."""
+    if not _may_replace(host, file):
+        raise Refused(
+            "page-file",
+            f"cannot write the page to {file}: the path exists and is not a status page",
+            "give --html the name of a new file, or of a page that keel has written",
+        )
+    page = status_page(status, backups.collect(host), host.clock.now())
+    mode, _ = host.files.access(file) or (FILE_MODE, None)
+    host.files.write(file, page.html, mode=mode)
+
+
+def _may_replace(host: Host, file: Path) -> bool:
+    """The command runs as root, so a slip could otherwise replace /dev/null or a key."""
+    try:
+        content = host.files.read(file, max_bytes=MAX_FILE_BYTES)
+    except StateCorrupt:  # The path is not a regular file, or the file is too large.
+        return False
+    return not content or content.startswith(SIGNATURE)
 
 
 def _render(name: str, now: datetime, refresh_seconds: int | None, **values: object) -> Page:

@@ -1,0 +1,50 @@
+"""The packaged keel serves the status page on the loopback, shows a member that stops responding,
+and ends on Ctrl-C. `keel mesh status --html` writes the same page."""
+
+from __future__ import annotations
+
+from netns import etcdcluster
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.topology import names
+
+NAME = "status_page"
+LINK = "25ms,0ms,0%"
+JOINED = True
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+UNIT = "page.service"
+FETCH = "import urllib.request as web; print(web.urlopen('http://127.0.0.1:4781/').read().decode())"
+CHANGE_SECONDS = 180
+
+
+def run(lab: Lab, report: Report) -> None:
+    def shows(text: str) -> bool:
+        return text in lab.exec(A, ["python3", "-c", FETCH], check=False).stdout
+
+    def unit_state() -> list[str]:
+        argv = ["systemctl", "show", "--property=SubState,ExecMainStatus", UNIT]
+        return sorted(lab.exec(A, argv).stdout.split())
+
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    start = ["systemd-run", f"--unit={UNIT}", "--remain-after-exit"]
+    lab.exec(A, [*start, "keel", "mesh", "page"])
+    lab.wait(lambda: shows("3 of 3 members up. etcd serves"), CHANGE_SECONDS, "the page")
+    report.expect(shows(" ms</text>"), "the drawing has a round trip")
+    sockets = lab.exec(A, ["ss", "-Hltn", "sport = :4781"]).stdout.splitlines()
+    addresses = [line.split()[3] for line in sockets]
+    report.expect(addresses == ["127.0.0.1:4781"], f"keel listens only on {addresses}")
+    second = lab.exec(A, ["keel", "mesh", "page"], check=False)
+    report.expect("already in use" in second.stderr, "a second server is refused")
+
+    lab.exec(A, ["keel", "mesh", "status", "--html", "/root/status.html"])
+    saved = lab.exec(A, ["cat", "/root/status.html"]).stdout
+    report.expect("3 of 3 members up." in saved, "--html writes the page beside a running server")
+
+    lab.kill(C)
+    lab.wait(lambda: shows("2 of 3 members up."), CHANGE_SECONDS, "the page to show the loss of c")
+    lab.exec(A, ["systemctl", "kill", "--signal=INT", "--kill-whom=main", UNIT])
+    lab.wait(lambda: "SubState=running" not in unit_state(), CHANGE_SECONDS, "the server to end")
+    ended = unit_state()
+    report.expect(ended == ["ExecMainStatus=0", "SubState=exited"], f"Ctrl-C ends keel: {ended}")
