@@ -3,12 +3,24 @@
 import contextlib
 import gc
 from collections.abc import Iterator
+from pathlib import Path
 
 from keel import codec
 from keel.cli import status_details
-from keel.cli.command_types import Answer, Line, Report, Span, either, flag, lines_report, reads
+from keel.cli.command_types import (
+    Answer,
+    Line,
+    Report,
+    Span,
+    absolute,
+    argument,
+    either,
+    flag,
+    lines_report,
+    reads,
+)
 from keel.cli.status_text import status_lines
-from keel.errors import Exit
+from keel.errors import Exit, UsageError
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status as status_flow
 from keel.mesh.monitoring.status_document import ClusterStatus, Status, summarize, to_json
@@ -26,8 +38,11 @@ WATCH_SECONDS = 5.0
         flag("--check", "exit with status 1 if there is any warning"),
         flag("--watch", f"refresh the status every {WATCH_SECONDS:g} seconds, until Ctrl-C"),
     ),
+    argument("--html", "FILE", "also write the status to FILE as a web page", type=absolute),
 )
-def status(host: Host, *, check: bool, long: bool = False, watch: bool = False) -> Answer:
+def status(
+    host: Host, *, check: bool, long: bool = False, watch: bool = False, html: Path | None = None
+) -> Answer:
     """Show whether the mesh and etcd are working, the state of each member, and all warnings.
 
     The first line is the verdict: whether all is well, how many members are up, whether etcd
@@ -44,11 +59,19 @@ def status(host: Host, *, check: bool, long: bool = False, watch: bool = False) 
     Each warning has a hint that says what to do, and a code in parentheses. The manual explains
     every code in /usr/share/doc/keel/docs/trouble.md.
     """
+    if watch and html:
+        raise UsageError("--html cannot be combined with --watch")
     if watch:
         return _watch(host, long=long)
     found = collect_status(host)
     exit = Exit.DIFFERS if check and found.warnings else Exit.DONE
-    return lines_report(status_lines(found, long=long), to_json(found), exit=exit)
+    result = lines_report(status_lines(found, long=long), to_json(found), exit=exit)
+    if html is None:
+        return result
+    from keel.cli.page import html as page  # jinja2 is slow to load.
+
+    page.write(host, found, html)
+    return replace(result, notes=(f"wrote the page to {html}",))
 
 
 def _watch(host: Host, *, long: bool) -> Iterator[Report]:
