@@ -3,6 +3,8 @@
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 
+from msgspec import Struct
+
 from keel.errors import KeelError, PeerError
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer, RosterAnswer
@@ -14,7 +16,6 @@ from keel.mesh.node.store import Node
 from keel.ports import Host, Meanwhile
 
 PUSH_SECONDS = 15.0  # A slower member gets the records from the next sync.
-SMALL_PING_SECONDS = 5.0
 
 
 def ping(
@@ -44,18 +45,29 @@ def ping(
     )
 
 
-def small_only(
-    host: Host, node: Node, silent: Collection[Member]
-) -> Mapping[Member, Answered[HelloAnswer]]:
-    """Return the `silent` members that respond to a small ping, but not to a full-size ping.
+class SecondPing(Struct, frozen=True, kw_only=True):
+    """`answers` has each member's last result. `small_only` has the answers to a small ping, of the
+    members that still do not respond to a full-size ping."""
 
-    The full-size ping is tried once more, because the link may just have recovered.
+    answers: Mapping[Member, Answered[HelloAnswer] | KeelError]
+    small_only: Mapping[Member, Answered[HelloAnswer]]
+
+
+def ping_again(host: Host, node: Node, silent: Collection[Member]) -> SecondPing:
+    """Send a small ping to the `silent` members, and a full-size ping to those that respond.
+
+    The link may just have recovered, or the member may be slow. So these pings get the time of an
+    ordinary request. On a path that drops their packets, the channel gives up earlier.
     """
-    replies = ping(host, node, silent, timeout_seconds=SMALL_PING_SECONDS) if silent else {}
+    seconds = rpc.TIMEOUT_SECONDS
+    replies = ping(host, node, silent, timeout_seconds=seconds) if silent else {}
     small = {member: answer for member, answer in replies.items() if isinstance(answer, Answered)}
-    again = ping(host, node, small, full=True, timeout_seconds=SMALL_PING_SECONDS) if small else {}
+    again = ping(host, node, small, full=True, timeout_seconds=seconds) if small else {}
     recovered = answered(again)
-    return {member: answer for member, answer in small.items() if member not in recovered}
+    return SecondPing(
+        answers={**replies, **again},
+        small_only={member: answer for member, answer in small.items() if member not in recovered},
+    )
 
 
 def answered(answers: Mapping[Member, object]) -> tuple[Member, ...]:

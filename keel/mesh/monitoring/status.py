@@ -110,6 +110,12 @@ def collect(
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
     answers, paths, device = _survey(host, node, before, meanwhile)
+    # A second ping can cost another timeout, so it goes only to members whose packets arrive.
+    responded = broadcast.answered(answers)
+    suspects = [m for m in answers if m not in responded and _was_heard(m, before, device)]
+    second = broadcast.ping_again(host, node, suspects)
+    answers.update(second.answers)
+    small = second.small_only
     ended = host.clock.now()
     samples = liveness_file.update(host, device, answers).peers
     now = host.clock.monotonic()
@@ -134,9 +140,6 @@ def collect(
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]
-    # A second ping can cost another timeout, so it goes only to members whose packets arrive.
-    suspects = [r.member for r in reports if r.heard and r.state is liveness.Liveness.SUSPECT]
-    small = broadcast.small_only(host, node, suspects)
     hellos = {member.key: hello for member, hello in rpc.bodies({**answers, **small}).items()}
     tend_overdue = {key: hello.tend_silent_seconds for key, hello in hellos.items()}
     if self_record.is_capable(host, spec):

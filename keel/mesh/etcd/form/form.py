@@ -227,7 +227,7 @@ def _observe(host: Host, without: Sequence[str]) -> tuple[FormView, Mapping[str,
         and member.key not in left_out
         and (member in answering or broadcast.time_answered(reply) is None)
     ]
-    for member in broadcast.small_only(host, node, suspects):
+    for member in broadcast.ping_again(host, node, suspects).small_only:
         why = f"small packets arrive, but full-size packets of {FULL_PACKET} bytes are lost"
         replies[member] = PeerError(member.display, "narrow", why)
     state = State(host, node)
