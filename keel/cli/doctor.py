@@ -8,7 +8,7 @@ from keel.cli.command_types import Report, changes, flag, report
 from keel.errors import Exit
 from keel.mesh.doctor import examination
 from keel.mesh.doctor.examination import Diagnosis
-from keel.mesh.doctor.findings import Finding
+from keel.mesh.doctor.findings import Finding, in_order
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
 from keel.record_types import fields_of
@@ -45,9 +45,7 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
         changed.append(f"clock {accepted} accepted")
     diagnosis = examination.examine(host)
     findings = [
-        {"check": each.topic, **fields_of(finding)}
-        for each in diagnosis.checks
-        for finding in each.findings
+        {"check": topic, **fields_of(finding)} for topic, finding in in_order(diagnosis.checks)
     ]
     return report(
         "keel.doctor/1",
@@ -66,7 +64,7 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
 
 
 def diagnosis_text(diagnosis: Diagnosis) -> str:
-    findings = [finding for check in diagnosis.checks for finding in check.findings]
+    findings = [finding for _, finding in in_order(diagnosis.checks)]
     verdict = _verdict(findings)
     if not diagnosis.in_mesh:
         verdict += f" {NOT_IN_MESH}"

@@ -105,3 +105,9 @@ def combine(checks: Iterable[Check], warnings: Iterable[StatusWarning]) -> tuple
         check = by_topic.get(topic, Check(topic, SEE_BELOW))
         by_topic[topic] = Check(topic, check.detail, (*check.findings, of_warning(warning)))
     return tuple(by_topic[topic] for topic in Topic if topic in by_topic)
+
+
+def in_order(checks: Iterable[Check]) -> list[tuple[Topic, Finding]]:
+    """A wrong clock is a cause, but an unconfirmed clock is a consequence of silent members."""
+    findings = [(check.topic, finding) for check in checks for finding in check.findings]
+    return sorted(findings, key=lambda pair: pair[1].code == "clock-unconfirmed")

@@ -113,6 +113,15 @@ def test_silence_is_reported_without_a_culprit(world):
     assert not [one for one in rest if one["code"].startswith("member-")]
 
 
+def test_a_clock_that_no_member_can_confirm_comes_after_the_silence(world):
+    cut_off(world)
+    world.off("a")
+    world.boot("a")
+    world.settle()
+    found = codes(world)
+    assert (found[0], found[-1]) == ("udp-silent", "clock-unconfirmed")
+
+
 def test_a_member_whose_packets_arrive_is_examined_next(world):
     world.net.shut.add("b")
     finding = first(world)
