@@ -141,6 +141,24 @@ def test_every_name_is_inside_the_drawing(world, tab, show, count):
     assert not tab.evaluate(IS_TOO_WIDE)
 
 
+@pytest.mark.parametrize("width", [320, 530, 861, 1090])
+def test_the_table_of_members_fits_its_section_at_every_change_of_layout(world, tab, show, width):
+    show(page_of(world, "a", with_members(collect_status(world.host("a")), 5)), width=width)
+    (section,) = tab.each("#members", EDGES)
+    (table,) = tab.each("#members table", EDGES)
+    assert is_inside(table, section)
+    assert not tab.evaluate(IS_TOO_WIDE)
+
+
+def test_the_path_to_a_suspect_member_is_not_green(world, tab, show):
+    collect_status(world.host("a"))
+    world.off("c", seconds=0)
+    show(page_of(world, "a"))
+    assert tab.each("#drawing .member.suspect .name") == ["c"]
+    red, green, _ = color(tab, "#drawing .line.suspect", "stroke")
+    assert red > green
+
+
 def test_the_page_reloads_itself(world, tab, show):
     host = world.host("a")
     status = collect_status(host)
