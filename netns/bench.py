@@ -1,21 +1,27 @@
 """`make bench` compares keel with bare etcd in one run, on the same appliances and links.
 
 It prints a table. docs/figures.md has the published figures.
+
+Each part has its own labs. A part that fails keeps their journals, and the other parts still run.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import sys
 import time
-from collections.abc import Iterator, Sequence
+import traceback
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
+from types import TracebackType
 
-from netns import build, etcdcluster, mesh, sources
+from netns import etcdcluster, mesh, sources
 from netns.benches import (
+    alert,
     alone,
     bare,
     bootstrap,
@@ -32,8 +38,7 @@ from netns.benches import (
 )
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
-from netns.cli import EXPECTED
-from netns.lab import Lab, forget_snapshot
+from netns.lab import Lab, LabError, forget_snapshot
 from netns.scenario import SHORT, STANDARD, is_void, measure_link
 from netns.topology import Mode, names
 
@@ -56,6 +61,7 @@ class Part(StrEnum):
     REJOIN = "rejoin"
     ROTATION = "rotation"
     REBOOT = "reboot"
+    ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
     PATHS = "paths"
@@ -76,6 +82,7 @@ parts:
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
   reboot     pause in writes while the leader reboots
+  alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
   paths      time until members find a path after a join, a cut and a move
@@ -127,50 +134,78 @@ def wanted(argv: Sequence[str]) -> Wanted:
     return Wanted(parts=parts, rounds=found.rounds, stable=found.stable)
 
 
+class BenchLab(Lab):
+    """A lab that saves its journals before it is removed, if its `with` block has failed."""
+
+    def __exit__(self, *error: type[BaseException] | BaseException | TracebackType | None) -> None:
+        try:
+            if any(error):
+                with contextlib.suppress(LabError):  # The lab is not up, and has no journals.
+                    self.collect_failure()
+        finally:
+            self.down()
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the selected parts. Return 0 if they ran, even if a goal was not met."""
     asked = wanted(sys.argv[1:] if argv is None else argv)
     if os.geteuid() != 0:
         sys.stderr.write("netns/bench: error: the lab requires root\n")
         return 77
-    begun = time.monotonic()
     out(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
     out(f"parts: {', '.join(asked.parts)}")
+    return run_parts(asked, measure)
+
+
+def run_parts(asked: Wanted, measure_part: Callable[[Wanted], Iterable[Row]]) -> int:
+    """Run one part after the other, and print the table. Return 1 if a part has failed."""
+    begun = time.monotonic()
     found: list[Row] = []
+    failures = []
     try:
-        if Part.CERTS in asked.parts:
-            found += alone.certificates()
-        if Part.SCALE in asked.parts:
-            found += alone.simulation()
-        if set(asked.parts) & {*FROM_TWO, *PAIRED}:
-            build.package_layer()
-        if set(asked.parts) & set(FROM_TWO):
-            found += from_two(asked)
-        if Part.WEIGHT in asked.parts:
-            found += weighed()
-        if Part.REBOOT in asked.parts:
-            found.append(rebooted(asked))
-        if Part.REPLACE in asked.parts:
-            found.append(replaced(asked))
-        if Part.KEYS in asked.parts:
-            found += many_keys(asked)
-        found += on_any_network(asked)
-        if set(asked.parts) & set(PAIRED):
-            found += paired(asked)
-    except EXPECTED as error:
-        sys.stderr.write(f"netns/bench: error: {error}\n")
-        return 1
+        for part in asked.parts:
+            try:
+                found.extend(measure_part(replace(asked, parts=(part,))))
+            except Exception as error:  # noqa: BLE001 - no failure may stop the other parts
+                traceback.print_exc()
+                failures.append(f"the part {part} failed: {type(error).__name__}: {error}")
     finally:
         out(f"\n{table(found)}\n")
         minutes = (time.monotonic() - begun) / 60
         out(f"Took {minutes:.1f} minutes. The load at the end was {os.getloadavg()[0]:.1f}.")
-    return 0
+    for failure in failures:
+        sys.stderr.write(f"netns/bench: error: {failure}\n")
+    return 1 if failures else 0
+
+
+def measure(asked: Wanted) -> Iterator[Row]:
+    """Yield the rows of the selected parts."""
+    if Part.CERTS in asked.parts:
+        yield from alone.certificates()
+    if Part.SCALE in asked.parts:
+        yield from alone.simulation()
+    if set(asked.parts) & set(FROM_TWO):
+        yield from from_two(asked)
+    if Part.WEIGHT in asked.parts:
+        yield from weighed()
+    if Part.REBOOT in asked.parts:
+        yield rebooted(asked)
+    if Part.ALERT in asked.parts:
+        yield from alerted(asked)
+    if Part.REPLACE in asked.parts:
+        yield replaced(asked)
+    if Part.KEYS in asked.parts:
+        yield from many_keys(asked)
+    if set(asked.parts) & {Part.PATHS, Part.RELAY, Part.IDLE}:
+        yield from on_any_network(asked)
+    if set(asked.parts) & set(PAIRED):
+        yield from paired(asked)
 
 
 def from_two(asked: Wanted) -> list[Row]:
     """Run the parts that start from two members and an invite, reloading that snapshot for each."""
     found: list[Row] = []
-    lab = Lab(f"{_instance()}-joins")
+    lab = BenchLab(f"{_instance()}-joins")
     snapshot = f"{lab.instance}-two"
     try:
         with lab:
@@ -184,7 +219,9 @@ def from_two(asked: Wanted) -> list[Row]:
                 found.append(bootstrap.plain_join(lab, token))
             if set(asked.parts) & {Part.LEARNER, Part.SHORT}:
                 lab.load(snapshot)
-                found.append(bootstrap.promotion(lab, token))
+                promotion = bootstrap.promotion(lab, token)  # `short` needs its cluster.
+                if Part.LEARNER in asked.parts:
+                    found.append(promotion)
             if Part.SHORT in asked.parts:
                 found += bootstrap.commands(lab, bootstrap.round_trip(lab, bootstrap.B))
     finally:
@@ -195,8 +232,8 @@ def from_two(asked: Wanted) -> list[Row]:
 def paired(asked: Wanted) -> list[Row]:
     """Run the parts that compare two clusters from one snapshot: keel's and a bare one."""
     instance = _instance()
-    ours = Side(label="keel", lab=Lab(f"{instance}-keel"), unit="etcd.service")
-    theirs = Side(label="bare", lab=Lab(f"{instance}-bare"), unit=bare.UNIT)
+    ours = Side(label="keel", lab=BenchLab(f"{instance}-keel"), unit="etcd.service")
+    theirs = Side(label="bare", lab=BenchLab(f"{instance}-bare"), unit=bare.UNIT)
     snapshot = f"{instance}-three"
     found: list[Row] = []
     try:
@@ -228,8 +265,8 @@ def weighed() -> list[Row]:
     except sources.NoHistory as error:
         out(f"weight: left out: the part {error}")
         return []
-    current = Lab(f"{_instance()}-current")
-    previous = Lab(f"{_instance()}-previous")
+    current = BenchLab(f"{_instance()}-current")
+    previous = BenchLab(f"{_instance()}-previous")
     with current, previous:
         for lab, base in ((current, "appliance"), (previous, "released")):
             lab.up(members=len(THREE), link=SHORT, base=base)
@@ -239,7 +276,7 @@ def weighed() -> list[Row]:
 
 def on_any_network(asked: Wanted) -> Iterator[Row]:
     """Run the parts about NAT, relays and moves."""
-    with Lab(f"{_instance()}-nat") as lab:
+    with BenchLab(f"{_instance()}-nat") as lab:
         if Part.PATHS in asked.parts:
             yield from paths.measure(lab, asked.rounds, out)
         if Part.RELAY in asked.parts:
@@ -255,8 +292,8 @@ def idling() -> list[Row]:
     except sources.NoHistory as error:
         out(f"idle: left out: the part {error}")
         return []
-    current = Lab(f"{_instance()}-current")
-    previous = Lab(f"{_instance()}-previous")
+    current = BenchLab(f"{_instance()}-current")
+    previous = BenchLab(f"{_instance()}-previous")
     with current, previous:
         for lab, base in ((current, "appliance"), (previous, "released")):
             lab.up(members=len(THREE), link=STANDARD, mode=Mode.CLOUD, base=base)
@@ -267,7 +304,7 @@ def idling() -> list[Row]:
 
 def rebooted(asked: Wanted) -> Row:
     """Reboot the leader of three members, over the standard link."""
-    with Lab(f"{_instance()}-reboot") as lab:
+    with BenchLab(f"{_instance()}-reboot") as lab:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         for name in THREE:
@@ -276,9 +313,20 @@ def rebooted(asked: Wanted) -> Row:
         return reboot.measure(lab, THREE, asked.rounds, out)
 
 
+def alerted(asked: Wanted) -> list[Row]:
+    """Cut the quorum of three members, over the standard link."""
+    with BenchLab(f"{_instance()}-alert") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        for name in THREE:
+            lab.set_link(name, STANDARD)
+        describe(lab)
+        return alert.measure(lab, THREE, asked.rounds, out)
+
+
 def replaced(asked: Wanted) -> Row:
     """Replace the dead founder of three members, over the standard link."""
-    lab = Lab(f"{_instance()}-replace")
+    lab = BenchLab(f"{_instance()}-replace")
     snapshot = f"{lab.instance}-prepared"
     try:
         with lab:
@@ -295,7 +343,7 @@ def replaced(asked: Wanted) -> Row:
 
 def many_keys(asked: Wanted) -> list[Row]:
     """Time `compare` and a restore's dry run on a fast link, so that delay hides no cost."""
-    with Lab(f"{_instance()}-keys") as lab:
+    with BenchLab(f"{_instance()}-keys") as lab:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         return keys.measure(lab, THREE, asked.rounds)
