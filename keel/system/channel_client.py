@@ -11,6 +11,7 @@ from functools import partial
 from ipaddress import IPv6Address
 
 from keel.errors import PeerError
+from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.parallel import in_parallel
 from keel.ports import CHANNEL_PORT, Clock, Deadline, Meanwhile
 from keel.system.http_answer import TooLarge, connect, read_answer
@@ -25,6 +26,9 @@ SILENCE_MILLISECONDS = 10_000
 The kernel's default is about 15 minutes."""
 MIN_RTT = slice(148, 152)
 """The position of tcpi_min_rtt, in microseconds, in the kernel's `struct tcp_info`."""
+PROBED_PATHS = frozenset({JOIN_PATH, HELLO_PATH})
+"""A join waits long for a slow inviter. So TCP's keepalive checks that the inviter is alive."""
+PROBE_SECONDS = 3
 
 
 class HttpChannel:
@@ -124,6 +128,9 @@ class HttpChannel:
             peer.sock = connect(address, self._port, within)
             peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MILLISECONDS)
             peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_SECONDS)
+            peer.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, PROBE_SECONDS)
+        peer.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, path in PROBED_PATHS)
         peer.sock.settimeout(deadline.remaining(self._clock))
         head = f"POST {path} HTTP/1.1\r\nHost: keel\r\nContent-Length: {len(body)}\r\n\r\n"
         peer.sock.sendall(head.encode() + body)

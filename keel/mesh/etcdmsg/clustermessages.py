@@ -17,7 +17,7 @@ from keel.record_types import public_record
 from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
-PROBE_SECONDS = 8.0  # two round trips and a lost packet, within the 15 s that a joiner waits
+PROBE_SECONDS = 8.0  # two round trips and a lost packet
 LOG = "log"
 
 

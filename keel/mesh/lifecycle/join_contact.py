@@ -23,7 +23,10 @@ FIRST_CONTACT_SECONDS = 60.0
 ATTENDED_SECONDS = 600.0
 """The time that a person gets to run `keel mesh accept` on the inviter."""
 TRIES_BEFORE_ADVICE = 2  # One attempt may fail on a lossy link.
-TRY_SECONDS = 15.0
+ANSWER_SECONDS = 120.0
+"""The time that a slow inviter gets for one request. A repeated request would only add to its work,
+and would get an answer without etcd's part. If the inviter is unreachable or dies, the channel
+reports that much earlier."""
 RETRY_SECONDS = 1.0
 
 
@@ -63,9 +66,10 @@ def redeem(
         )
         host.wireguard.set_peer(wanted.interface, peer)
         request = new_request()
-        timeout = try_seconds(host, deadline)
         try:
-            raw = host.channel.post(token.address, JOIN_PATH, request, timeout_seconds=timeout)
+            raw = host.channel.post(
+                token.address, JOIN_PATH, request, timeout_seconds=ANSWER_SECONDS
+            )
         except PeerError as error:
             shut = error.shut
         else:
@@ -99,10 +103,6 @@ def has_handshake(peer: WgPeerState | None, *, since: datetime) -> bool:
     if peer is None or peer.latest_handshake is None:
         return False
     return peer.latest_handshake >= since.replace(microsecond=0)  # `wg` has whole seconds
-
-
-def try_seconds(host: Host, deadline: Deadline) -> float:
-    return min(TRY_SECONDS, max(1.0, deadline.remaining(host.clock)))
 
 
 def _remedy_for_silence(host: Host, spec: Spec, token: Token) -> str:

@@ -46,7 +46,7 @@ from keel.spec.model import Spec
 from keel.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
-TRY_SECONDS = join_contact.TRY_SECONDS  # A confirmation that is repeated later gets one attempt.
+TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.
 KEY_REMOVED = "join-key-removed"
 
 
@@ -96,7 +96,7 @@ def join(
         _bring_up(host, spec, node)
         etcd.before_confirmation(node, admitted.etcd)
         deadline = Deadline.after(host.clock, CONFIRM_SECONDS)
-        joined = confirm(host, token.inviter, admitted.etcd, deadline=deadline)
+        joined = confirm(host, token.inviter, admitted.etcd, deadline=deadline, patient=True)
         return Done(value=joined, changed=(f"member/{node.address} joined",))
 
 
@@ -105,8 +105,13 @@ def locked(host: Host) -> AbstractContextManager[None]:
     return host.locks.hold(host.paths.join_lock, what="joining or leaving")
 
 
-def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline) -> Joined:
-    """Send a hello to the inviter until it responds, and then delete the pending join (N4)."""
+def confirm(
+    host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline, patient: bool = False
+) -> Joined:
+    """Send a hello to the inviter until it responds, and then delete the pending join (N4).
+
+    With `patient`, a slow inviter may still answer a hello after the deadline.
+    """
     node = store.require(host)
     member = node.view.by_key(inviter)
     if member is None:
@@ -115,7 +120,7 @@ def confirm(host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadli
             f"cannot finish the join: the inviter, {node.name_of(inviter)}, is not a member",
             "run `keel mesh leave` on this node, then join with an invite from another member",
         )
-    _say_hello(host, node, member, deadline)
+    _say_hello(host, node, member, deadline, patient=patient)
     with store.locked(host):
         host.files.remove(host.paths.pending_join(node.mesh))
     return Joined(node=node, inviter=member, etcd=etcd)
@@ -300,11 +305,14 @@ def _bring_up(host: Host, spec: Spec, node: Node) -> None:
     units.start_units(host)
 
 
-def _say_hello(host: Host, node: Node, member: Member, deadline: Deadline) -> None:
+def _say_hello(
+    host: Host, node: Node, member: Member, deadline: Deadline, *, patient: bool
+) -> None:
     hello = Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
     while True:
         sent = host.clock.now()
-        timeout = join_contact.try_seconds(host, deadline)
+        left = max(1.0, deadline.remaining(host.clock))
+        timeout = join_contact.ANSWER_SECONDS if patient else left
         try:
             reply = rpc.call(host, node, member, HELLO, hello, HelloAnswer, timeout_seconds=timeout)
             break
