@@ -1,0 +1,100 @@
+"""Three machines on which every process is 50 times slower form a cluster, and survive a cut.
+
+keel may be slow on them. But no command may fail, no member may send an alert, and the status may
+blame no firewall.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+import time
+from collections.abc import Iterator
+
+from netns import alerts, etcdcluster, mesh
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.topology import Name, names
+
+NAME = "slow_machines"
+LINK = "125ms,12.5ms,0%"
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+SLOWDOWN = 50
+TURN_SECONDS = 0.01
+COMMAND_SECONDS = 600.0
+VOTERS_SECONDS = 180.0
+"""Less than a bootstrap takes if it has to wait for the etcd timer."""
+CUT_SECONDS = 60.0
+
+
+def run(lab: Lab, report: Report) -> None:
+    for name in EVERYONE:
+        alerts.add_channel(lab, name)
+    with slowed(lab):
+        keel_mesh(lab, report, A, "create")
+        for name in (B, C):
+            token = keel_mesh(lab, report, A, "invite")
+            keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
+        etcdcluster.wait_for_voters(lab, EVERYONE, VOTERS_SECONDS)
+        report.note("the cluster has three voters")
+        cut_and_heal(lab, report)
+    sent = [
+        f"{name}: {alert.text}"
+        for name in EVERYONE
+        for alert in alerts.delivered(lab, name)
+        if (name, alert.code) != (C, "etcd-no-quorum")  # That alert is true during the cut.
+    ]
+    report.expect(not sent, f"false alerts: {'; '.join(sent) or 'none'}")
+
+
+def cut_and_heal(lab: Lab, report: Report) -> None:
+    lab.cut(C)
+    time.sleep(CUT_SECONDS)
+    lab.heal(C)
+    etcdcluster.wait_for_write(lab, C, "healed", "yes", COMMAND_SECONDS)
+    status = json.loads(keel_mesh(lab, report, A, "status", "--json"))
+    hints = [warning["remedy"] for warning in status["warnings"]]
+    report.expect(mesh.is_whole(status, EVERYONE), f"c is up as soon as it serves. Hints: {hints}")
+    report.expect(not any("firewall" in hint for hint in hints), "no hint blames a firewall")
+
+
+def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = "") -> str:
+    """Run `keel mesh` in a unit, because only the appliance's own processes are slowed down."""
+    argv = ["systemd-run", "--quiet", "--collect", "--wait", "--pipe", "keel", "mesh", *words]
+    begun = time.monotonic()
+    done = lab.exec(name, argv, input=input, timeout=COMMAND_SECONDS)
+    report.note(f"{name}: `keel mesh {words[0]}` took {time.monotonic() - begun:.0f} s")
+    for line in done.stderr.splitlines():
+        if "alert:" in line or "too many" in line:
+            report.expect(False, f"{name}: {line}")
+    return done.stdout
+
+
+@contextlib.contextmanager
+def slowed(lab: Lab) -> Iterator[None]:
+    """Let the appliances run in turns, each for one part in SLOWDOWN of the time.
+
+    The freezer is part of every cgroup v2, but the controller for `cpu.max` is often missing.
+    """
+    machines = [lab.machine(name) for name in EVERYONE]
+    ended = threading.Event()
+
+    def take_turns() -> None:
+        while not ended.wait(TURN_SECONDS * (SLOWDOWN - len(machines))):
+            for machine in machines:
+                machine.freeze(frozen=False)
+                time.sleep(TURN_SECONDS)
+                machine.freeze(frozen=True)
+        for machine in machines:
+            machine.freeze(frozen=False)
+
+    thread = threading.Thread(target=take_turns)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()

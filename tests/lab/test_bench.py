@@ -1,0 +1,78 @@
+"""A part of the benchmark that fails keeps its journals, and stops no other part."""
+
+import pytest
+
+from netns import bench
+from netns.bench import BenchLab
+from netns.benches.rows import Row
+from netns.lab import LabError
+from netns.scenario import Failed
+
+
+class RecordingLab(BenchLab):
+    """Records the last steps of a lab, which would need root."""
+
+    def __init__(self, collecting_raises=None):
+        super().__init__("recorded")
+        self.steps = []
+        self.collecting_raises = collecting_raises
+
+    def collect_failure(self, parent=None):
+        if self.collecting_raises:
+            raise self.collecting_raises
+        self.steps.append("saved")
+
+    def down(self):
+        self.steps.append("removed")
+
+
+def one_row(asked):
+    (part,) = asked.parts
+    yield Row(what=part, keel="1")
+
+
+@pytest.mark.parametrize("error", [TimeoutError("no voter"), Failed("no voter"), KeyError("id")])
+def test_the_other_parts_run_after_a_failure_and_the_status_is_1(capsys, error):
+    def measure(asked):
+        yield from one_row(asked)
+        if asked.parts == ("join",):
+            raise error
+
+    assert bench.run_parts(bench.wanted(["bootstrap", "join", "learner"]), measure) == 1
+    output, errors = capsys.readouterr()
+    assert "| bootstrap | 1 |  |  |\n| join | 1 |  |  |\n| learner | 1 |  |  |" in output
+    summary = f"netns/bench: error: the part join failed: {type(error).__name__}: {error}"
+    assert errors.splitlines()[-1] == summary
+
+
+def test_the_status_is_0_if_all_parts_ran(capsys):
+    assert bench.run_parts(bench.wanted([]), one_row) == 0
+    assert capsys.readouterr().out.count("| 1 |") == len(bench.Part)
+
+
+def test_an_interrupt_ends_the_benchmark_with_the_rows_so_far(capsys):
+    def measure(asked):
+        yield from one_row(asked)
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        bench.run_parts(bench.wanted(["join", "learner"]), measure)
+    assert capsys.readouterr().out.count("| 1 |") == 1
+
+
+def test_every_lab_of_a_failed_part_saves_its_journals_before_it_is_removed():
+    with pytest.raises(TimeoutError), RecordingLab() as ours, RecordingLab() as theirs:
+        raise TimeoutError
+    assert ours.steps == theirs.steps == ["saved", "removed"]
+
+
+def test_a_lab_saves_nothing_after_a_success():
+    with RecordingLab() as lab:
+        pass
+    assert lab.steps == ["removed"]
+
+
+def test_a_lab_that_is_not_up_does_not_hide_the_failure():
+    with pytest.raises(TimeoutError), RecordingLab(LabError("not up")) as lab:
+        raise TimeoutError
+    assert lab.steps == ["removed"]
