@@ -1,0 +1,222 @@
+"""Each cause that `keel mesh doctor` knows is caused, is its first finding, and is cleared again.
+Where the hint has a command that fixes the cause, that command is typed.
+
+A healthy node gets no finding, before and after its join. `doctor_nat` has the causes behind NAT.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from pathlib import Path
+
+from netns import clock, etcdcluster, hints, image, inside, mesh
+from netns.diagnosis import DOCTOR, add_key_and_copies, expect_first, expect_none
+from netns.lab import Lab
+from netns.scenario import SHORT, Report
+from netns.topology import Name, names
+
+NAME = "doctor"
+LINK = "5ms,0ms,0%"
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+SPEC = "/etc/keel/spec.yaml"
+ETCD = "/var/lib/keel-etcd"
+SLOW_DISK = (Path(inside.__file__).parent / "slow_disk.py").read_text()
+VPN = "ip tuntap add vpn0 mode tun; ip link set vpn0 up; ip address add 10.8.0.2/32 dev vpn0"
+FILTER = """\
+table inet filter {
+  chain input {
+    type filter hook input priority filter; policy drop;
+    ct state vmap { established : accept, related : accept, invalid : drop }
+    iifname lo accept
+    meta l4proto ipv6-icmp accept
+    tcp dport 22 accept
+  }
+}
+"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    expect_none(lab, report, *EVERYONE)
+    report.note(f"c# keel mesh doctor\n{lab.exec(C, DOCTOR).stdout}")
+    hints.run_steps(lab, report, obstacles_to_a_join, other_etcd, slow_disk)
+    mesh.join_all(lab, EVERYONE)
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    add_key_and_copies(lab, report, A)
+    expect_none(lab, report, *EVERYONE)
+    report.note(f"a# keel mesh doctor\n{lab.exec(A, DOCTOR).stdout}")
+    hints.run_steps(
+        lab,
+        report,
+        *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, ufw, udp_is_blocked),
+        *(narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock, old_copy),
+    )
+
+
+def shell(lab: Lab, script: str, name: Name = C) -> str:
+    return lab.exec(name, ["sh", "-euc", script]).stdout
+
+
+def cause(lab: Lab, report: Report, code: str, script: str, undo: str) -> None:
+    shell(lab, script)
+    expect_first(lab, report, C, code)
+    shell(lab, undo)
+    expect_none(lab, report, C)
+
+
+def obstacles_to_a_join(lab: Lab, report: Report) -> None:
+    bind = "import socket, time; s = socket.socket(type=2); s.bind((str(), 51820)); time.sleep(600)"
+    start = f"systemd-run --quiet --unit=squatter python3 -c '{bind}'"
+    cause(lab, report, "port-taken", start, "systemctl stop squatter")
+    timer = "keel-mesh-sync.timer"
+    cause(lab, report, "unit-idle", f"systemctl mask {timer}", f"systemctl unmask {timer}")
+    shell(lab, f"{VPN}; ip -6 route add default dev vpn0 table 52; ip -6 rule add table 52")
+    expect_first(lab, report, C, "route-diverted").type("ip -6 rule add")
+    expect_none(lab, report, C)
+    lab.reboot(C)
+
+
+def other_etcd(lab: Lab, report: Report) -> None:
+    urls = "--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://127.0.0.1:2379"
+    start = f"systemd-run --quiet --unit=other etcd --data-dir=/srv/other {urls}"
+    cause(lab, report, "etcd-port-taken", start, "systemctl stop other")
+    copy = f"mkdir -p {ETCD}; cp -a /srv/other {ETCD}/data"
+    cause(lab, report, "etcd-foreign", copy, f"rm -r {ETCD}/data")
+
+
+def slow_disk(lab: Lab, report: Report) -> None:
+    shell(lab, f"mkdir -p {ETCD}; [ -e /dev/fuse ] || mknod /dev/fuse c 10 229")
+    server = lab.popen(C, ["python3", "-c", SLOW_DISK, ETCD])
+    assert server.stdout
+    report.expect(server.stdout.readline() == "mounted\n", "c has a slow disk for etcd")
+    expect_first(lab, report, C, "disk-slow")
+    shell(lab, f"umount {ETCD}")
+    server.communicate()
+    expect_none(lab, report, C)
+
+
+def vpn_takes_the_mesh(lab: Lab, report: Report) -> None:
+    """The rule is that of a VPN that routes all private IPv6 addresses."""
+    shell(lab, f"{VPN}; ip -6 route add fc00::/7 dev vpn0 table 52; ip -6 rule add table 52")
+    status_hint = hints.expect_raised(lab, report, C, "member-suspect").hint
+    report.expect("a firewall on" not in status_hint, "status blames no other member's firewall")
+    report.note(f"c# keel mesh doctor\n{lab.exec(C, DOCTOR).stdout}")
+    expect_first(lab, report, C, "route-diverted").type("ip -6 rule add")
+    expect_none(lab, report, C)
+    lab.reboot(C)
+    expect_none(lab, report, C)
+
+
+def vpn_takes_the_endpoints(lab: Lab, report: Report) -> None:
+    """The rules are those of wg-quick, for a VPN that carries no packets."""
+    shell(lab, VPN)
+    for ip in ("ip -4", "ip -6"):
+        shell(lab, f"{ip} route add default dev vpn0 table 51820")
+        shell(lab, f"{ip} rule add not fwmark 51820 table 51820")
+    # The lab's underlay is one network, for which wg-quick's usual second rule would also apply.
+    prefix = mesh.status(lab, C)["mesh"]["prefix"]
+    shell(lab, f"ip -6 rule add to {prefix} table main; ip rule add to 245.0.0.0/8 table main")
+    for _ in (A, B):  # After the first command, a can relay the packets for b.
+        expect_first(lab, report, C, "route-to-endpoint").type("ip -")
+    expect_none(lab, report, C)
+    lab.reboot(C)
+    expect_none(lab, report, C)
+
+
+def nftables(lab: Lab, report: Report) -> None:
+    lab.exec(C, ["nft", "-f", "-"], input=FILTER)
+    for code in ("firewall-udp", "firewall-mesh"):
+        expect_first(lab, report, C, code).type("nft insert")
+    expect_none(lab, report, *EVERYONE)
+    shell(lab, "keel mesh sync; nft flush ruleset")  # The next sync would load keel's rules.
+    expect_first(lab, report, C, "firewall-unloaded").type("keel mesh up")
+    expect_none(lab, report, C)
+
+
+def ufw(lab: Lab, report: Report) -> None:
+    lab.put_tree(C, image.layer("ufw") / "repo", "/srv/ufw")
+    shell(lab, "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/ufw/*.deb; ufw --force enable")
+    for code in ("firewall-udp", "firewall-mesh"):
+        expect_first(lab, report, C, code).type("ufw allow")
+    expect_none(lab, report, *EVERYONE)
+
+
+def udp_is_blocked(lab: Lab, report: Report) -> None:
+    lab.cut(C)
+    expect_first(lab, report, C, "udp-silent")
+    lab.heal(C)
+    expect_none(lab, report, *EVERYONE)
+
+
+def narrow_path(lab: Lab, report: Report) -> None:
+    for other in (A, B):
+        lab.set_direction(C, other, dataclasses.replace(SHORT, mtu=1300))
+    expect_first(lab, report, C, "path-mtu")
+    lab.set_link(C, SHORT)
+    expect_none(lab, report, C)
+
+
+def units(lab: Lab, report: Report) -> None:
+    shell(lab, "systemctl disable --now keel-mesh-sync.timer")
+    expect_first(lab, report, C, "unit-idle").type("keel spec apply")
+    expect_none(lab, report, C)
+
+
+def full_disk(lab: Lab, report: Report) -> None:
+    """etcd's data moves to a small file system."""
+    move = f"cp -a {ETCD} /srv/etcd; mount -t tmpfs -o size=600m tmpfs {ETCD}"
+    shell(lab, f"systemctl stop etcd; {move}; cp -a /srv/etcd/. {ETCD}; systemctl start etcd")
+    expect_first(lab, report, C, "disk-space").type("df")
+    shell(lab, f"mount -o remount,size=2g {ETCD}")
+    expect_none(lab, report, C)
+
+
+def proxy(lab: Lab, report: Report) -> None:
+    """The proxy is a closed port on c itself."""
+    variable = "http_proxy=http://127.0.0.1:9"
+    lab.put(C, "/etc/environment", f"{variable}\n")
+    export = expect_first(lab, report, C, "proxy-set").command("export no_proxy")
+    request = "curl --silent --output /dev/null --max-time 20 http://a.keel:4780/"
+    fails = lab.exec(C, ["sh", "-c", f"export {variable}; {request}"], check=False).returncode
+    report.expect(fails != 0, "curl does not reach a.keel through the proxy")
+    exempt = lab.exec(C, ["sh", "-ec", f"export {variable}; {export}; {request}; echo $no_proxy"])
+    lab.put(C, "/etc/environment", f"{variable}\nno_proxy={exempt.stdout}")
+    expect_none(lab, report, C)
+
+
+def moved(lab: Lab, report: Report) -> None:
+    lab.move(C, 33)
+    finding = expect_first(lab, report, C, "endpoint-differs")
+    spec = shell(lab, f"cat {SPEC}")
+    lab.put(C, SPEC, re.sub(r"([.:])3(\]?:51820)", r"\g<1>33\2", spec))
+    finding.type("keel spec apply")
+    expect_none(lab, report, C)
+
+
+def failed_copy(lab: Lab, report: Report) -> None:
+    script = shell(lab, "cat /root/copy.sh", A)
+    lab.put(A, "/root/copy.sh", "#!/bin/sh\nexit 7\n", mode=0o755)
+    lab.exec(A, ["keel", "mesh", "etcd", "backup", "now"], check=False)
+    finding = expect_first(lab, report, A, "snapshot-not-copied")
+    lab.put(A, "/root/copy.sh", script, mode=0o755)
+    finding.type("keel mesh etcd backup copy")
+    lab.exec(A, ["keel", "mesh", "etcd", "tend"], check=False)
+    expect_none(lab, report, A)
+
+
+def wrong_clock(lab: Lab, report: Report) -> None:
+    expect_first(lab, report, C, "clock-wrong", clock.shifted(list(DOCTOR), "+10m"))
+    expect_first(lab, report, C, "clock-off", clock.shifted(list(DOCTOR), "+2m"))
+
+
+def old_copy(lab: Lab, report: Report) -> None:
+    """Three days pass on all members, and the command that copies the snapshot hangs."""
+    lab.put(A, "/root/copy.sh", "#!/bin/sh\nsleep 3000\n", mode=0o755)
+    for name in EVERYONE:
+        clock.shift(lab, name, "+3d")
+        lab.exec(name, ["systemctl", "try-restart", "keel-channel", "keel-passes"])
+    for name in EVERYONE:
+        lab.exec(name, ["systemctl", "start", "keel-mesh-sync"])
+    expect_first(lab, report, A, "copy-old", clock.shifted(list(DOCTOR), "+3d"))
