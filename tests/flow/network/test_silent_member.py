@@ -71,7 +71,7 @@ def recover_without_data(world):
         ),
         "remove another": (lambda world: world.remove("a", "c"), PROBE + PING + TELL + PROBE),
         "block another": (lambda world: world.remove("b", "c"), PROBE + PING),
-        "leave": (lambda world: world.leave("c"), PROBE + TELL),
+        "leave": (lambda world: world.leave("c"), PING + PROBE + TELL),
         "recover": (recover_without_data, 2 * PROBE),
     },
 )

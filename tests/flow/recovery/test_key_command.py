@@ -283,7 +283,8 @@ def test_a_key_that_is_created_meanwhile_is_not_replaced_silently(plain):
     _, answer = document(plain, "a", f"{COMMAND} {key_file(plain)}")
     assert answer["rule"] == "recovery-key-overtaken"
     assert recipient_at(plain, "a") == OWN
-    assert "a created a recovery key" in type_first(plain, "a", answer["remedy"], "mesh log")
+    log = type_first(plain, "a", answer["remedy"], "mesh log")
+    assert "a created the current recovery key" in log
 
 
 def test_after_too_many_keys_another_member_creates_the_next(mesh):
