@@ -1,11 +1,11 @@
 """keel's block in /etc/hosts: which names it has, and that all other bytes stay."""
 
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 from hypothesis import given, strategies
 
-from keel.mesh.node.hosts_block import BEGIN, END, moves_other_lines, with_block
+from keel.mesh.node.hosts_block import BEGIN, END, misdirected_names, moves_other_lines, with_block
 
 A = b"fd00::a a.keel a\n"
 B = b"fd00::b b.keel b\n"
@@ -110,3 +110,20 @@ def test_only_lines_behind_the_block_move():
     assert not moves_other_lines(DEBIAN + BLOCK, DEBIAN)
     assert moves_other_lines(BLOCK + MINE, MINE)
     assert moves_other_lines(b"::1 x", BLOCK + b"::1 x")
+
+
+@pytest.mark.parametrize(
+    ("line", "names"),
+    [
+        (b"fd00::9 b.keel b db\n", ["b.keel"]),
+        (b" FD00::9\tdb B.keel\r\n", ["b.keel"]),
+        (b"fd00::b b.keel b db\n", []),
+        (b"fd00::a b.keel\n", []),
+        (b"fd11::9 b.keel\n", []),
+        (b"fd00::9 db # b.keel\n", []),
+        (b"fd:::: b.keel\n", []),
+        (OLD, []),
+    ],
+)
+def test_only_an_unused_address_in_the_mesh_misdirects_a_name(line, names):
+    assert misdirected_names(DEBIAN + line, TWO, IPv6Network("fd00::/64")) == names

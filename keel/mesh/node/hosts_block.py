@@ -15,7 +15,8 @@ Invariants:
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv6Address
+from contextlib import suppress
+from ipaddress import IPv6Address, IPv6Network
 
 from keel.mesh.membership.members import View
 from keel.types import NAME_DOMAIN, NodeName
@@ -61,6 +62,22 @@ def moves_other_lines(old: bytes, new: bytes) -> bool:
     """Whether the change from `old` to `new` moves any of the operator's bytes."""
     others = with_block(old, {}, hostname="")
     return not (old.startswith(others) and new.startswith(others))
+
+
+def misdirected_names(content: bytes, addresses: Addresses, prefix: IPv6Network) -> list[str]:
+    """Return the members' long names that point to an unused address in the mesh's prefix.
+
+    A line of keel's becomes the operator's line when it is edited or loses both markers (H1). Such
+    a line still has the old address after the member was replaced.
+    """
+    long_names = {f"{name}.{NAME_DOMAIN}".encode() for name in addresses}
+    found: set[bytes] = set()
+    for text, names in re.findall(rb"(?im)^[ \t]*(fd[0-9a-f:]+)[ \t]([^#\n]*)", content):
+        with suppress(ValueError):
+            address = IPv6Address(text.decode())
+            if address in prefix and address not in addresses.values():
+                found |= long_names.intersection(names.lower().split())
+    return sorted(name.decode() for name in found)
 
 
 def _own_lines(lines: Sequence[bytes]) -> set[int]:

@@ -50,10 +50,13 @@ def update(host: Host, spec: Spec, node: Node) -> bool:
         if old != new:
             with store.locked(host):
                 changed = _write(host, *_contents(host, spec, store.load(host)))
+        if names := hosts_block.misdirected_names(new, _wanted(spec, node), node.prefix):
+            problem = f"has an old address for {', '.join(names)} in a line that was edited by hand"
+            raise StateCorrupt(host.paths.hosts, problem)
     except (DiskTrouble, StateCorrupt) as error:
         if spec.network.hosts_file is Switch.ON or is_outdated(host, spec, node):
             _note_problem(host, error)
-            return False
+            return changed
     host.files.remove(host.paths.hosts_problem)
     return changed
 

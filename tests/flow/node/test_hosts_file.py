@@ -134,6 +134,25 @@ def test_an_immutable_file_is_logged_once_and_becomes_a_warning(world):
     assert resolved(world, "a") == expected(world, "a", "ab")
 
 
+def test_an_edited_line_with_the_address_of_a_replaced_machine_becomes_a_warning(world):
+    file = hosts(world, "a")
+    file.write_bytes(file.read_bytes().replace(b"b.keel b", b"b.keel b db"))
+    world.timers("a", "b", rounds=3)
+    assert codes(world) == []
+    world.remove("a", "b")
+    world.confirm("a")
+    edit(world, "c", "name: c", "name: b")
+    world.admit("c")
+    world.timers("a", "c", rounds=3)
+    (warning,) = warned(world)
+    assert warning["code"] == "hosts-outdated"
+    assert "an old address for b.keel" in warning["text"]
+    file.write_bytes(file.read_bytes().replace(b"b.keel b db", b"db"))
+    world.sync("a")
+    assert codes(world) == []
+    assert resolved(world, "a")["b.keel"] == str(world.loaded("c").address)
+
+
 def test_turning_the_names_off_ends_the_warning(world):
     hosts(world, "a").write_bytes(DEBIAN)
     protect(world, "a", errno.EROFS)
