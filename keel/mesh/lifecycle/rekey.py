@@ -229,8 +229,8 @@ def _sign_new_key(host: Host, spec: Spec, rotation: KeyRotation) -> Obstacle | N
             return None
         if obstacle := _local_obstacle(host, node) or policy.earlier_rotation(node.view, node.key):
             return obstacle
-        if silent := [member for member in store.others(node) if member.key not in informed]:
-            return policy.silent(silent)
+        if missing := [member for member in store.others(node) if member.key not in informed]:
+            return policy.uninformed(missing)
         if not is_announced:
             return policy.CANNOT_SIGN
         host.files.remove(host.paths.rekey_progress)

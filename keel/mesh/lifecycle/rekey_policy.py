@@ -99,6 +99,17 @@ def silent(members: Iterable[Member]) -> Obstacle:
     )
 
 
+def uninformed(members: Iterable[Member]) -> Obstacle:
+    """A member with a full disk responds, but cannot store the record with the new key."""
+    names = join_names(member.display for member in members)
+    return Obstacle(
+        "rekey-member-silent",
+        f"{names} did not confirm the announcement of the new key",
+        f"run `keel mesh sync` on {names}, which reports a problem such as a full disk. Every"
+        " member must be online or removed",
+    )
+
+
 def unconfirmed(members: Iterable[Member]) -> Obstacle:
     names = join_names(member.display for member in members)
     return Obstacle(

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from keel.errors import DiskTrouble, PeerError
+from keel.errors import DiskTrouble, Exit, PeerError
 from keel.mesh.lifecycle import rekey, rekey_policy
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.membership.trust_store import with_block
@@ -276,6 +276,19 @@ def test_a_full_disk_before_the_new_record_interrupts_no_connection(pair):
     assert key_of(pair, "a") == old
     assert reaches(pair, "a", "b")
     node.disk.refuse = lambda _: None
+    pair.sync("a")
+    assert_rotated(pair, "a", old, "b")
+
+
+@pytest.mark.lives
+def test_the_hint_leads_to_the_full_disk_of_another_member(pair):
+    old, other = key_of(pair, "a"), pair.net.nodes["b"]
+    other.disk.refuse = Refusing(Trouble.FULL, 0)
+    status, _, err = typed(pair, "a", "mesh rotate-key")
+    assert status == Exit.INCOMPLETE
+    assert "run `keel mesh sync` on b" in err[-1]
+    assert "free some disk space" in "\n".join(typed(pair, "b", "mesh sync")[2])
+    other.disk.refuse = lambda _: None
     pair.sync("a")
     assert_rotated(pair, "a", old, "b")
 
