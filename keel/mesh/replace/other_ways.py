@@ -8,6 +8,10 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.store import Node
 
 ADD_KEY = "run the same command with `--key FILE`, where FILE is the mesh's recovery key"
+BEHIND_NAT = (
+    "A running member behind NAT also seems offline if the dead member was its relay. See"
+    " docs/nat.md for that case"
+)
 NO_QUORUM = "--without-quorum --end-cluster"
 """Both options, because the one that is needed depends on how many voters are already removed."""
 
@@ -25,8 +29,8 @@ def for_reset(refusal: Refused, names: Sequence[str], offline: Sequence[Member])
     return Refused(
         refusal.rule,
         f"etcd has no quorum, and {list_names(offline)} did not respond either",
-        f"bring {list_names(offline)} online. If that is impossible, run `keel mesh replace"
-        f" {everyone}` with the same options",
+        f"bring {list_names(offline)} online. If that is impossible, run"
+        f" `keel mesh replace {everyone}` with the same options. {BEHIND_NAT}",
     )
 
 

@@ -230,7 +230,8 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         raise Refused(
             "replace-too-few",
             "a new signer needs to hear from more than half of the other members that can run etcd",
-            f"bring {list_names(offline)} online, or name that member as dead too",
+            f"bring {list_names(offline)} online, or name that member as dead too."
+            f" {other_ways.BEHIND_NAT}",
         )
     return found
 
