@@ -43,6 +43,16 @@ def test_a_node_in_no_mesh_is_left_alone(tmp_path):
     assert apply.apply(node.host).changed == ()
 
 
+def test_a_socket_that_was_started_with_another_address_is_restarted(tmp_path):
+    node = make_member(tmp_path)
+    node.paths.channel_drop_in.write_bytes(b"[Socket]\nListenStream=[fd00::1]:4780\n")
+    socket = node.units.unit("keel-channel.socket")
+    starts = socket.starts
+    apply.apply(node.host)
+    apply.apply(node.host)
+    assert (socket.active, socket.starts) == (True, starts + 1)
+
+
 def test_apply_removes_the_differences_and_lists_its_changes(tmp_path):
     node = make_member(tmp_path)
     done = apply.apply(node.host)

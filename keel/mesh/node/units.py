@@ -21,6 +21,10 @@ def install_channel_address(host: Host, address: IPv6Address) -> None:
     host.files.make_dir(host.paths.channel_drop_in.parent, mode=0o755)
     host.files.write(host.paths.channel_drop_in, text, mode=0o644)
     _reload_if_stale(host)
+    # Another unit may have started the socket with the old address. After the reload, such a socket
+    # is still active, but listens nowhere.
+    if listens(host):
+        host.units.restart(unit_names.CHANNEL_SOCKET, block=False)
 
 
 def drop_in(address: IPv6Address) -> bytes:
