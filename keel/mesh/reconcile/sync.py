@@ -141,7 +141,10 @@ def _resume_key_rotation(host: Host, spec: Spec) -> None:
 
 def _remedy(reached: Collection[str], manual: Collection[Member]) -> str:
     if any(member.display in reached for member in manual):
-        return "run the same command on the members that did not respond. keel then finds them"
+        return (
+            "run the same command on the members that did not respond, if they are running. keel"
+            " then finds them"
+        )
     remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
     if reached:
         return remedy

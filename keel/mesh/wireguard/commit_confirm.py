@@ -131,7 +131,19 @@ def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
     raise Refused(
         "window-unconfirmed",
         f"{pending_change.describe(pending)} was undone because {why} after the change",
-        "run `keel mesh status` to check that the members are reachable again",
+        _remedy_after_undo(store.require(host), pending),
+    )
+
+
+def _remedy_after_undo(node: Node, pending: PendingChange) -> str:
+    remedy = "run `keel mesh status` to check that the members are reachable again"
+    change = pending.resetting
+    if change is None or change.before.port == change.after.port:
+        return remedy
+    return (
+        f"{remedy}. A member behind NAT may not receive packets from the new port. In that case,"
+        " run `keel spec apply` again, and while it waits, run"
+        f" `keel mesh sync --at {node.name}=ADDRESS:{change.after.port}` on that member"
     )
 
 

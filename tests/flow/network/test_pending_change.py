@@ -198,6 +198,7 @@ def test_new_settings_are_undone_unless_most_members_respond(world):
     with raises(Refused, "window-unconfirmed") as refused:
         apply.apply(world.host("a"))
     assert "b did not respond" in refused.value.summary()
+    assert "`keel mesh sync --at a=ADDRESS:51999`" in refused.value.remedy()
     assert seen(world, "a") == before
     assert [one.name for one in apply.differences(world.host("a"))] == ["wireguard.port"]
     assert any(
