@@ -8,14 +8,17 @@ from __future__ import annotations
 import os
 import sys
 import time
+from pathlib import Path
 
 from netns import build, mesh
 from netns.cli import EXPECTED
 from netns.lab import Lab
 from netns.scenario import STANDARD, ping
+from netns.sources import CHECKOUT
 from netns.topology import Name, names, node
 
 MEMBERS = 3
+PAGE = CHECKOUT / "build" / "status.html"
 
 
 def main() -> int:
@@ -52,11 +55,13 @@ def demo(lab: Lab) -> None:
     pings = ping(lab, everyone[0], target, 50)
     sys.stdout.write(f"Round trip from {everyone[0]} to {everyone[-1]} (min/avg/max): {pings}\n")
     form(lab, everyone)
+    page = show_status(lab, everyone[0])
     title(f"Finished in {time.monotonic() - begun:.0f} s")
     sys.stdout.write(
         "The containers are still running.\n"
         "To open a shell on a, run `netns/lab exec a -- bash`.\n"
         "To remove the containers, run `netns/lab down`.\n"
+        f"To see the status as a page, open {page} in a browser.\n"
     )
 
 
@@ -74,11 +79,20 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
     mesh.wait_until_whole(lab, everyone)
     title("Waiting for etcd, which keel starts when the third member has joined")
     mesh.wait_for_cluster(lab, everyone)
-    show(lab, first, "keel mesh status")
     title(f"Writing a key on {first}, and reading it on {last}")
     etcdctl = 'eval "$(keel mesh etcd env)"; etcdctl'
     show(lab, first, f"{etcdctl} put greeting 'hello from {first}'")
     show(lab, last, f"{etcdctl} get greeting")
+
+
+def show_status(lab: Lab, name: Name) -> Path:
+    """Show the status. Return the path of a copy of the status page on this machine."""
+    title("Checking the mesh")
+    written = f"/root/{PAGE.name}"
+    show(lab, name, f"keel mesh status --html {written}")
+    PAGE.parent.mkdir(exist_ok=True)
+    PAGE.write_text(lab.exec(name, ["cat", written]).stdout, encoding="utf-8")
+    return PAGE
 
 
 def show(lab: Lab, name: Name, command: str, stdin: str = "") -> None:
