@@ -197,6 +197,19 @@ def test_a_dropped_connection_attempt_is_distinguished_from_a_refused_one():
     assert not _error(port).shut
 
 
+def test_the_round_trip_is_known_while_a_connection_is_open_and_omits_the_servers_time():
+    def slow(*request):
+        time.sleep(0.2)
+        return echo(*request)
+
+    with serving(slow) as port, _channel(port) as channel:
+        assert channel.round_trip_seconds(HERE) is None
+        channel.post(HERE, "/v1/hello", b"text", timeout_seconds=5)
+        assert 0 < channel.round_trip_seconds(HERE) < 0.2
+        channel.close()
+        assert channel.round_trip_seconds(HERE) is None
+
+
 def test_post_all_reports_each_failure_for_its_member():
     others = [IPv6Address(f"::ffff:127.0.0.{number}") for number in range(40, 60)]
     with serving(echo) as port, _channel(port) as channel:

@@ -2,7 +2,9 @@
 
 import io
 import json
+import os
 import re
+import termios
 
 import pytest
 
@@ -216,6 +218,19 @@ def test_watch_redraws_a_terminal_until_ctrl_c(world):
     assert first.startswith("All is well.")
     assert second.startswith("Needs attention.")
     assert re.fullmatch("Updated at .*. Press Ctrl-C to stop.", second.splitlines()[1])
+
+
+def test_watch_keeps_the_verdict_on_a_small_terminal(world):
+    reader, writer = os.openpty()
+    termios.tcsetwinsize(writer, (6, 80))
+    stdout = Typed()
+    stdout.fileno = lambda: writer
+    _, text = watch(world, stdout)
+    os.close(reader)
+    os.close(writer)
+    screen = text.split(CLEAR)[-1].splitlines()
+    assert len(screen) == 5
+    assert screen[0].startswith("Needs attention.")
 
 
 def test_watch_appends_to_a_pipe(world):
