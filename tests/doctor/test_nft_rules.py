@@ -44,6 +44,9 @@ def dropped(text):
         ("iifname @trusted accept", ""),
         ('iifname "keel*" meta l4proto tcp accept', "udp"),
         ("meta l4proto 17 accept", ""),
+        ("meta l4proto != tcp ct state new accept", "tcp"),
+        ("meta l4proto != icmp ct state new accept", ""),
+        ('iifname . tcp dport { "keel0" . 4780 } accept', "udp"),
         ("ct state vmap { new : accept }", ""),
         ('iifname vmap { "eth0" : jump other }', ""),
         ("queue flags bypass to 0", ""),
@@ -58,6 +61,10 @@ def test_what_passes_a_chain_that_drops_by_default(rule, protocols):
     [
         ('udp dport 51820 counter log prefix "no way: " level info drop', "udp"),
         ("reject with icmpx admin-prohibited", "udp tcp"),
+        ("reject with icmp port-unreachable", "udp"),
+        ("reject with icmpv6 admin-prohibited", "tcp"),
+        ("reject with tcp reset", "tcp"),
+        ("meta l4proto tcp reject with tcp reset", "tcp"),
         ('iifname "keel0" drop', "tcp"),
         ("ip saddr @blocked drop", ""),
         ("ct state invalid drop", ""),
@@ -83,6 +90,15 @@ def test_what_a_rule_certainly_drops(rule, protocols):
 )
 def test_jumps(rules, other, protocols):
     assert dropped(ruleset(rules, "accept", other=other)) == protocols
+
+
+@pytest.mark.parametrize("name", ["log", "log-accept", "accept-and-log", "counter.in"])
+def test_the_name_of_a_chain_is_not_a_statement(name):
+    assert dropped(ruleset(f"counter jump {name}", **{name: "log\naccept"})) == ""
+
+
+def test_a_dormant_table_drops_nothing():
+    assert dropped(ruleset("").replace("{\n", "{\n\tflags dormant\n\n", 1)) == ""
 
 
 def test_a_table_sees_only_its_family_and_an_accept_does_not_overrule_another_table():

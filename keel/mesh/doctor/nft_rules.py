@@ -18,11 +18,18 @@ _CONDITION = re.compile(
     r"\b(?P<key>[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol"
     rf"|ip6 nexthdr|(?:tcp|udp|th) [sd]port) (?!vmap |set ){_VALUES}"
 )
-_HEADER = re.compile(r"(?<!\S)(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
+_HEADER = re.compile(r"(?<!\S)(?<!!= )(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
 _NO_EFFECT = re.compile(
-    r'\bcomment ".*"|\bcounter\b|\blog\b(?: prefix ".*?")?(?: (?:level|flags|group) \S+)*'
+    r"(?<!\S)(?<!jump )(?<!goto )"  # A chain may have a name such as log or log-accept.
+    r'(?:comment ".*"|counter|log(?: prefix ".*?")?(?: (?:level|flags|group) \S+)*)(?!\S)'
 )
 _VERDICT = re.compile(r"(?<!\S)(accept|drop|reject|return|queue|(?:jump|goto) \S+)(?: with .*)?$")
+_IMPLIED = {
+    "reject with tcp reset": "meta l4proto tcp",
+    "reject with icmp ": "meta nfproto ipv4",
+    "reject with icmpv6 ": "meta nfproto ipv6",
+}
+"""The conditions that nft adds to these verdicts, and does not always print."""
 _HOOK = re.compile(r"type filter hook (\w+) .*policy (\w+);")
 
 
@@ -55,17 +62,20 @@ class Drop(Struct, frozen=True):
 def parse(text: str) -> tuple[Table, ...]:
     """nft indents a chain with one tab, and a rule with two tabs."""
     tables: list[Table] = []
+    dormant: list[Table] = []  # No packet passes through these tables.
     rules: list[str] = []
     for line in text.splitlines():
         if table := re.match(r"table (\S+) (\S+) \{", line):
             tables.append(Table(table[1], table[2], {}))
+        elif re.match(r"\tflags .*\bdormant\b", line):
+            dormant.append(tables[-1])
         elif chain := re.match(r"\tchain (\S+) \{", line):
             rules = tables[-1].chains.setdefault(chain[1], [])
         elif line.startswith("\t\t"):
             rules.append(line.strip())
         elif line.strip() == "}":
             rules = []  # The lines of a set or a map are not rules.
-    return tuple(tables)
+    return tuple(table for table in tables if table not in dormant)
 
 
 def find_drop(tables: Sequence[Table], packet: Packet) -> Drop | None:
@@ -95,7 +105,9 @@ def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool
     for rule in table.chains.get(chain, ()):
         text = _NO_EFFECT.sub("", rule).strip()
         verdict = _VERDICT.search(text)
-        matches = _matches(text[: verdict.start()] if verdict else text, packet)
+        printed = text[: verdict.start()] if verdict else text
+        implied = (condition for words, condition in _IMPLIED.items() if words in text)
+        matches = _matches(" ".join((printed.strip(), *implied)), packet)
         if matches is False:
             continue
         if _is_opaque(text) or not depth:
@@ -126,6 +138,8 @@ def _matches(conditions: str, packet: Packet) -> bool | None:
     own_headers = (packet.protocol, "ip" if packet.version == 4 else "ip6")
     if any(header not in own_headers for header in _HEADER.findall(conditions)):
         return False
+    if " . " in conditions:  # A concatenation, such as `iifname . tcp dport`.
+        return None
     results = [_holds(condition, packet) for condition in _CONDITION.finditer(conditions)]
     if False in results:
         return False
