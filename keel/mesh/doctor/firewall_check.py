@@ -11,6 +11,8 @@ from keel.mesh.membership.members import join_names
 from keel.record_types import replace
 
 SAVE = "To keep the rule after a reboot, add it to /etc/nftables.conf. See docs/install.md"
+SAVE_IPTABLES = "To keep the rule after a reboot, add it to the rules that are loaded at boot"
+IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
 
 
 class Needs(Struct, frozen=True, kw_only=True):
@@ -65,6 +67,7 @@ def _udp_findings(tables: Sequence[Table], needs: Needs) -> Iterator[Finding]:
             f"incoming packets to UDP port {port}",
             drops.values(),
             nft=f"udp dport {port}",
+            iptables=f"-p udp --dport {port}",
             ufw=f"{port}/udp",
             firewalld=f"--add-port={port}/udp",
         )
@@ -74,6 +77,7 @@ def _udp_findings(tables: Sequence[Table], needs: Needs) -> Iterator[Finding]:
             f"outgoing packets from UDP port {port}",
             drops.values(),
             nft=f"udp sport {port}",
+            iptables=f"-p udp --sport {port}",
             ufw=f"out proto udp from any port {port}",
         )
 
@@ -95,6 +99,7 @@ def _tcp_findings(tables: Sequence[Table], needs: Needs) -> Iterator[Finding]:
             f"{word} connections to TCP {noun} {join_names(ports)} on {interface}",
             drops.values(),
             nft=f"{way[0]}ifname {interface} tcp dport '{{ {', '.join(ports)} }}'",
+            iptables=f"-{way[0]} {interface} -p tcp -m multiport --dports {','.join(ports)}",
             ufw=f"{way} on {interface} proto tcp to any port {','.join(ports)}",
             firewalld=f"--zone=trusted --add-interface={interface}" if hook == "input" else "",
         )
@@ -106,9 +111,16 @@ def _drops(tables: Sequence[Table], packets: Sequence[Packet]) -> dict[Packet, D
 
 
 def _finding(
-    code: str, traffic: str, drops: Collection[Drop], *, nft: str, ufw: str, firewalld: str = ""
+    code: str,
+    traffic: str,
+    drops: Collection[Drop],
+    *,
+    nft: str,
+    iptables: str,
+    ufw: str,
+    firewalld: str = "",
 ) -> Finding:
-    """The last three arguments describe the traffic in the syntax of each firewall."""
+    """The last four arguments describe the traffic in the syntax of each firewall."""
     places = {f"{drop.table.family} {drop.table.name} {drop.chain}": drop for drop in drops}
     table = next(iter(drops)).table
     if any(chain.startswith("ufw") for chain in table.chains):
@@ -119,11 +131,24 @@ def _finding(
     elif table.name == "firewalld" and firewalld:
         remedy = f"run `firewall-cmd --permanent {firewalld} && firewall-cmd --reload`"
     else:
-        commands = " && ".join(f"nft insert rule {place} {nft} accept" for place in places)
-        remedy = f"run `{commands}`. {SAVE}"
+        commands = " && ".join(_accept_command(drop, nft, iptables) for drop in places.values())
+        remedy = f"run `{commands}`. {SAVE_IPTABLES if _belongs_to_iptables(table) else SAVE}"
     return Finding(
         code=code,
         text=f"this node's firewall drops {traffic}",
         evidence=tuple(f"nftables chain {place}: {drop.rule}" for place, drop in places.items()),
         remedy=remedy,
     )
+
+
+def _accept_command(drop: Drop, nft: str, iptables: str) -> str:
+    """iptables may refuse to work with its table after nft has added a rule to it."""
+    table = drop.table
+    if _belongs_to_iptables(table):
+        return f"{IPTABLES[table.family]} -t {table.name} -I {drop.chain} {iptables} -j ACCEPT"
+    return f"nft insert rule {table.family} {table.name} {drop.chain} {nft} accept"
+
+
+def _belongs_to_iptables(table: Table) -> bool:
+    has_its_chains = "INPUT" in table.chains or "OUTPUT" in table.chains
+    return table.family in IPTABLES and table.name in ("filter", "mangle", "raw") and has_its_chains

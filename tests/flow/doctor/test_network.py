@@ -173,6 +173,17 @@ def test_the_hint_is_for_the_firewall_in_use(world, old, new, command):
     assert command in first(world)["remedy"]
 
 
+def test_a_table_of_iptables_is_changed_only_with_iptables(world):
+    rules = FILTER.format("input", "policy drop;").replace("chain input", "chain INPUT")
+    for family in ("ip", "ip6"):
+        world.net.nodes["a"].machine.firewall += rules.replace("inet", family)
+    udp, tcp = (finding["remedy"] for finding in diagnosis(world)["findings"])
+    assert "`iptables -t filter -I INPUT -p udp --dport 51820 -j ACCEPT`" in udp
+    ports = "-p tcp -m multiport --dports 2379,2380,4780"
+    assert f"`ip6tables -t filter -I INPUT -i keel0 {ports} -j ACCEPT`" in tcp
+    assert "nft" not in udp + tcp
+
+
 def test_flushed_rules(world):
     world.net.nodes["a"].machine.firewall = ""
     assert codes(world) == ["firewall-unloaded"]
