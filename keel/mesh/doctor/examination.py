@@ -81,13 +81,16 @@ class _Examination:
         self._run(Topic.SETUP, self._setup)
         etcd = self._collect_status() if self.node else None
         self._run(Topic.ROUTES, self._routes)
-        self._run(Topic.FIREWALL, self._firewall)
+        if self.is_set_up:  # Otherwise keel's port and interface may be unknown.
+            self._run(Topic.FIREWALL, self._firewall)
         self._run(Topic.DISK, self._disk)
         self._run(Topic.UNITS, self._units)
         self._run(Topic.PROXY, self._proxy)
         if self.runs_etcd:
             self._run(Topic.FOREIGN_ETCD, self._foreign_etcd)
-        if self.mesh and etcd and not self.mesh.removed:
+        if self.mesh and self.mesh.removed:  # The warnings of these two checks are left out.
+            del self.checks[Topic.STATUS], self.checks[Topic.UNITS]
+        elif self.mesh and etcd:
             self._check_mesh(self.mesh, etcd)
         checks = findings.combine(self.checks.values(), self._remaining_warnings())
         return Diagnosis(in_mesh=self.node is not None, clock=clock, nat=self.nat, checks=checks)
@@ -108,6 +111,10 @@ class _Examination:
         if self.mesh and self.mesh.removed:
             return [warning for warning in self.warnings if warning.code == "node-removed"]
         return [warning for warning in self.warnings if warning.code not in codes]
+
+    @property
+    def is_set_up(self) -> bool:
+        return self.checks[Topic.SETUP].detail != findings.FAILED
 
     @cached_property
     def runs_etcd(self) -> bool:
@@ -155,7 +162,7 @@ class _Examination:
         return Check(Topic.SETUP, SEE_BELOW, (finding,))
 
     def _collect_status(self) -> EtcdReport | None:
-        if self.checks[Topic.SETUP].detail == findings.FAILED:
+        if not self.is_set_up:
             return None  # The status would fail with the same error.
         host = self.host
         host.console.waiting("Checking the other members")
@@ -174,8 +181,8 @@ class _Examination:
         links = self.host.links()
         node = self.node
         if node is None or self.device is None:
-            table = links.table_for(route_check.ALL_MESHES[-1])
-            return route_check.check_before_join(links.rules(), table)
+            network = node.prefix if node else route_check.ALL_MESHES
+            return route_check.check_rules(network, links.rules(), links.table_for(network[-1]))
 
         def routes_to(addresses: Iterable[Address]) -> list[Route]:
             unique = dict.fromkeys(addresses)
@@ -281,7 +288,8 @@ class _Examination:
         if not mesh.members:
             return
         silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
-        has_cause = any(self.checks[topic].findings for topic in (Topic.ROUTES, Topic.FIREWALL))
+        local = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
+        has_cause = any(finding.code != firewall_check.UNLOADED for finding in local)
         if has_cause:  # The usual hint would suggest that the other voters may be lost.
             self.warnings = [
                 replace(w, remedy=reach_checks.FIX_EARLIER) if w.code == "etcd-no-quorum" else w

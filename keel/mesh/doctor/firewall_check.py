@@ -10,6 +10,7 @@ from keel.mesh.doctor.nft_rules import Drop, Packet, Table
 from keel.mesh.membership.members import join_names
 from keel.record_types import replace
 
+UNLOADED = "firewall-unloaded"  # This finding explains no lost packet.
 SAVE = "To keep the rule after a reboot, add it to /etc/nftables.conf. See docs/install.md"
 SAVE_IPTABLES = "To keep the rule after a reboot, add it to the rules that are loaded at boot"
 IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
@@ -34,7 +35,7 @@ def check(ruleset: str, needs: Needs) -> Check:
     if needs.has_own_table and not is_loaded:
         findings.append(
             Finding(
-                code="firewall-unloaded",
+                code=UNLOADED,
                 text="keel's firewall rules, which keep forged packets out, are not loaded",
                 evidence=("`nft list ruleset` shows no table inet keel",),
                 remedy="run `keel mesh up` to load the rules",

@@ -54,21 +54,23 @@ def check_member(routes: Routes) -> Check:
     return Check(Topic.ROUTES, detail, tuple(findings))
 
 
-def check_before_join(rules: Sequence[Rule], table: int | None) -> Check:
-    """Find a rule that would override the mesh's route in the main table.
+def check_rules(network: IPv6Network, rules: Sequence[Rule], table: int | None) -> Check:
+    """On a node without keel's interface, find a rule that would override the mesh's route.
 
-    `table` has the present route to an address in ALL_MESHES.
+    `network` is the mesh's prefix, or ALL_MESHES before a join. `table` has the present route to an
+    address in that network.
     """
-    covering = (rule for rule in rules if _covers(rule, ALL_MESHES))
+    covering = (rule for rule in rules if _covers(rule, network))
     earlier = takewhile(lambda rule: rule.table != MAIN_TABLE, covering)
     in_the_way = [rule for rule in earlier if rule.table in (table, None)]
     if not in_the_way:
         return Check(Topic.ROUTES, "no routing rule overrides the route to a mesh")
+    meaning = "which contains every mesh" if network == ALL_MESHES else "the mesh's prefix"
     finding = Finding(
         code="route-diverted",
-        text=f"a routing rule overrides the routes to {ALL_MESHES}, in which every mesh lies",
+        text=f"a routing rule overrides the routes to {network}, {meaning}",
         evidence=tuple(map(_describe_rule, in_the_way)),
-        remedy=_prefer_own_route(ALL_MESHES, in_the_way),
+        remedy=_prefer_own_route(network, in_the_way),
     )
     return Check(Topic.ROUTES, SEE_BELOW, (finding,))
 

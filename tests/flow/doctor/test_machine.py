@@ -81,7 +81,10 @@ def test_an_error_of_the_status_is_a_finding(world):
 
 def test_a_removed_node_gets_only_that_finding(world):
     world.net.nodes["c"].paths.told_removed.touch()
+    world.net.nodes["c"].units.stop(SYNC_TIMER)
     assert codes(world, "c") == ["node-removed"]
+    passed = [one for one in diagnosis(world, "c")["checks"] if one["result"] == "ok"]
+    assert "see below" not in [check["detail"] for check in passed]
 
 
 def test_a_wrong_clock_comes_before_its_consequences(world):

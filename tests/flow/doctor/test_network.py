@@ -187,6 +187,26 @@ def test_a_table_of_iptables_is_changed_only_with_iptables(world):
 def test_flushed_rules(world):
     world.net.nodes["a"].machine.firewall = ""
     assert codes(world) == ["firewall-unloaded"]
+    cut_off(world)
+    assert codes(world)[:2] == ["firewall-unloaded", "udp-silent"]
+
+
+def test_a_member_without_its_interface_needs_a_rule_only_for_its_own_prefix(world):
+    node = world.net.nodes["a"]
+    prefix = str(world.loaded("a").prefix)
+    node.wireguard.devices.clear()
+    add_vpn(node)
+    node.links.policy.append(rule("::/0", 52))
+    assert f"ip -6 rule add to {prefix} " in diagnosis(world)["findings"][1]["remedy"]
+    node.links.policy.append(rule(prefix, MAIN_TABLE, priority=5269))
+    assert "route-diverted" not in codes(world)
+
+
+def test_the_firewall_is_not_judged_without_the_port_from_the_spec(fresh):
+    node = fresh.node("x")
+    node.paths.spec.write_text("network: {wireguard: {port: 4500}}\nmisspelled: 1\n")
+    node.machine.firewall = FILTER.format("input", "policy drop;\n\t\tudp dport 4500 accept")
+    assert [one["check"] for one in diagnosis(fresh, "x")["findings"]] == ["setup"]
 
 
 @pytest.mark.parametrize(
