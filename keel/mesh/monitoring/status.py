@@ -110,6 +110,7 @@ def collect(
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
     answers, paths, device = _survey(host, node, before, meanwhile)
+    surveyed = host.clock.now()
     # A second ping can cost another timeout, so it goes only to members whose packets arrive.
     responded = broadcast.answered(answers)
     suspects = [m for m in answers if m not in responded and _was_heard(m, before, device)]
@@ -122,6 +123,7 @@ def collect(
 
     def report_on(member: Member) -> MemberReport:
         answer = answers.get(member)
+        until = ended if member in suspects else surveyed
         peer = find_peer(device, member.wireguard)
         remote_time = broadcast.time_answered(answer)
         sample = samples.get(member.wireguard or "")
@@ -133,7 +135,7 @@ def collect(
             peer=peer,
             silent_seconds=silence,
             silent_at_most=silence if remote_time else liveness.silent_at_most(sample, now=now),
-            clock_offset=clock_skew.ahead_by(remote_time, started, ended) if remote_time else None,
+            clock_offset=clock_skew.ahead_by(remote_time, started, until) if remote_time else None,
             heard=_was_heard(member, before, device),
             shut=isinstance(answer, PeerError) and answer.shut,
             round_trip_seconds=round_trip,
