@@ -1,5 +1,7 @@
 """The status of a member that is slow, or whose link has only just been repaired."""
 
+from datetime import timedelta
+
 from tests.flow.arranged import given
 from tests.flow.held import status_json, warned
 from tests.flow.network.pending_change_kit import three_members
@@ -32,3 +34,9 @@ def test_a_member_whose_link_heals_during_the_ping_is_up(three):
 def test_a_member_that_needs_longer_than_any_request_is_suspect(three):
     answers_after(three, "a", "c", 100)
     assert [warning["code"] for warning in warned(three)] == ["member-suspect"]
+
+
+def test_the_wait_for_a_slow_member_does_not_hide_the_clock_of_another_member(three):
+    answers_after(three, "a", "c", 100)
+    three.net.nodes["b"].clock.wrong_by = timedelta(seconds=80)
+    assert "clock-off" in [warning["code"] for warning in warned(three)]
