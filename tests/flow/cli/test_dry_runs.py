@@ -587,6 +587,7 @@ READ_ONLY = {
     "keel mesh etcd env",
     "keel mesh etcd status",
     "keel mesh log",
+    "keel mesh page",
     "keel mesh status",
     "keel mesh trust list",
     "keel spec check",
