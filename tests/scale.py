@@ -10,6 +10,7 @@ status, one process on loopback plays all members. It sends signed answers after
 import asyncio
 import json
 import multiprocessing
+import secrets
 import socket
 import statistics
 import time
@@ -28,7 +29,6 @@ from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.roster import Roster
 from keel.system.channel_client import HttpChannel
 from keel.system.clock import SystemClock
-from keel.system.random_bytes import SystemRandom
 from keel.types import Nonce, SigningKey
 from tests.factories_mesh import Mesh, key, pair
 
@@ -129,11 +129,13 @@ def status_seconds(count: int) -> tuple[float, float]:
 def _ask_all(count: int, port: int) -> tuple[float, float]:
     mesh = Mesh()
     channel = HttpChannel(SystemClock(), port=port)
-    host: Any = SimpleNamespace(channel=channel, clock=SystemClock(), random=SystemRandom())
+    host: Any = SimpleNamespace(
+        channel=channel, clock=SystemClock(), nonce=lambda: Nonce(secrets.token_hex(16))
+    )
     node: Any = SimpleNamespace(
         mesh=mesh.id,
         key=key(FOUNDER),
-        identity=SimpleNamespace(signing=pair(FOUNDER)),
+        seal=lambda kind, message: dsse.encode(dsse.seal(kind, message, pair(FOUNDER))),
         roster=mesh.empty,
     )
     asked = [_member(name, number) for number, name in enumerate(names(count)[1:])]
@@ -194,6 +196,7 @@ def _answer_all(count: int, told: Connection) -> None:
         listener = socket.create_server(
             ("::", 0), family=socket.AF_INET6, dualstack_ipv6=True, backlog=512
         )
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
         server = await asyncio.start_server(serve, sock=listener)
         told.send(listener.getsockname()[1])
         await server.serve_forever()

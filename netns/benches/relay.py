@@ -23,6 +23,7 @@ from netns.tunnels import DIRECT, UNTIL_REPLY
 
 A, B, C = EVERYONE = names(3)
 NEBULA = {name: f"10.42.0.{number}" for number, name in enumerate(EVERYONE, 1)}
+IPERF_UNIT = "lab-iperf3.service"
 IPERF_PORT = "5202"
 FAST_SECONDS, SLOW_SECONDS = 8, 20
 MEGABYTE = 1e6
@@ -54,7 +55,7 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
     keel = tunnels.join_through_first(lab, EVERYONE)
     keel.wait_for_path(B, C, path)
     start_nebula(lab, use_relay=is_relayed)
-    lab.exec(C, ["systemd-run", "-q", "iperf3", "--server", "--port", IPERF_PORT])
+    lab.exec(C, ["systemd-run", "-q", "-u", IPERF_UNIT, "iperf3", "--server", "--port", IPERF_PORT])
 
     def turns(seconds: int) -> tuple[list[Transfer], list[Transfer]]:
         ours = []
@@ -115,6 +116,10 @@ def nebula_settings(name: Name, public: str, *, use_relay: bool) -> dict[str, ob
 
 def transfer(lab: Lab, address: str, seconds: int, *, is_relayed: bool) -> Transfer:
     """Send from b to an address of c. Raises LabError if the data took the other path."""
+    # On a lossy link, the server may still be ending the previous transfer.
+    lab.exec(C, ["systemctl", "restart", IPERF_UNIT])
+    listeners = ["ss", "-Hltn", f"sport = :{IPERF_PORT}"]
+    lab.wait(lambda: bool(lab.exec(C, listeners).stdout), 30, "iperf3 to listen")
     lab.exec(B, ["sh", "-c", UNTIL_REPLY, "ping", address, "56"])
     before = {name: lab.machine(name).cpu_seconds() for name in EVERYONE}
     before_bytes = lab.counters()[A, C].carried_bytes
