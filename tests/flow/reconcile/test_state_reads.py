@@ -58,7 +58,10 @@ TEND = {
     "etcd may have started between two steps": "etcd-loaded.json",
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
 }
-STATUS = {"status reads it on both sides of its ping": "window.json cluster.json"}
+STATUS = {
+    "status reads it on both sides of its ping": "window.json cluster.json",
+    "before the ping, to give a silent member a short timeout": "liveness.json paths.json",
+}
 LOCAL_ETCD = {
     "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
     "status reports what the step `updates` recorded": "etcd-package.json",
