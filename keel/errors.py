@@ -325,6 +325,11 @@ class DiskTrouble(KeelError):
                 )
             case errno.EACCES | errno.EPERM:
                 remedy = f"check the permissions with `namei -l {path}`, or run the command as root"
+            case errno.ENOENT:
+                remedy = (
+                    f"run `namei -l {path}` to see which part of the path is missing. Create a"
+                    " missing directory or correct the path, then run the command again"
+                )
             case _:
                 remedy = (
                     f"check the path with `namei -l {path}` and the disk with `dmesg`, then run the"

@@ -236,6 +236,7 @@ class _Examination:
             versions={endpoint.host.version for endpoint in endpoints},
             peer_ports={endpoint.port for endpoint in endpoints},
             tcp_ports=(CLIENT_PORT, PEER_PORT, CHANNEL_PORT) if self.runs_etcd else (CHANNEL_PORT,),
+            loopback_ports=(CLIENT_PORT,) if self.runs_etcd else (),
             has_own_table=self.node is not None and self.device is not None,
         )
         return firewall_check.check(self.host.machine.firewall_rules(), needs)
@@ -285,20 +286,27 @@ class _Examination:
         self.checks[Topic.RECOVERY_KEY] = recovery_checks.recovery_key(mesh.recovery)
         if etcd.in_cluster:
             self._run(Topic.COPIES, lambda: self._copies(mesh))
+        network = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
+        causes = {finding.code for finding in network} - {firewall_check.UNLOADED}
+        if causes:  # The usual hint would suggest that the other voters may be lost.
+            self._refer_to_earlier_findings("etcd-no-quorum")
+        is_disk_full = any(one.code == "disk-space" for one in self.checks[Topic.DISK].findings)
+        if causes or is_disk_full:
+            self._refer_to_earlier_findings("etcd-down")
         if not mesh.members:
             return
         silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
-        local = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
-        has_cause = any(finding.code != firewall_check.UNLOADED for finding in local)
-        if has_cause:  # The usual hint would suggest that the other voters may be lost.
-            self.warnings = [
-                replace(w, remedy=reach_checks.FIX_EARLIER) if w.code == "etcd-no-quorum" else w
-                for w in self.warnings
-            ]
+        has_cause = bool(causes - {firewall_check.LOOPBACK})
         now = self.host.clock.now()
         self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, has_local_cause=has_cause)
         self.checks[Topic.PACKET_SIZE] = reach_checks.packet_size(mesh)
         self._run(Topic.NAT, lambda: self._nat(mesh, etcd))
+
+    def _refer_to_earlier_findings(self, code: str) -> None:
+        self.warnings = [
+            replace(warning, remedy=reach_checks.FIX_EARLIER) if warning.code == code else warning
+            for warning in self.warnings
+        ]
 
     def _nat(self, mesh: MeshReport, etcd: EtcdReport) -> Check:
         wanted = self.spec.network.wireguard

@@ -38,6 +38,7 @@ _WARNINGS = {
     ),
     Topic.FIREWALL: ("firewall-saved",),
     Topic.CLOCK: ("clock-off",),
+    Topic.DISK: ("disk-space",),
     Topic.UNITS: ("unit-idle", "channel-down"),
     Topic.UDP: ("member-down", "member-suspect", "all-silent"),
     Topic.PACKET_SIZE: ("path-mtu",),
@@ -45,6 +46,8 @@ _WARNINGS = {
     Topic.COPIES: ("copies-ended", "snapshot-not-copied", "snapshot-copy-unencrypted"),
 }
 """The warnings of `keel mesh status` that belong to a check. All others belong to STATUS."""
+_SOUNDS_HEALTHY = (Topic.SETUP, Topic.FIREWALL)
+"""Without a finding, these checks have a `detail` that a warning would contradict."""
 
 
 class Finding(Struct, frozen=True, kw_only=True):
@@ -103,7 +106,8 @@ def combine(checks: Iterable[Check], warnings: Iterable[StatusWarning]) -> tuple
     for warning in warnings:
         topic = topic_of(warning)
         check = by_topic.get(topic, Check(topic, SEE_BELOW))
-        by_topic[topic] = Check(topic, check.detail, (*check.findings, of_warning(warning)))
+        detail = SEE_BELOW if topic in _SOUNDS_HEALTHY and not check.findings else check.detail
+        by_topic[topic] = Check(topic, detail, (*check.findings, of_warning(warning)))
     return tuple(by_topic[topic] for topic in Topic if topic in by_topic)
 
 

@@ -11,6 +11,7 @@ from keel.mesh.membership.members import join_names
 from keel.record_types import replace
 
 UNLOADED = "firewall-unloaded"  # This finding explains no lost packet.
+LOOPBACK = "firewall-loopback"  # This finding explains no silent member.
 SAVE = "To keep the rule after a reboot, add it to /etc/nftables.conf. See docs/install.md"
 SAVE_IPTABLES = "To keep the rule after a reboot, add it to the rules that are loaded at boot"
 IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
@@ -24,13 +25,18 @@ class Needs(Struct, frozen=True, kw_only=True):
     versions: Collection[int]
     peer_ports: Collection[int]
     tcp_ports: Sequence[int]
+    loopback_ports: Sequence[int]
     has_own_table: bool  # keel loads its table when it brings up the interface.
 
 
 def check(ruleset: str, needs: Needs) -> Check:
     tables = nft_rules.parse(ruleset)
     others = [table for table in tables if table.name != "keel"]
-    findings = [*_udp_findings(others, needs), *_tcp_findings(others, needs)]
+    findings = [
+        *_udp_findings(others, needs),
+        *_tcp_findings(others, needs),
+        *_loopback_findings(others, needs),
+    ]
     is_loaded = any((table.family, table.name) == ("inet", "keel") for table in tables)
     if needs.has_own_table and not is_loaded:
         findings.append(
@@ -104,6 +110,23 @@ def _tcp_findings(tables: Sequence[Table], needs: Needs) -> Iterator[Finding]:
             ufw=f"{way} on {interface} proto tcp to any port {','.join(ports)}",
             firewalld=f"--zone=trusted --add-interface={interface}" if hook == "input" else "",
         )
+
+
+def _loopback_findings(tables: Sequence[Table], needs: Needs) -> Iterator[Finding]:
+    """The remedy accepts all loopback traffic, because the replies pass the same chains."""
+    for hook, word, way in (("input", "incoming", "in"), ("output", "outgoing", "out")):
+        for port in needs.loopback_ports:
+            packet = Packet(hook=hook, version=6, protocol="tcp", port=port, interface="lo")
+            if drop := nft_rules.find_drop(tables, packet):
+                yield _finding(
+                    LOOPBACK,
+                    f"{word} connections to TCP port {port} on the loopback interface",
+                    [drop],
+                    nft=f"{way[0]}ifname lo",
+                    iptables=f"-{way[0]} lo",
+                    ufw=f"{way} on lo",
+                    firewalld="--zone=trusted --add-interface=lo" if hook == "input" else "",
+                )
 
 
 def _drops(tables: Sequence[Table], packets: Sequence[Packet]) -> dict[Packet, Drop]:

@@ -26,7 +26,7 @@ def recovery_key(recovery: RecoverySummary) -> Check:
         evidence=("the list of members names no recovery key",),
         remedy=recovery.remedy or "",
     )
-    return Check(Topic.RECOVERY_KEY, "none", (finding,))
+    return Check(Topic.RECOVERY_KEY, "the mesh has no recovery key", (finding,))
 
 
 def own_copies(attempts: Mapping[str, Copied | None], now: datetime) -> Check:
@@ -80,7 +80,7 @@ def copies_elsewhere(others: Sequence[Member]) -> Check:
             " and `keel mesh etcd backup now` there. See docs/backup.md"
         ),
     )
-    return Check(Topic.COPIES, "none", (finding,))
+    return Check(Topic.COPIES, "no member makes copies", (finding,))
 
 
 def _age(age: timedelta) -> str:

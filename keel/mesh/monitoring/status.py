@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import cache, partial
+from pathlib import Path
 
 from msgspec import Struct
 
@@ -42,6 +43,7 @@ from keel.spec.model import Spec
 from keel.types import SigningKey
 
 MAX_FIREWALL_BYTES = 4 << 20  # A larger /etc/nftables.conf is not checked.
+FULL_DISK_BYTES = 1 << 20  # `keel mesh doctor` has higher limits, and so reports a disk earlier.
 SILENT_PING_SECONDS = 1.5
 """The timeout for a member whose packets have stopped. It covers a handshake on a slow link."""
 
@@ -235,6 +237,8 @@ def _local_warnings(
 ) -> Iterator[StatusWarning]:
     """Return the warnings that depend only on this node's files."""
     yield from exposed_directories(host)
+    if directory := _directory_on_full_disk(host):
+        yield warn("disk-space", subject=str(directory))
     # A ping carries only one of a clone's two records. That record displaces the proof in the
     # roster, so the roster alone may not show the clone.
     if node.me and len(node.me.self_hashes) < 2 and clone_watch.is_cloned(host, node):
@@ -260,6 +264,14 @@ def _local_warnings(
         yield warn("key-rotation-open", detail="the old key is still in use")
     if change is not None:
         yield warn("window-open", detail=_describe_pending(change))
+
+
+def _directory_on_full_disk(host: Host) -> Path | None:
+    """Return only the first such directory, because both are usually on the same disk."""
+    for directory in (host.paths.mesh.parent, host.paths.etcd_data.parent):
+        if host.files.exists(directory) and host.machine.free_bytes(directory) < FULL_DISK_BYTES:
+            return directory
+    return None
 
 
 def _has_saved_relay_table(host: Host) -> bool:

@@ -137,8 +137,7 @@ def judge(
 ) -> Verdict:
     codes = {warning.code for warning in warnings}
     cluster = _cluster_state(etcd, rows, codes)
-    has_hidden_voter = bool(etcd.silent_voters and codes & HIDING_CAUSES)
-    knows_tolerance = cluster is ClusterState.SERVING and not has_hidden_voter
+    knows_tolerance = cluster is ClusterState.SERVING and not _has_hidden_voter(mesh, etcd, codes)
     return Verdict(
         health=_health(mesh, rows, cluster, warnings),
         removed=mesh.node.is_removed,
@@ -147,6 +146,16 @@ def judge(
         etcd=cluster,
         fault_tolerance=fault_tolerance(mesh, etcd).failures if knows_tolerance else None,
     )
+
+
+def _has_hidden_voter(mesh: MeshReport, etcd: EtcdReport, codes: set[str]) -> bool:
+    """Whether a voter of a serving cluster may be serving, although it did not report that."""
+    if etcd.spare_voters < 0:  # A quorum serves, so more voters serve than have responded.
+        return True
+    running = {report.member.key for report in mesh.members if report.heard}
+    if any(voter.key in running and etcd.role_of(voter) is None for voter in etcd.silent_voters):
+        return True
+    return bool(etcd.silent_voters and codes & HIDING_CAUSES)
 
 
 def _health(
@@ -253,7 +262,11 @@ def _etcd_state(etcd: EtcdReport, member: Member, *, is_self: bool) -> EtcdState
         return EtcdState.STARTING if is_new else EtcdState.NOT_SERVING
     if is_self and etcd.phase is ClusterPhase.REMOVED:
         return EtcdState.NOT_SERVING
-    return _ETCD_STATES[role]
+    state = _ETCD_STATES[role]
+    if is_self and state is EtcdState.SERVING and etcd.in_cluster and not etcd.known.leader:
+        # etcd still names its last leader for some seconds after it has lost contact.
+        return EtcdState.NOT_SERVING
+    return state
 
 
 def _etcd_role(

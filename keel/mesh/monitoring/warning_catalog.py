@@ -164,6 +164,10 @@ KINDS: Mapping[str, WarningKind] = {
         "fix that problem, then run `keel mesh sync`. If keel must not change the file, set"
         " network.hosts_file: off in /etc/keel/spec.yaml, and run `keel spec apply`",
     ),
+    "disk-space": _warning(
+        "the disk that holds {subject} is full or almost full",
+        "run `df -h {subject}` to find the file system, and free some space on it",
+    ),
     "state-damaged": _warning(
         "the state file {subject} was damaged: {detail}",
         "check the disk with `dmesg` and `smartctl -a DEVICE`. keel keeps damaged files in"

@@ -141,6 +141,8 @@ def test_a_new_cluster_lacks_the_key_and_copies(tmp_path):
     world = three_in_a_cluster(tmp_path)
     world.timers(*"abc", seconds=1)
     assert codes(world) == ["recovery-key-missing", "copy-missing"]
+    assert detail(world, "recovery-key") == "the mesh has no recovery key"
+    assert detail(world, "copies") == "no member makes copies"
 
 
 def test_the_only_member_has_no_checks_of_other_members(fresh):
@@ -168,3 +170,16 @@ def test_the_age_of_the_last_copy(world):
     assert codes(world) == ["copy-old"]
     assert typed(world, "a", "mesh etcd backup now")[0] == 0
     assert "copy-old" not in codes(world)
+
+
+def test_a_full_disk_is_reported_once_and_explains_a_stopped_etcd(world):
+    node = world.net.nodes["a"]
+    node.machine.free_bytes = lambda directory: 0 if directory.name == "keel-etcd" else 10 << 30
+    node.units.stop(ETCD_UNIT)
+    assert codes(world) == ["disk-space", "etcd-down"]
+    assert diagnosis(world)["findings"][1]["remedy"].startswith("fix the findings above first")
+
+
+def test_a_check_with_a_warning_does_not_sound_healthy(world):
+    world.net.nodes["a"].wireguard.devices.clear()
+    assert detail(world, "setup") == "see below"

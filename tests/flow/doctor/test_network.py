@@ -154,8 +154,12 @@ def test_a_missing_interface_comes_before_the_silent_members(world):
 def test_a_firewall_that_drops_everything(world, hook, commands):
     world.net.nodes["a"].machine.firewall += FILTER.format(hook, "policy drop;")
     findings = diagnosis(world)["findings"]
-    assert [one["code"] for one in findings] == ["firewall-udp", "firewall-mesh"]
-    for finding, command in zip(findings, commands, strict=True):
+    assert [one["code"] for one in findings] == [
+        "firewall-udp",
+        "firewall-mesh",
+        "firewall-loopback",
+    ]
+    for finding, command in zip(findings, (*commands, f"{hook[0]}ifname lo"), strict=True):
         assert finding["evidence"] == [f"nftables chain inet filter {hook}: policy drop"]
         assert f"`nft insert rule inet filter {hook} {command} accept`" in finding["remedy"]
 
@@ -177,11 +181,24 @@ def test_a_table_of_iptables_is_changed_only_with_iptables(world):
     rules = FILTER.format("input", "policy drop;").replace("chain input", "chain INPUT")
     for family in ("ip", "ip6"):
         world.net.nodes["a"].machine.firewall += rules.replace("inet", family)
-    udp, tcp = (finding["remedy"] for finding in diagnosis(world)["findings"])
+    udp, tcp, loopback = (finding["remedy"] for finding in diagnosis(world)["findings"])
     assert "`iptables -t filter -I INPUT -p udp --dport 51820 -j ACCEPT`" in udp
     ports = "-p tcp -m multiport --dports 2379,2380,4780"
     assert f"`ip6tables -t filter -I INPUT -i keel0 {ports} -j ACCEPT`" in tcp
-    assert "nft" not in udp + tcp
+    assert "`ip6tables -t filter -I INPUT -i lo -j ACCEPT`" in loopback
+    assert "nft" not in udp + tcp + loopback
+
+
+def test_a_rule_against_loopback_traffic_explains_etcd_but_no_silent_member(world):
+    node = world.net.nodes["a"]
+    rules = 'policy accept;\n\t\tiif "lo" tcp dport 2379 reject with tcp reset'
+    node.machine.firewall += FILTER.format("input", rules)
+    node.units.stop("etcd.service")
+    world.net.shut.add("b")
+    remedies = {one["code"]: one["remedy"] for one in diagnosis(world)["findings"]}
+    assert "iifname lo accept`" in remedies["firewall-loopback"]
+    assert remedies["etcd-down"].startswith("fix the findings above first")
+    assert remedies["member-suspect"].startswith("run `keel mesh doctor` on b.")
 
 
 def test_flushed_rules(world):

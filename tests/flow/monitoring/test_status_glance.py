@@ -10,9 +10,10 @@ import pytest
 
 from keel.cli import render, status as cli
 from keel.entrypoints.command import main
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import VERSIONS
-from keel.mesh.monitoring.status import SILENT_PING_SECONDS
-from keel.mesh.monitoring.verdict import ClusterState, Health, Verdict, verdict_text
+from keel.mesh.monitoring.status import SILENT_PING_SECONDS, collect_all
+from keel.mesh.monitoring.verdict import ClusterState, Health, Verdict, overview, verdict_text
 from keel.mesh.node import store
 from tests.cases import cases
 from tests.cli.typed import Typed
@@ -161,8 +162,8 @@ def test_every_verdict_fits_in_80_columns(cluster, members):
 def test_a_long_name_is_never_cut_and_never_widens_the_table(world, name, rows):
     found = cli.collect_status(world.host("b"))
     a, b, c, d = found.overview
-    overview = (replace(a, name=name), b, c, replace(d, path="relayed", relay=name))
-    text = status_text(replace(found, overview=overview))
+    renamed = (replace(a, name=name), b, c, replace(d, path="relayed", relay=name))
+    text = status_text(replace(found, overview=renamed))
     assert [row for row in rows if f"\n{row}" not in text] == []
     assert max(map(len, text.splitlines())) <= 80
 
@@ -293,3 +294,26 @@ def test_a_slow_member_that_has_just_returned_is_up(world):
     world.net.delay("b", "c", 1.5)
     assert timed(world) == (pytest.approx(SILENT_PING_SECONDS + 3), 8, "up")
     assert timed(world) == (pytest.approx(3), 6, "up")
+
+
+@pytest.mark.parametrize("names", ["c", "ac"])
+def test_a_voter_whose_channel_is_silent_leaves_the_tolerance_open(world, names):
+    world.net.shut |= set(names)
+    assert lines(world)[0].endswith(f"{4 - len(names)} of 4 members up. etcd serves.")
+
+
+def test_the_row_of_this_node_agrees_with_a_verdict_without_a_leader(world):
+    mesh, etcd = collect_all(State(world.host("b")))
+    assert overview(mesh, etcd)[1].etcd == "serving"
+    just_cut_off = replace(etcd, known=replace(etcd.known, leader=0))
+    assert overview(mesh, just_cut_off)[1].etcd == "not-serving"
+
+
+@pytest.mark.parametrize("name", ["keel", "keel-etcd"])
+def test_a_full_disk_needs_attention(world, name):
+    machine = world.net.nodes["b"].machine
+    machine.free_bytes = lambda directory: 0 if directory.name == name else 1 << 20
+    found = document(world, "b", "mesh status")[1]
+    (warning,) = found["warnings"]
+    assert (found["verdict"]["health"], warning["code"]) == ("warning", "disk-space")
+    assert f"/var/lib/{name} is full" in warning["text"]
