@@ -20,6 +20,7 @@ CAUSES = {
     "credential-command": ("etcd/credentials/test_credentials", "the command fails"),
     "credential-ends": ("etcd/credentials/test_credentials", "350 days pass after an export"),
     "crl-old": ("monitoring/test_warning_causes", "the signer is off for a month"),
+    "disk-space": ("monitoring/test_status_glance", "the disk has no free space"),
     "endpoint-twice": ("monitoring/test_warning_causes", "two specs have one endpoint"),
     "etcd-auth": ("warnings_etcd", "etcdctl auth enable"),
     "etcd-corrupt": ("etcd_quorum", "a member's database is changed"),
