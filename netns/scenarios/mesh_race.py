@@ -37,7 +37,7 @@ def many_invites(lab: Lab, report: Report) -> list[str]:
     tokens = lab.exec(A, ["sh", "-c", script]).stdout.split()
     report.expect(len(set(tokens)) == OPEN, f"{OPEN} invites are open")
     more = lab.exec(A, ["keel", "mesh", "invite"], check=False)
-    explained = f"already has {OPEN} open invites" in more.stderr and not more.stdout
+    explained = f"cannot have more than {OPEN} open invites" in more.stderr and not more.stdout
     report.expect(
         more.returncode == REFUSED and explained,
         f"the next invite is refused: {more.stderr.splitlines()}",
