@@ -23,6 +23,8 @@ KEEL_TIMERS = (
     "keel-mesh-etcd-fast.timer",
     "keel-mesh-etcd.service",
     "keel-mesh-etcd-fast.service",
+    "keel-passes.socket",
+    "keel-passes.service",
 )
 KEEL_SYNC = (
     *("keel-mesh-sync.timer", "keel-mesh-sync.service"),
@@ -34,8 +36,8 @@ KERNEL_DEFAULTS = ("net.ipv4.tcp_rto_max_ms=120000", "net.ipv4.tcp_retries2=15")
 def install(lab: Lab, names: Sequence[Name], token: str) -> str:
     """Stop keel's etcd, install bare etcd's settings, and return the first member's settings.
 
-    keel's cluster must be healthy. The etcd timers are stopped first, because they would restart
-    etcd.
+    keel's cluster must be healthy. The etcd timers and the worker are stopped first, because their
+    passes would restart etcd.
     """
     etcdcluster.wait_for_voters(lab, names)
     for name in names:
