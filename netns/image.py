@@ -12,6 +12,7 @@ Each layer is named by a hash of its recipe.
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
     venv        on appliance: python3-venv (netns.wheels)
+    guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (netns.vm)
     newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
     older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
 
@@ -130,6 +131,17 @@ PATRONI = Recipe(
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
 NEBULA = Recipe(name="nebula", parent=APPLIANCE, packages=("nebula", "iperf3"))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
+GUEST = Recipe(
+    name="guest",
+    parent=APPLIANCE,
+    packages=("linux-image-amd64", "tiny-initramfs", "kmod", "systemd-container"),
+    # tiny-initramfs would otherwise include the modules for this machine's disk.
+    setup="""
+        version=$(ls /usr/lib/modules)
+        mktirfs -o /boot/initrd -m no -M no --include-modules=virtio_pci,virtio_blk,ext4 "$version"
+        ln "/boot/vmlinuz-$version" /boot/vmlinuz
+    """,
+)
 NEWER = Recipe(
     name="newer",
     parent=APPLIANCE,
@@ -156,7 +168,7 @@ OLDER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/last.list
     """,
 )
-_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, NEWER, OLDER)
+_ALL = (BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER)
 RECIPES = {one.name: one for one in _ALL}
 
 

@@ -47,6 +47,11 @@ check-lab:
 		packages images etcd-test lint lint-certificates lint-alerts lab-test page-test
 	$(MAKE) scenarios
 
+.PHONY: vm
+vm: ## run the lab on Debian 13's kernel in QEMU (not part of `make check`)
+	@netns/deps qemu-system-x86 e2fsprogs
+	netns/vm
+
 .PHONY: bench
 bench: lab-deps ## compare keel with bare etcd (select with PARTS="join rejoin")
 	netns/bench $(PARTS)

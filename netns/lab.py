@@ -84,16 +84,18 @@ class Lab:
         packages: bool = True,
         nat: Mapping[Name, Nat] | None = None,
         packaged_spec: bool = False,
+        layers: Sequence[Path] = (),
     ) -> None:
         """Boot the appliances and connect them by links of this quality. No mesh is created.
 
         `nat` puts appliances behind routers. With `nat` or `packaged_spec`, every appliance has the
-        spec that the package installs, which names no endpoint.
+        spec that the package installs, which names no endpoint. `layers` replaces the image that
+        `base` and `packages` select.
         """
         everyone = list(names(members))
         routers = dict(nat or {})
         _check_routers(routers, everyone, family)
-        layers = layers_of(base, packages=packages)
+        lower = list(layers) or layers_of(base, packages=packages)
         choice = probe.decide(probe.observe(), os.environ.get("KEEL_LINK", ""))
         qualities = {pair: link for one in everyone for pair in pairs(everyone, one)}
         with self._starting(
@@ -101,7 +103,7 @@ class Lab:
                 anchor_pid=pid,
                 anchor_started=state.started(pid),
                 members=everyone,
-                layers=layers,
+                layers=lower,
                 backend=choice.link,
                 seed=seed,
                 mode=mode,
@@ -111,7 +113,7 @@ class Lab:
             )
         ):
             for member in everyone:
-                self.machine(member).create(layers, mode, packaged_spec=packaged_spec or bool(nat))
+                self.machine(member).create(lower, mode, packaged_spec=packaged_spec or bool(nat))
             self._power_on(everyone)
 
     def down(self) -> None:

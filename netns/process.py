@@ -10,11 +10,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-PATIENCE_SECONDS = 300.0
+_FACTOR = float(os.environ.get("KEEL_PATIENCE", "1"))  # `make vm` raises it for its slow guest.
+PATIENCE_SECONDS = 300.0 * _FACTOR
 """The default timeout of commands and polls. It detects hangs, and is not a limit on speed. On a
 loaded machine the slowest operation takes about a third of this time.
 """
-SHORT_PATIENCE_SECONDS = 60.0
+SHORT_PATIENCE_SECONDS = 60.0 * _FACTOR
 """The timeout of quick operations, such as ending a process or querying systemd."""
 
 

@@ -1,0 +1,194 @@
+"""The steps that `make vm` runs in its virtual machine, on the kernel's WireGuard and netem.
+
+Emulation is slow, so one mesh serves all steps. The first step that fails ends the run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import re
+import statistics
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from netns import etcdcluster, memory
+from netns.anchor import CONTROL_GROUPS
+from netns.appliance import group_of
+from netns.lab import ExecFailed, Lab
+from netns.process import output
+from netns.scenario import RTT_MS, STANDARD, Report, measure_link
+from netns.topology import Name, names
+from netns.tunnels import DIRECT, Tunnels
+
+APPLIANCE = Path("/appliance")
+RESULTS = Path("/results")
+PASSED = RESULTS / "passed"
+
+A, B, C = EVERYONE = names(3)
+PAUSE_SECONDS = 3.0
+ATTEMPTS = 3
+INCOMPLETE = 4  # keel's exit status
+ETCD_PASSES = ("etcd", "etcd-fast")
+CHANNEL = "keel-channel.service"
+SEND = ["bash", "-c", 'echo > "/dev/udp/$1/9"', "send"]
+"""Sends one datagram to the address that follows."""
+DENIED = "Operation not permitted"
+IN_UNIT = ["sh", "-ec", 'echo $$ > "/sys/fs/cgroup/system.slice/$0/cgroup.procs"; exec "$@"']
+"""Followed by a running unit and a command, runs the command in the unit's control group."""
+
+
+class SlowLab(Lab):
+    """A lab that polls rarely, because an emulated poll takes seconds from the appliances."""
+
+    def wait(self, predicate: Callable[[], bool], deadline: float, what: str) -> float:
+        def poll() -> bool:
+            holds = predicate()
+            if not holds:
+                time.sleep(PAUSE_SECONDS)
+            return holds
+
+        return super().wait(poll, deadline, what)
+
+
+def main() -> None:
+    report = Report("vm")
+    with SlowLab("vm") as lab:
+        allow_limits(lab)
+        lab.up(members=len(EVERYONE), link=STANDARD, layers=[APPLIANCE])
+        try:
+            for step in STEPS:
+                report.note(f"-- {step.__name__.replace('_', ' ')}")
+                step(lab, report)
+        except Exception:
+            (RESULTS / "dmesg").write_text(output(["dmesg"]))
+            lab.collect_failure(RESULTS)
+            raise
+        report.note(f"-- passed: {lab.describe()}")
+    PASSED.touch()
+
+
+def allow_limits(lab: Lab) -> None:
+    """Give the appliances what systemd needs to enforce limits: cgroup controllers and bpf(2)."""
+    group = CONTROL_GROUPS / group_of(lab.instance)
+    group.mkdir()
+    for directory in (CONTROL_GROUPS, group):
+        (directory / "cgroup.subtree_control").write_text("+memory +pids")
+    settings = Path("/etc/systemd/nspawn")
+    settings.mkdir(exist_ok=True)
+    for name in EVERYONE:
+        (settings / f"{lab.instance}-{name}.nspawn").write_text("[Exec]\nSystemCallFilter=bpf\n")
+
+
+def backends(lab: Lab, report: Report) -> None:
+    """The link is netem's, and delays the packets. Emulation adds to the delay."""
+    described = lab.describe()
+    report.expect("wireguard kernel, link netem" in described, described)
+    pings = measure_link(lab, EVERYONE)
+    report.expect(statistics.median(pings.times_ms) >= RTT_MS[0], f"link: {pings}")
+
+
+def joins(lab: Lab, report: Report) -> None:
+    """Three machines form a mesh."""
+    keel_mesh(lab, report, A, "create")
+    for name in (B, C):
+        token = keel_mesh(lab, report, A, "invite")
+        keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
+
+
+def without_etcd(lab: Lab, report: Report) -> None:
+    """The other steps need no cluster, and its bootstrap saturates an emulated processor."""
+    units = [f"keel-mesh-{one}.{kind}" for kind in ("timer", "service") for one in ETCD_PASSES]
+    for name in EVERYONE:
+        lab.exec(name, ["systemctl", "stop", *units])
+    report.note("the etcd timers are stopped")
+
+
+def interfaces(lab: Lab, report: Report) -> None:
+    """keel has chosen the kernel's WireGuard."""
+    for name in EVERYONE:
+        (link,) = json.loads(lab.exec(name, ["ip", "-j", "-d", "link", "show", "keel0"]).stdout)
+        kind = link["linkinfo"]["info_kind"]
+        report.expect(kind == "wireguard", f"{name}: keel0 is an interface of the type {kind}")
+
+
+def relayed_pair(lab: Lab, report: Report) -> None:
+    """b and c lose their direct path, and use a as a relay."""
+    tunnels = Tunnels(lab, EVERYONE)
+    tunnels.expect_path(report, B, C, DIRECT)
+    with no_path(lab, B, C):
+        tunnels.expect_path(report, B, C, A)
+        packets = relayed_packets(lab, A)
+        report.expect(packets > 0, f"a's nftables rule has relayed {packets} packets")
+
+
+def address_filter(lab: Lab, report: Report) -> None:
+    """IPAddressDeny= lets the processes of a's channel send to b only through the mesh."""
+    underlay = lab.machine(B).node.hosts
+    overlay = etcdcluster.address(lab, B)
+    lab.exec(A, ["systemctl", "start", CHANNEL])
+    for address in underlay:
+        lab.exec(A, [*SEND, address])
+    lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, overlay])
+    for address in underlay:
+        sent = lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, address], check=False)
+        report.expect(DENIED in sent.stderr, f"{CHANNEL} can send to the mesh, not to {address}")
+
+
+def memory_limit(lab: Lab, report: Report) -> None:
+    """No unit has run out of memory so far, and a process that exceeds MemoryMax= is killed."""
+    report.expect("oom-kill" not in output(["dmesg"]), "the kernel has killed no process so far")
+    limit = memory.limits()[CHANNEL]
+    show = ["systemctl", "show", "--value", "--property=MemoryPeak", CHANNEL]
+    peak = int(lab.exec(A, show).stdout) >> 20
+    report.note(f"{CHANNEL}: peak {peak} MB, MemoryMax={limit}M")
+    allocate = ["python3", "-c", f"b'x' * ({limit} << 20)"]
+    lab.exec(A, allocate)
+    lab.exec(A, [*IN_UNIT, CHANNEL, *allocate], check=False)
+    killed = re.search(rf"oom_memcg=\S+/{CHANNEL},", output(["dmesg"]))
+    report.expect(bool(killed), f"the kernel killed a process that took {limit} MB in {CHANNEL}")
+
+
+STEPS = (backends, joins, without_etcd, interfaces, address_filter, relayed_pair, memory_limit)
+
+
+def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = "") -> str:
+    """Run `keel mesh`, report its duration, and return its output. Raises ExecFailed.
+
+    An incomplete command is run again, as its hint says. On a busy machine an emulated member can
+    take longer to respond than keel waits.
+    """
+    argv = ["keel", "mesh", *words]
+    for _ in range(ATTEMPTS):
+        begun = time.monotonic()
+        done = lab.exec(name, argv, input=input, check=False)
+        report.note(f"{name}: `keel mesh {words[0]}` took {time.monotonic() - begun:.0f} s")
+        if done.returncode == 0:
+            return done.stdout
+        if done.returncode != INCOMPLETE:
+            break
+        report.note(f"{name}: the command is incomplete:\n{done.stderr}")
+    raise ExecFailed(name, argv, done)
+
+
+@contextlib.contextmanager
+def no_path(lab: Lab, one: Name, other: Name) -> Iterator[None]:
+    """Drop all packets between two appliances."""
+    directions = ((one, other), (other, one))
+    for source, target in directions:
+        lab.set_direction(source, target, dataclasses.replace(STANDARD, cut=True))
+    yield
+    for source, target in directions:
+        lab.set_direction(source, target, STANDARD)
+
+
+def relayed_packets(lab: Lab, name: Name) -> int:
+    """Return the counter of the rule with which a member relays."""
+    chain = lab.exec(name, ["nft", "list", "chain", "netdev", "keel", "relay"]).stdout
+    return int(chain.partition("counter packets ")[2].split()[0])
+
+
+if __name__ == "__main__":
+    main()
