@@ -14,12 +14,14 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from netns import etcdcluster, memory
+from netns import etcdcluster, memory, mesh
 from netns.anchor import CONTROL_GROUPS
 from netns.appliance import group_of
+from netns.benches.cuts import leader_of
 from netns.lab import ExecFailed, Lab
-from netns.process import output
+from netns.process import PATIENCE_SECONDS, output
 from netns.scenario import RTT_MS, STANDARD, Report, measure_link
+from netns.scenarios.etcd_reboot import finished_transfers
 from netns.topology import Name, names
 from netns.tunnels import DIRECT, Tunnels
 
@@ -31,7 +33,7 @@ A, B, C = EVERYONE = names(3)
 PAUSE_SECONDS = 3.0
 ATTEMPTS = 3
 INCOMPLETE = 4  # keel's exit status
-ETCD_PASSES = ("etcd", "etcd-fast")
+CUT_SECONDS = 60.0
 CHANNEL = "keel-channel.service"
 SEND = ["bash", "-c", 'echo > "/dev/udp/$1/9"', "send"]
 """Sends one datagram to the address that follows."""
@@ -98,14 +100,6 @@ def joins(lab: Lab, report: Report) -> None:
         keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
 
 
-def without_etcd(lab: Lab, report: Report) -> None:
-    """The other steps need no cluster, and its bootstrap saturates an emulated processor."""
-    units = [f"keel-mesh-{one}.{kind}" for kind in ("timer", "service") for one in ETCD_PASSES]
-    for name in EVERYONE:
-        lab.exec(name, ["systemctl", "stop", *units])
-    report.note("the etcd timers are stopped")
-
-
 def interfaces(lab: Lab, report: Report) -> None:
     """keel has chosen the kernel's WireGuard."""
     for name in EVERYONE:
@@ -114,14 +108,49 @@ def interfaces(lab: Lab, report: Report) -> None:
         report.expect(kind == "wireguard", f"{name}: keel0 is an interface of the type {kind}")
 
 
+def three_voters(lab: Lab, report: Report) -> None:
+    """The members form an etcd cluster."""
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "first")
+
+
 def relayed_pair(lab: Lab, report: Report) -> None:
-    """b and c lose their direct path, and use a as a relay."""
+    """b and c lose their direct path, and use a as a relay until the path is repaired."""
     tunnels = Tunnels(lab, EVERYONE)
     tunnels.expect_path(report, B, C, DIRECT)
     with no_path(lab, B, C):
         tunnels.expect_path(report, B, C, A)
         packets = relayed_packets(lab, A)
         report.expect(packets > 0, f"a's nftables rule has relayed {packets} packets")
+        tunnels.expect_status(report, B, C, A)
+    tunnels.expect_path(report, B, C, DIRECT)
+
+
+def cut_and_heal(lab: Lab, report: Report) -> None:
+    """a and b serve while c is cut off, and c catches up afterwards."""
+    lab.cut(C)
+    time.sleep(CUT_SECONDS)
+    report.expect(not etcdcluster.put(lab, C, "alone", "by c"), "c is cut off, and cannot write")
+    etcdcluster.wait_for_write(lab, A, "cut", "by a", PATIENCE_SECONDS)
+    lab.heal(C)
+    healed = time.monotonic()
+    read = etcdcluster.get(lab, C, "cut")
+    seconds = time.monotonic() - healed
+    report.expect(read == "by a", f"c reads the key that it missed, {seconds:.0f} s after the heal")
+    mesh.wait_until_whole(lab, EVERYONE)
+    report.note("every member shows all members as up")
+
+
+def reboot_of_the_leader(lab: Lab, report: Report) -> None:
+    """The leader's appliance reboots. It loses its interfaces and rules, but keeps the kernel."""
+    leader = leader_of(lab, EVERYONE)
+    transfers = finished_transfers(lab, leader)
+    lab.reboot(leader)
+    transferred = finished_transfers(lab, leader) > transfers
+    report.expect(transferred, f"{leader} transferred the leadership, and has rebooted")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    others = [name for name in EVERYONE if name != leader]
+    etcdcluster.expect_one_cluster(lab, report, [*others, leader], "rebooted")
 
 
 def address_filter(lab: Lab, report: Report) -> None:
@@ -149,9 +178,38 @@ def memory_limit(lab: Lab, report: Report) -> None:
     lab.exec(A, [*IN_UNIT, CHANNEL, *allocate], check=False)
     killed = re.search(rf"oom_memcg=\S+/{CHANNEL},", output(["dmesg"]))
     report.expect(bool(killed), f"the kernel killed a process that took {limit} MB in {CHANNEL}")
+    mesh.wait_until_whole(lab, EVERYONE)
+    report.note("a's channel responds again")
 
 
-STEPS = (backends, joins, without_etcd, interfaces, address_filter, relayed_pair, memory_limit)
+def removal(lab: Lab, report: Report) -> None:
+    """a removes c from the mesh and from etcd."""
+    key = Tunnels(lab, [C]).keys[C]
+    keel_mesh(lab, report, A, "remove", C)
+
+    def is_removed() -> bool:
+        peers = (lab.exec(name, ["wg", "show", "keel0", "peers"]).stdout for name in (A, B))
+        return (
+            all(key not in one for one in peers) and len(etcdcluster.cluster(lab, A).members) == 2
+        )
+
+    lab.wait(is_removed, PATIENCE_SECONDS, "c to be removed from WireGuard and from etcd")
+    report.note("a and b have no WireGuard peer for c")
+    etcdcluster.expect_one_cluster(lab, report, (A, B), "removed")
+
+
+STEPS = (
+    backends,
+    joins,
+    interfaces,
+    three_voters,
+    relayed_pair,
+    cut_and_heal,
+    reboot_of_the_leader,
+    address_filter,
+    memory_limit,
+    removal,
+)
 
 
 def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = "") -> str:
