@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import keel
+from keel.mesh.node.last_pass import SILENT_SECONDS
 from keel.paths import Paths
 
 SYSTEMD = Path(keel.__file__).parent.parent / "systemd"
@@ -18,10 +19,14 @@ def minutes(text):
     return int(text.removesuffix("min"))
 
 
-def test_a_tend_is_stopped_before_the_next_one_is_due():
+def test_a_tend_that_hangs_is_stopped_before_the_timer_counts_as_silent():
     limit = value_of("keel-mesh-etcd.service", "TimeoutStartSec")
-    period = value_of("keel-mesh-etcd.timer", "OnUnitActiveSec")
-    assert minutes(limit) < minutes(period)
+    assert minutes(limit) * 60 < SILENT_SECONDS
+
+
+def test_the_fast_timer_gives_a_tend_as_much_time_as_the_etcd_timer():
+    limit = value_of("keel-mesh-etcd.service", "TimeoutStartSec")
+    assert value_of("keel-mesh-etcd-fast.service", "TimeoutStartSec") == limit
 
 
 def test_etcd_does_not_start_without_a_member_certificate():

@@ -53,7 +53,7 @@ STAGES = {
     etcdstate.Stage.FORMED: "etcd is running as a member of the cluster",
 }
 MAX_ROUNDS = 3
-ROUNDS_SECONDS = 30.0  # No round begins later, because the unit gives a pass two minutes.
+ROUNDS_SECONDS = 30.0  # No round begins later, because commands may be waiting for the pass.
 STATE_SECONDS = 5.0
 """An older State is read again, because messages may have arrived while a step was waiting."""
 FAST_RETRY_FOR = timedelta(minutes=5)  # After that, the etcd timer repeats a step that times out.

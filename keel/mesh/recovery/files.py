@@ -24,7 +24,7 @@ from keel.ports import Deadline, Host
 from keel.types import RecordHash
 
 PIECE_BYTES = 96 << 10  # encoded in base64 twice, a piece still fits in a message of 256 KiB
-FETCH_SECONDS = 60.0  # the etcd timer's unit allows two minutes for all of its steps
+FETCH_SECONDS = 60.0  # a slow member must not delay the alerts, which follow this step
 ASK_SECONDS = 10.0
 
 
