@@ -55,8 +55,7 @@ def redeem(
         endpoint = endpoints[tries % len(endpoints)] if endpoints else None
         if heard is not None and heard.endpoint not in endpoints:
             endpoint = heard.endpoint  # The inviter has connected from an address of its NAT.
-        left = f"{deadline.remaining(host.clock):.0f} s left"
-        host.console.waiting(f"Contacting the inviter at {endpoint}, {left}")
+        host.console.waiting(f"Contacting the inviter at {endpoint} (attempt {tries + 1})")
         peer = WgPeer(
             key=token.wireguard,
             allowed=token.address,
