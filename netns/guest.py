@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import os
 import re
 import statistics
 import time
@@ -62,7 +63,8 @@ def main() -> None:
         lab.up(members=len(EVERYONE), link=STANDARD, layers=[APPLIANCE])
         try:
             for step in STEPS:
-                report.note(f"-- {step.__name__.replace('_', ' ')}")
+                title = step.__name__.replace("_", " ")
+                report.note(f"-- {title} (load {os.getloadavg()[0]:.1f})")
                 step(lab, report)
         except Exception:
             (RESULTS / "dmesg").write_text(output(["dmesg"]))
@@ -137,8 +139,7 @@ def cut_and_heal(lab: Lab, report: Report) -> None:
     read = etcdcluster.get(lab, C, "cut")
     seconds = time.monotonic() - healed
     report.expect(read == "by a", f"c reads the key that it missed, {seconds:.0f} s after the heal")
-    mesh.wait_until_whole(lab, EVERYONE)
-    report.note("every member shows all members as up")
+    expect_all_up(lab, report, A)
 
 
 def reboot_of_the_leader(lab: Lab, report: Report) -> None:
@@ -178,8 +179,7 @@ def memory_limit(lab: Lab, report: Report) -> None:
     lab.exec(A, [*IN_UNIT, CHANNEL, *allocate], check=False)
     killed = re.search(rf"oom_memcg=\S+/{CHANNEL},", output(["dmesg"]))
     report.expect(bool(killed), f"the kernel killed a process that took {limit} MB in {CHANNEL}")
-    mesh.wait_until_whole(lab, EVERYONE)
-    report.note("a's channel responds again")
+    expect_all_up(lab, report, B)
 
 
 def removal(lab: Lab, report: Report) -> None:
@@ -198,6 +198,17 @@ def removal(lab: Lab, report: Report) -> None:
     etcdcluster.expect_one_cluster(lab, report, (A, B), "removed")
 
 
+def no_timeouts(lab: Lab, report: Report) -> None:
+    """keel was slow, but systemd did not have to kill any of its units for that."""
+    for name in EVERYONE:
+        lines = lab.journal(name).splitlines()
+        for line in lines:
+            if ": alert: " in line:
+                report.note(line.partition("; hint: ")[0])
+        killed = [line for line in lines if "Failed with result 'timeout'" in line]
+        report.expect(not killed, f"{name}: units that timed out: {killed or 'none'}")
+
+
 STEPS = (
     backends,
     joins,
@@ -209,6 +220,7 @@ STEPS = (
     address_filter,
     memory_limit,
     removal,
+    no_timeouts,
 )
 
 
@@ -229,6 +241,19 @@ def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = ""
             break
         report.note(f"{name}: the command is incomplete:\n{done.stderr}")
     raise ExecFailed(name, argv, done)
+
+
+def expect_all_up(lab: Lab, report: Report, name: Name) -> None:
+    """Wait until the status on one member shows all members as up. Report each attempt."""
+
+    def is_whole() -> bool:
+        status = mesh.status(lab, name)
+        states = ", ".join(f"{one['name']} is {one['state']}" for one in status["members"])
+        codes = ", ".join(warning["code"] for warning in status["warnings"])
+        report.note(f"status on {name}: {states}; warnings: {codes or 'none'}")
+        return mesh.is_whole(status, EVERYONE)
+
+    lab.wait(is_whole, PATIENCE_SECONDS, f"{name} to show all members as up")
 
 
 @contextlib.contextmanager

@@ -24,9 +24,8 @@ from netns.lab import layers_of
 
 LONGEST_SECONDS = 2 * 3600
 KVM_SECONDS = 15  # With a working KVM, the kernel boots in a second or two.
-KVM = ("-accel", "kvm", "-cpu", "host", "-smp", "2")
-# On a busy machine, two emulated processors would spin while they wait for each other.
-EMULATION = ("-accel", "tcg", "-cpu", "qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt", "-smp", "1")
+KVM = ("-accel", "kvm", "-cpu", "host")
+EMULATION = ("-accel", "tcg,thread=multi", "-cpu", "qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt")
 KERNEL_OPTIONS = (
     "console=ttyS0 quiet panic=-1"
     " cryptomgr.notests mitigations=off init_on_alloc=0 norandmaps"  # These options save time.
@@ -81,7 +80,7 @@ def make_disk(scratch: Path) -> Path:
 def qemu(boot: Path, accelerator: tuple[str, ...]) -> list[str]:
     """Return the command for a machine without a disk, whose console is the standard output."""
     return [
-        *("qemu-system-x86_64", *accelerator, "-m", "4096", "-no-reboot"),
+        *("qemu-system-x86_64", *accelerator, "-smp", "2", "-m", "4096", "-no-reboot"),
         *("-nodefaults", "-display", "none", "-nic", "none", "-serial", "stdio"),
         *("-kernel", str(boot / "vmlinuz")),
     ]
