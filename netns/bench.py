@@ -217,12 +217,11 @@ def from_two(asked: Wanted) -> list[Row]:
             if Part.JOIN in asked.parts:
                 lab.load(snapshot)
                 found.append(bootstrap.plain_join(lab, token))
-            if set(asked.parts) & {Part.LEARNER, Part.SHORT}:
-                lab.load(snapshot)
-                promotion = bootstrap.promotion(lab, token)  # `short` needs its cluster.
-                if Part.LEARNER in asked.parts:
-                    found.append(promotion)
+            if Part.LEARNER in asked.parts:
+                found.append(bootstrap.promotions(lab, snapshot, token, asked.rounds, out))
             if Part.SHORT in asked.parts:
+                lab.load(snapshot)
+                bootstrap.add_fourth_member(lab, token)
                 found += bootstrap.commands(lab, bootstrap.round_trip(lab, bootstrap.B))
     finally:
         forget_snapshot(snapshot)

@@ -41,12 +41,14 @@ MARKS = {
     "pre-vote": "became pre-candidate",
     "leader": "elected leader",
     "serves": "ready to serve client requests",
+    "votes": "promote member",
 }
 WRITE_SECONDS = 120
 FIRST_PASSES = ("keel-mesh-etcd.service", "keel-mesh-sync.service")
 REST_SECONDS = 120
 COMMANDS = 7
-BOOTSTRAP_RATIO, JOIN_TRIPS, LEARNER_SECONDS = 1.3, 10.0, 15.0
+MEDIAN_RATIO, HIGHEST_RATIO = 1.0, 1.3
+JOIN_TRIPS, LEARNER_SECONDS = 10.0, 8.0
 VERSION_RATIO = 4.0
 STATUS = "keel mesh status"
 DOWN_SECONDS = 180
@@ -77,8 +79,7 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
         begun, took = bootstrap(lab, token)
         keel.append(took)
         for name in EVERYONE:
-            journal = lab.journal(name, "--output", "short-unix", "--unit", "etcd.service")
-            out(f"    {name}: {timeline(journal, begun)}")
+            out(f"    {name}: {format_timeline(milestones(etcd_journal(lab, name), begun))}")
         shown = bare_etcd.install(lab, EVERYONE, f"bare-{number}")
         if number == 0:
             out(f"bare: {' '.join(bare_etcd.START)}\nwith {bare_etcd.ENV}:")
@@ -90,7 +91,10 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
             what="time from the third join's confirmation to the first write (s)",
             keel=rows.listed(keel),
             beside=f"bare etcd {rows.listed(bare)}",
-            goal=rows.ratios(keel, bare, BOOTSTRAP_RATIO),
+            goal=(
+                f"{rows.median_ratio(keel, bare, MEDIAN_RATIO)};"
+                f" {rows.ratios(keel, bare, HIGHEST_RATIO)}"
+            ),
         )
     ]
 
@@ -122,11 +126,12 @@ def bootstrap(lab: Lab, token: str) -> tuple[float, float]:
     return begun, written - begun
 
 
-def timeline(journal: str, begun: float) -> str:
-    """Format the seconds from the join's confirmation to each milestone in an etcd journal.
+def etcd_journal(lab: Lab, name: Name) -> str:
+    return lab.journal(name, "--output", "short-unix", "--unit", "etcd.service")
 
-    `journal` is the output of `journalctl -o short-unix`.
-    """
+
+def milestones(journal: str, begun: float) -> dict[str, float]:
+    """Return the seconds from `begun` to each milestone in the output of `etcd_journal`."""
     found: dict[str, float] = {}
     for line in journal.splitlines():
         moment, _, text = line.partition(" ")
@@ -134,7 +139,11 @@ def timeline(journal: str, begun: float) -> str:
         for mark, words in MARKS.items():
             if since >= 0 and words in text:
                 found.setdefault(mark, since)
-    return ", ".join(f"{mark} {since:.2f}" for mark, since in found.items())
+    return found
+
+
+def format_timeline(seconds: Mapping[str, float]) -> str:
+    return ", ".join(f"{mark} {since:.2f}" for mark, since in seconds.items())
 
 
 def bare_start(lab: Lab) -> float:
@@ -234,21 +243,38 @@ def plain_join(lab: Lab, token: str) -> Row:
     )
 
 
-def promotion(lab: Lab, token: str) -> Row:
-    """Time a fourth member from the first start of its etcd to its promotion, with little data."""
+def promotions(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> Row:
+    """Time a fourth member from the first start of its etcd to its promotion, with little data.
+
+    The reference is the part of that time in which the learner's etcd starts and catches up.
+    """
+    voting: list[float] = []
+    serving: list[float] = []
+    for number in range(rounds):
+        lab.load(snapshot, seed=number + 1)
+        seconds = add_fourth_member(lab, token)
+        out(f"round {number + 1}: {format_timeline(seconds)}")
+        voting.append(seconds["votes"])
+        serving.append(seconds["serves"])
+    return Row(
+        what="time from a learner's start to its promotion (s)",
+        keel=rows.listed(voting, 1),
+        beside=f"the learner's etcd serves after {rows.listed(serving, 1)}",
+        goal=rows.at_most(voting, LEARNER_SECONDS, " s"),
+    )
+
+
+def add_fourth_member(lab: Lab, token: str) -> dict[str, float]:
+    """Join c and d. Return the seconds from the start of d's etcd to each of its milestones."""
     mesh.join(lab, C, token)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     marker = lab.machine(D).disk / "upper" / MARKER
     mesh.join(lab, D, mesh.invite(lab, A))
-    begun = _moment(marker.exists, "the learner's first start")
-    begun = min(begun, marker.stat().st_mtime)
+    _moment(marker.exists, "the learner's first start")
+    begun = marker.stat().st_mtime
+    lab.wait(lambda: "votes" in milestones(etcd_journal(lab, D), begun), WRITE_SECONDS, "d to vote")
     etcdcluster.wait_for_voters(lab, (D,))
-    took = time.time() - begun
-    return Row(
-        what="time from a learner's start to its promotion",
-        keel=f"{took:.1f} s",
-        goal=rows.at_most([took], LEARNER_SECONDS, " s"),
-    )
+    return milestones(etcd_journal(lab, D), begun)
 
 
 def _phase_is(lab: Lab, name: Name, phase: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -41,6 +42,13 @@ def ratios(ours: Sequence[float], theirs: Sequence[float], limit: float) -> str:
     found = [one / other for one, other in zip(ours, theirs, strict=True)]
     kept = sum(value <= limit for value in found)
     return f"at most {limit:g} x in every round ({listed(found)}): {_verdict(kept, len(found))}"
+
+
+def median_ratio(ours: Sequence[float], theirs: Sequence[float], limit: float) -> str:
+    """The verdict on a limit for the median of the rounds' ratios."""
+    median = statistics.median(one / other for one, other in zip(ours, theirs, strict=True))
+    verdict = "met" if median <= limit else "**not met**"
+    return f"at most {limit:g} x in the median ({median:.2f}): {verdict}"
 
 
 def _verdict(kept: int, tried: int) -> str:
