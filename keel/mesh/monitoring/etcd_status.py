@@ -1,8 +1,9 @@
 """Collects the cluster's status from this node's etcd and the members' replies. Read-only."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
+from ipaddress import IPv6Address
 
 from cryptography import x509
 from msgspec import Struct
@@ -194,7 +195,7 @@ def _collect(
         files.load_crl(host)  # Raises if it is damaged. A CRL of an untrusted root is ignored.
     voters = [m.address for m in others(node) if roles.get(m.key) is Role.VOTER]
     in_cluster = stage is not Stage.IDLE
-    known = member_list.best_known(host, local.status, voters) if in_cluster else MemberList()
+    known = _member_list(host, local.status, voters) if in_cluster else MemberList()
     roles = {**roles, node.key: _role(stage, local.status)}
     capable = self_record.is_capable(host, state.spec)
     phase = _phase(state, local.status, known, capable)
@@ -242,6 +243,15 @@ def _collect(
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
         package=etcd_package.recorded(host, unit) if stage is Stage.FORMED else None,
     )
+
+
+def _member_list(host: Host, own: EtcdStatus | None, voters: Sequence[IPv6Address]) -> MemberList:
+    """Return the best list. Timeouts prove no lost quorum while several members name a leader."""
+    known = member_list.best_known(host, own, voters)
+    if known.leader or not (own and own.leader and voters):
+        return known
+    late = member_list.read_patiently(host)
+    return late if isinstance(late, MemberList) else known
 
 
 def _rotation(state: State, roles: Roles) -> RotationSummary | None:

@@ -2,11 +2,24 @@
 
 from datetime import timedelta
 
+import pytest
+
 from tests.flow.arranged import given
 from tests.flow.held import status_json, warned
+from tests.flow.monitoring.status_kit import formed
 from tests.flow.network.pending_change_kit import three_members
+from tests.flow.world import World
+from tests.records import replace
+
+
+def three_voters(scratch):
+    world = World(scratch)
+    formed(world)
+    return world
+
 
 three = given(three_members)
+cluster = given(three_voters)
 
 
 def answers_after(world, one, other, seconds):
@@ -40,3 +53,26 @@ def test_the_wait_for_a_slow_member_does_not_hide_the_clock_of_another_member(th
     answers_after(three, "a", "c", 100)
     three.net.nodes["b"].clock.wrong_by = timedelta(seconds=80)
     assert "clock-off" in [warning["code"] for warning in warned(three)]
+
+
+class SlowReads:
+    """An etcd that reports its status at once, but needs some seconds for a linearizable read."""
+
+    def __init__(self, etcd, seconds):
+        self._etcd = etcd
+        self._seconds = seconds
+
+    def look(self, *, timeout_seconds):
+        found = self._etcd.look(timeout_seconds=timeout_seconds)
+        return found if timeout_seconds >= self._seconds else replace(found, members=None)
+
+    def __getattr__(self, name):
+        return getattr(self._etcd, name)
+
+
+@pytest.mark.parametrize(("seconds", "is_lost"), [(20, False), (100, True)])
+def test_a_read_that_takes_20_seconds_is_no_lost_quorum(cluster, seconds, is_lost):
+    host = cluster.host("a")
+    slow = replace(host, etcd_at=lambda address: SlowReads(host.etcd_at(address), seconds))
+    codes = [warning["code"] for warning in status_json(slow)["warnings"]]
+    assert ("etcd-no-quorum" in codes) is is_lost

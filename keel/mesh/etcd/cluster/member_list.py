@@ -38,6 +38,7 @@ from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
 from keel.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
+SLOW_SECONDS = 30.0
 NEXT_ATTEMPT = "the next attempt"
 REFUSALS = {
     Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",
@@ -87,6 +88,11 @@ def read_list(host: Host, others: Etcds = ()) -> MemberList | NoQuorum:
     return _read(host, (LOCALHOST, *others))
 
 
+def read_patiently(host: Host) -> MemberList | NoQuorum:
+    """Read the list linearizably from this node's etcd, with enough time for a slow machine."""
+    return _read(host, (LOCALHOST,), SLOW_SECONDS)
+
+
 def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
     """Return the best list that is available, even without a quorum.
 
@@ -110,11 +116,13 @@ def best_known(host: Host, own: EtcdStatus | None, voters: Etcds) -> MemberList:
     return MemberList(members=members, source=Source.RECORD)
 
 
-def _read(host: Host, etcds: Etcds) -> MemberList | NoQuorum:
+def _read(
+    host: Host, etcds: Etcds, seconds: float = local_status.LIST_SECONDS
+) -> MemberList | NoQuorum:
     last_failure: tuple[IPv6Address, EtcdStatus | EtcdError] | None = None
     for at in etcds:
         try:
-            status = host.etcd_at(at).look(timeout_seconds=local_status.LIST_SECONDS)
+            status = host.etcd_at(at).look(timeout_seconds=seconds)
         except EtcdError as error:
             last_failure = (at, error)
             continue
