@@ -18,7 +18,7 @@ START = (
     *("systemd-run", "--no-block", "--collect", f"--unit={UNIT}", "--property=User=etcd"),
     *(f"--property=EnvironmentFile={ENV}", "/usr/bin/etcd"),
 )
-KEEL_TIMERS = (
+KEEL_TEND = (
     "keel-mesh-etcd.timer",
     "keel-mesh-etcd-fast.timer",
     "keel-mesh-etcd.service",
@@ -36,12 +36,12 @@ KERNEL_DEFAULTS = ("net.ipv4.tcp_rto_max_ms=120000", "net.ipv4.tcp_retries2=15")
 def install(lab: Lab, names: Sequence[Name], token: str) -> str:
     """Stop keel's etcd, install bare etcd's settings, and return the first member's settings.
 
-    keel's cluster must be healthy. The etcd timers and the worker are stopped first, because their
-    passes would restart etcd.
+    keel's cluster must be healthy. The etcd timers and the worker would restart etcd. They are
+    masked, because a pass that is still running can start a stopped timer again.
     """
     etcdcluster.wait_for_voters(lab, names)
     for name in names:
-        lab.exec(name, ["systemctl", "stop", *KEEL_TIMERS])
+        lab.exec(name, ["systemctl", "mask", "--runtime", "--now", *KEEL_TEND])
     for name in names:
         lab.exec(name, ["systemctl", "stop", "etcd.service"])
     shown = ""
