@@ -21,7 +21,8 @@ def minutes(text):
 
 def test_a_tend_that_hangs_is_stopped_before_the_timer_counts_as_silent():
     limit = value_of("keel-mesh-etcd.service", "TimeoutStartSec")
-    assert minutes(limit) * 60 < SILENT_SECONDS
+    period = value_of("keel-mesh-etcd.timer", "OnUnitActiveSec")
+    assert (minutes(period) + minutes(limit)) * 60 < SILENT_SECONDS
 
 
 def test_the_fast_timer_gives_a_tend_as_much_time_as_the_etcd_timer():
