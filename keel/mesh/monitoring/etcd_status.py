@@ -246,7 +246,11 @@ def _collect(
 
 
 def _member_list(host: Host, own: EtcdStatus | None, voters: Sequence[IPv6Address]) -> MemberList:
-    """Return the best list. Timeouts prove no lost quorum while several members name a leader."""
+    """Return the best list that is available.
+
+    The reads may time out although this node and another voter name a leader. The machines may
+    only be slow, so the list is then read again with a longer timeout.
+    """
     known = member_list.best_known(host, own, voters)
     if known.leader or not (own and own.leader and voters):
         return known

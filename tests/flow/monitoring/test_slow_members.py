@@ -70,8 +70,8 @@ class SlowReads:
         return getattr(self._etcd, name)
 
 
-@pytest.mark.parametrize(("seconds", "is_lost"), [(20, False), (100, True)])
-def test_a_read_that_takes_20_seconds_is_no_lost_quorum(cluster, seconds, is_lost):
+@pytest.mark.parametrize(("seconds", "is_lost"), [(12, False), (100, True)])
+def test_a_read_that_takes_12_seconds_is_no_lost_quorum(cluster, seconds, is_lost):
     host = cluster.host("a")
     slow = replace(host, etcd_at=lambda address: SlowReads(host.etcd_at(address), seconds))
     codes = [warning["code"] for warning in status_json(slow)["warnings"]]

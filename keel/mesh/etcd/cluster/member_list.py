@@ -38,7 +38,7 @@ from keel.ports.etcd import EtcdApi, EtcdMember, EtcdStatus
 from keel.types import LOCALHOST, EtcdMemberId
 
 MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
-SLOW_SECONDS = 30.0
+SLOW_SECONDS = 20.0  # etcd itself gives up on a read after 15 s.
 NEXT_ATTEMPT = "the next attempt"
 REFUSALS = {
     Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",
