@@ -55,6 +55,11 @@ class SlowLab(Lab):
 
         return super().wait(poll, deadline, what)
 
+    def collect_failure(self, parent: Path | None = None) -> Path:
+        """Save the journals and the kernel's log outside the guest, whose disk is discarded."""
+        (RESULTS / "dmesg").write_text(output(["dmesg"]))
+        return super().collect_failure(parent or RESULTS)
+
 
 def main() -> None:
     report = Report("vm")
@@ -67,8 +72,7 @@ def main() -> None:
                 report.note(f"-- {title} (load {os.getloadavg()[0]:.1f})")
                 step(lab, report)
         except Exception:
-            (RESULTS / "dmesg").write_text(output(["dmesg"]))
-            lab.collect_failure(RESULTS)
+            lab.collect_failure()
             raise
         report.note(f"-- passed: {lab.describe()}")
     PASSED.touch()
@@ -130,6 +134,7 @@ def relayed_pair(lab: Lab, report: Report) -> None:
 
 def cut_and_heal(lab: Lab, report: Report) -> None:
     """a and b serve while c is cut off, and c catches up afterwards."""
+    etcdcluster.wait_for_write(lab, C, "connected", "by c", PATIENCE_SECONDS)
     lab.cut(C)
     time.sleep(CUT_SECONDS)
     report.expect(not etcdcluster.put(lab, C, "alone", "by c"), "c is cut off, and cannot write")
@@ -199,7 +204,7 @@ def removal(lab: Lab, report: Report) -> None:
 
 
 def no_timeouts(lab: Lab, report: Report) -> None:
-    """keel was slow, but systemd did not have to kill any of its units for that."""
+    """keel was slow, but systemd has killed no unit after a timeout."""
     for name in EVERYONE:
         lines = lab.journal(name).splitlines()
         for line in lines:

@@ -11,7 +11,7 @@ The guest has no network. Its disk is made for each run from the lab's image lay
 from __future__ import annotations
 
 import os
-import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +19,7 @@ import time
 from pathlib import Path
 
 from netns import guest, image, sources
+from netns.cli import EXPECTED
 from netns.image import say
 from netns.lab import layers_of
 
@@ -77,17 +78,18 @@ def make_disk(scratch: Path) -> Path:
     return disk
 
 
-def qemu(boot: Path, accelerator: tuple[str, ...]) -> list[str]:
-    """Return the command for a machine without a disk, whose console is the standard output."""
+def qemu(boot: Path, accelerator: tuple[str, ...], log: Path = Path(os.devnull)) -> list[str]:
+    """Return the command for a machine without a disk. Its console goes to stdout and to `log`."""
     return [
         *("qemu-system-x86_64", *accelerator, "-smp", "2", "-m", "4096", "-no-reboot"),
-        *("-nodefaults", "-display", "none", "-nic", "none", "-serial", "stdio"),
+        *("-nodefaults", "-display", "none", "-nic", "none"),
+        *("-chardev", f"stdio,id=console,logfile={log}", "-serial", "chardev:console"),
         *("-kernel", str(boot / "vmlinuz")),
     ]
 
 
 def kvm_works(boot: Path) -> bool:
-    """Return whether the kernel gets as far as to miss its disk. Nested KVM may hang instead."""
+    """Return whether the kernel boots until it fails to mount a root. Nested KVM may hang."""
     argv = [*qemu(boot, KVM), "-append", KERNEL_OPTIONS]
     try:
         done = subprocess.run(
@@ -104,16 +106,37 @@ def run_guest(disk: Path, results: Path) -> None:
     has_kvm = kvm_works(boot)
     say("booting the guest with KVM" if has_kvm else "KVM does not work here; emulating the guest")
     argv = [
-        *qemu(boot, KVM if has_kvm else EMULATION),
+        *qemu(boot, KVM if has_kvm else EMULATION, results / "console"),
         *("-initrd", str(boot / "initrd"), "-device", "virtio-rng-pci"),
         *("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"),
         *("-virtfs", f"local,path={results},mount_tag=results,security_model=none"),
         *("-append", f"root=/dev/vda rootfstype=ext4 rw init=/init {KERNEL_OPTIONS}"),
     ]
     try:
-        subprocess.run(argv, stdin=subprocess.DEVNULL, timeout=LONGEST_SECONDS, check=False)
+        subprocess.run(argv, stdin=subprocess.DEVNULL, timeout=LONGEST_SECONDS, check=True)
     except subprocess.TimeoutExpired:
         say(f"the guest did not finish in {LONGEST_SECONDS} s")
+    except subprocess.CalledProcessError as error:
+        say(f"QEMU exited with status {error.returncode}")
+
+
+def run() -> int:
+    """Build the disk and run the guest. Keep the results unless every step has passed."""
+    begun = time.monotonic()
+    failures = image.cache() / "failures"
+    failures.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".vm.", dir=image.cache()) as scratch:
+        disk = make_disk(Path(scratch))
+        results = Path(scratch, "results")
+        results.mkdir()
+        run_guest(disk, results)
+        minutes = (time.monotonic() - begun) / 60
+        if (results / guest.PASSED.name).exists():
+            say(f"passed in {minutes:.0f} min")
+            return 0
+        kept = results.rename(failures / f"vm-{time.strftime('%Y%m%dT%H%M%S')}")
+    say(f"failed after {minutes:.0f} min; the guest's logs are in {kept}")
+    return 1
 
 
 def main() -> int:
@@ -121,17 +144,13 @@ def main() -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/vm: error: the lab requires root\n")
         return 77
-    begun = time.monotonic()
-    failures = image.cache() / "failures"
-    failures.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".vm.", dir=image.cache()) as scratch:
-        disk = make_disk(Path(scratch))
-        results = Path(tempfile.mkdtemp(prefix="vm-", dir=failures))
-        run_guest(disk, results)
-    minutes = (time.monotonic() - begun) / 60
-    if not (results / guest.PASSED.name).exists():
-        say(f"failed after {minutes:.0f} min; the guest's {guest.RESULTS} is kept as {results}")
+    for ending in (signal.SIGTERM, signal.SIGHUP):  # Like Ctrl-C, end QEMU and delete the disk.
+        signal.signal(ending, signal.default_int_handler)
+    try:
+        return run()
+    except KeyboardInterrupt:
+        sys.stderr.write("netns/vm: error: interrupted\n")
+        return 128 + signal.SIGINT
+    except EXPECTED as error:
+        sys.stderr.write(f"netns/vm: error: {error}\n")
         return 1
-    shutil.rmtree(results)
-    say(f"passed in {minutes:.0f} min")
-    return 0
