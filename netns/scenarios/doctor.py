@@ -1,5 +1,6 @@
 """Each cause that `keel mesh doctor` knows is caused, is its first finding, and is cleared again.
-Where the hint has a command that fixes the cause, that command is typed.
+Where the hint has a command that fixes the cause, that command is typed. Only
+`clock-unconfirmed` is not the first finding, because it is a consequence of silent members.
 
 A healthy node gets no finding, before and after its join. `doctor_nat` has the causes behind NAT.
 """
@@ -8,10 +9,11 @@ from __future__ import annotations
 
 import dataclasses
 import re
+import time
 from pathlib import Path
 
 from netns import clock, etcdcluster, hints, image, inside, mesh
-from netns.diagnosis import DOCTOR, add_key_and_copies, expect_first, expect_none
+from netns.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_none
 from netns.lab import Lab
 from netns.scenario import SHORT, Report
 from netns.topology import Name, names
@@ -50,8 +52,9 @@ def run(lab: Lab, report: Report) -> None:
     hints.run_steps(
         lab,
         report,
-        *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, ufw, udp_is_blocked),
-        *(narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock, old_copy),
+        *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, blocked_loopback, iptables, ufw),
+        *(udp_is_blocked, narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock),
+        *(old_copy, unconfirmed_clock),
     )
 
 
@@ -135,9 +138,32 @@ def nftables(lab: Lab, report: Report) -> None:
     expect_none(lab, report, C)
 
 
-def ufw(lab: Lab, report: Report) -> None:
+def blocked_loopback(lab: Lab, report: Report) -> None:
+    """The firewall admits the mesh, but lacks the usual rule for the loopback interface."""
+    rules = FILTER.replace("iifname lo accept", "udp dport 51820 accept; iifname keel0 accept")
+    lab.exec(C, ["nft", "-f", "-"], input=rules)
+    expect_first(lab, report, C, "firewall-loopback").type("nft insert")
+    expect_none(lab, report, C)
+    shell(lab, "nft delete table inet filter")
+
+
+def install_ufw(lab: Lab) -> None:
+    """Install ufw and iptables on c. ufw stays disabled."""
     lab.put_tree(C, image.layer("ufw") / "repo", "/srv/ufw")
-    shell(lab, "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/ufw/*.deb; ufw --force enable")
+    shell(lab, "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/ufw/*.deb")
+
+
+def iptables(lab: Lab, report: Report) -> None:
+    install_ufw(lab)
+    shell(lab, "ip6tables -A INPUT -p tcp -m multiport --dports 2380,4780 -j DROP")
+    expect_first(lab, report, C, "firewall-mesh").type("ip6tables")
+    expect_none(lab, report, *EVERYONE)
+    shell(lab, "ip6tables -F INPUT")
+
+
+def ufw(lab: Lab, report: Report) -> None:
+    install_ufw(lab)
+    shell(lab, "ufw --force enable")
     for code in ("firewall-udp", "firewall-mesh"):
         expect_first(lab, report, C, code).type("ufw allow")
     expect_none(lab, report, *EVERYONE)
@@ -220,3 +246,26 @@ def old_copy(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         lab.exec(name, ["systemctl", "start", "keel-mesh-sync"])
     expect_first(lab, report, A, "copy-old", clock.shifted(list(DOCTOR), "+3d"))
+
+
+def unconfirmed_clock(lab: Lab, report: Report) -> None:
+    """c was off for days, and boots without NTP and without a network.
+
+    This step must be the last, because c stays cut off.
+    """
+    # An appliance shares this machine's uptime. The offset must exceed that uptime.
+    offset = f"+{5 + int(time.clock_gettime(time.CLOCK_BOOTTIME) / 86400)}d"
+    doctor = clock.shifted(list(DOCTOR), offset)
+    shell(lab, "systemctl mask systemd-timedated")
+    clock.shift(lab, C, offset)
+    lab.cut(C)
+    lab.reboot(C)
+    expect_first(lab, report, C, "udp-silent", doctor)
+
+    def remedies() -> dict[str, str]:
+        return {one["code"]: one["remedy"] for one in examine(lab, C, doctor)["findings"]}
+
+    hint = remedies().get("clock-unconfirmed", "")
+    report.expect("`keel mesh doctor --accept-clock`" in hint, f"c: clock-unconfirmed: {hint}")
+    lab.exec(C, [*doctor, "--accept-clock"])
+    report.expect("clock-unconfirmed" not in remedies(), "--accept-clock clears the finding")
