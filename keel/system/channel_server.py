@@ -143,7 +143,8 @@ class ChannelServer:
         with self._changed:
             for conn in self._connections:
                 if now >= conn.deadline and not conn.gone:
-                    log.info("closing a connection from %s after a timeout", conn.source)
+                    if not conn.idle:  # A client may keep its connection until this server ends it.
+                        log.info("closing a connection from %s after a timeout", conn.source)
                     conn.hang_up()
             self._changed.notify_all()
 

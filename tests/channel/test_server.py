@@ -243,6 +243,18 @@ def test_an_idle_connection_is_closed_and_a_working_one_is_kept():
             assert _hung_up_after(sock, clock) == 30
 
 
+@pytest.mark.parametrize(("body", "is_logged"), [(b"12345", False), (b"123", True)])
+def test_a_timeout_is_logged_only_during_a_request(caplog, body, is_logged):
+    caplog.set_level("INFO")
+    clock = HandClock()
+    with serving(echo, LOOKS, clock) as port, connect(port) as sock:
+        sock.sendall(HEAD + body)
+        if not is_logged:
+            assert sock.recv(65536).startswith(b"HTTP/1.1 200 ")
+        _hung_up_after(sock, clock)
+    assert ("after a timeout" in caplog.text) is is_logged
+
+
 def test_a_source_has_two_connections_and_an_idle_one_makes_room():
     clock = HandClock()
     with serving(echo, LOOKS, clock) as port:
