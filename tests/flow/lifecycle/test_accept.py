@@ -108,7 +108,7 @@ def test_the_join_keeps_the_address_from_which_the_inviter_has_connected(world):
         attended_join(world)
     assert "a firewall on the inviter" in caught.value.remedy()
     assert re.search(r"within 1[67]\d s", caught.value.summary())
-    assert "at 203.0.113.1:40000," in world.net.nodes["b"].console.waited[-1]
+    assert "at 203.0.113.1:40000 " in world.net.nodes["b"].console.waited[-1]
 
 
 # --- the inviter
