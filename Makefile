@@ -53,6 +53,16 @@ kill: venv ## kill every flow at many of its effects (up to an hour)
 kill-all: venv ## kill every flow at each of its effects (two hours or more)
 	$(PY) -m pytest -n 2 --dist worksteal -m exhaustive tests/flow
 
+SEEDS ?= 1-300
+
+.PHONY: simulate
+simulate: venv ## run random sequences of commands and faults (select with SEEDS="7 20-30")
+	$(PY) -m tests.simulation $(SEEDS)
+
+.PHONY: sequences
+sequences: venv ## run the sequences that have failed before, and a few seeds
+	$(PY) -m tests.simulation --no-shorten tests/simulation/sequences/*.txt 1-10
+
 .PHONY: fuzz
 fuzz: venv ## send ten thousand generated messages to every endpoint of the channel
 	$(PY) -m pytest -n 2 --dist worksteal -m fuzz tests

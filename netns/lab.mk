@@ -44,7 +44,7 @@ check: lab-deps browser-deps ## run all checks, including the tests in the lab
 
 check-lab:
 	$(MAKE) --output-sync=target \
-		packages images etcd-test lint lint-certificates lint-alerts lab-test page-test
+		packages images etcd-test lint lint-certificates lint-alerts lab-test page-test sequences
 	$(MAKE) scenarios
 
 .PHONY: vm

@@ -1,0 +1,200 @@
+"""Draws the steps of a seed. Each draw looks at the mesh, so that most commands are accepted."""
+
+import random
+
+STARTS = ("3 key",) * 5 + ("3 no-key",) * 3 + ("4 key", "4 key", "4 no-key", "5 key", "2 key")
+STEPS = (10, 22)
+MAX_MEMBERS = 6
+KILL_CHANCE = 0.25
+HURRY_CHANCE = 0.3
+FAVOUR = (0.1, 1.0, 1.0, 4.0)
+"""Each seed multiplies the weight of each option by one of these, so that it has a subject."""
+
+NOT_DRAWN = {
+    "mesh adopt": "needs a WireGuard interface that keel did not make",
+    "mesh etcd backup key": "only writes a file outside keel's state",
+    "mesh etcd backup open": "only writes a file outside keel's state",
+}
+"""The commands that change something and are not in the tables below, with the reason."""
+
+ON_ANY_MEMBER = (
+    (3, "mesh rotate-key"),
+    (1, "mesh invite"),
+    (0.3, "mesh invite --cancel {invite}"),
+    (0.2, "mesh accept {invite} 203.0.113.99:51820"),
+    (0.2, "mesh create"),
+    (1.5, "mesh leave --yes"),
+    (1.5, "mesh remove {OTHER}"),
+    (1.5, "mesh remove {OTHER} --key {key} --confirm {OTHER}"),
+    (0.7, "mesh remove --vote {OTHER}"),
+    (0.5, "mesh trust add --root {OTHER}"),
+    (0.3, "mesh trust drop --root {OTHER}"),
+    (1.5, "mesh recovery-key {new} --replace --key {key}"),
+    (0.5, "mesh recovery-key {new} --replace"),
+    (0.3, "mesh sync"),
+    (0.2, "mesh up"),
+    (0.2, "mesh resolve"),
+    (0.2, "mesh doctor --accept-clock"),
+    (0.2, "network confirm"),
+    (0.2, "network undo"),
+    (1, "mesh etcd credentials app --owner nobody"),
+    (0.7, "mesh etcd credentials laptop --out {new}"),
+    (0.4, "mesh etcd credentials app --revoke"),
+    (0.7, "mesh etcd backup now"),
+    (0.2, "mesh etcd backup copy"),
+    (1, "mesh etcd restore {snapshot} --yes"),
+    (0.2, "mesh etcd alert --test"),
+    (1, "mesh etcd restart"),
+    (0.5, "mesh etcd leader {OTHER}"),
+    (0.3, "mesh etcd defrag"),
+    (0.5, "mesh etcd renew"),
+    (1, "mesh etcd recover --replace"),
+    (0.5, "mesh etcd signer replace --from {export} --passphrase-file {passphrase}"),
+    (0.3, "mesh etcd signer replace"),
+)
+ON_THE_SIGNER = (
+    (4, "mesh etcd rotate-ca start"),
+    (1, "mesh etcd rotate-ca start --follow"),
+    (3, "mesh etcd rotate-ca drop-old"),
+    (1.5, "mesh etcd rotate-ca rollback"),
+    (3, "mesh etcd replace-ca-now --confirm {SELF}"),
+    (4, "mesh etcd signer move {OTHER}"),
+    (1, "mesh etcd signer export {new} --passphrase-file {passphrase}"),
+    (0.5, "mesh etcd form"),
+)
+"""Weights and lines. SELF stands for the machine that gets the command, OTHER for another one."""
+IN_CONTEXT = ("mesh join", "mesh replace", "mesh etcd reset", "mesh etcd upgrade", "spec apply")
+"""The commands that `Choice` draws together with the steps that they need."""
+
+
+def start_of(seed):
+    return f"start {STARTS[seed % len(STARTS)]} {seed}"
+
+
+class Choice:
+    def __init__(self, seed, site, desk, steps):
+        self._random = random.Random(seed)
+        self._site = site
+        self._desk = desk
+        self._steps = steps
+        self._favour = []
+
+    def __iter__(self):
+        for _ in range(self._random.randint(*STEPS)):
+            yield from self._draw()
+        yield from self._last_deaths()
+
+    def _draw(self):
+        site, pick = self._site, self._random.choice
+        members = site.members()
+        usable = [m for m in members if site.is_on(m) and m not in self._steps.leaving]
+        if not usable:
+            return [f"on {machine}" for machine in self._off()]
+        machine = pick(usable)
+        signer = pick([m for m in site.signers() if m in usable] or usable)
+        has_signer = 1.0 if site.signs(signer) else 0.1
+        options = [
+            *self._faults(pick([machine, machine, signer])),
+            *self._repairs(machine, signer),
+            *((weight, [self._command(machine, line, members)]) for weight, line in ON_ANY_MEMBER),
+            *(
+                (has_signer * w, [self._command(signer, line, members)])
+                for w, line in ON_THE_SIGNER
+            ),
+            *self._disasters(signer),
+        ]
+        self._favour = self._favour or [pick(FAVOUR) for _ in options]
+        weights = [
+            weight * favour for (weight, _), favour in zip(options, self._favour, strict=True)
+        ]
+        *before, last = self._random.choices([steps for _, steps in options], weights)[0]
+        return [*before, *self._disturbances(last, usable), last]
+
+    def _command(self, machine, line, members):
+        other = self._random.choice([m for m in members if m != machine] or machine)
+        return f"{machine}# {line}".replace("SELF", machine).replace("OTHER", other)
+
+    def _off(self):
+        site = self._site
+        return [m for m in site.nodes if not site.is_on(m) and m not in site.dead]
+
+    def _faults(self, victim):
+        site, pick = self._site, self._random.choice
+        members, off = site.members(), self._off()
+        side = self._random.sample(members, self._random.randint(1, max(1, len(members) // 2)))
+        rest = [machine for machine in site.nodes if machine not in side]
+        return [
+            (8, [f"off {victim}"]),
+            (8 * bool(off), [f"on {pick(off or victim)}"]),
+            (1, [f"on {victim}"]),
+            (3, [f"die {victim}"]),
+            (3, [f"wipe {victim}"]),
+            (3, [f"cut {''.join(side)} {''.join(rest)}"]),
+            (1.5, [f"cut {victim} {pick(members)}"]),
+            (5 * bool(site.world.net._cuts), ["heal"]),
+            (10, [f"wait {pick([25, 25, 50, 100])}"]),
+            (2.5, [f"days {pick([1, 2, 9, 20, 40])}"]),
+        ]
+
+    def _repairs(self, machine, signer):
+        """Return the commands that need a certain state, or other steps before them."""
+        site, desk = self._site, self._desk
+        members = site.members()
+        absent = [member for member in members if not site.is_on(member)]
+        has_leader = any(map(site.served_cluster, members))
+        lost = [m for m in absent if m in site.dead or not has_leader or m == absent[0]]
+        names = " ".join(f"{{{member}}}" for member in lost)
+        dead = " ".join(f"--dead {{{member}}}" for member in absent)
+        key = " --key {key}" if desk.keys else ""
+        left = [m for m in sorted(self._steps.leaving) if site.is_on(m) and not site.node_of(m)]
+        has_room = len(members) < MAX_MEMBERS
+        invite = f"{machine}# mesh invite"
+        return [
+            (20 * bool(desk.interrupted), ["again"]),
+            (8 * bool(desk.tokens), ["join"]),
+            ((6 if len(members) < 4 else 3) * has_room, [invite, "join"]),
+            (5 * bool(left), [invite, f"rejoin {left[0] if left else machine}"]),
+            (7 * bool(lost), [f"{machine}# mesh replace {names}{key} --yes"]),
+            (10 * (not has_leader), [f"{signer}# mesh etcd reset {dead}".strip()]),
+            (0.7, ["update", f"{machine}# mesh etcd upgrade"]),
+            (0.5, [f"edit {machine} port", f"{machine}# spec apply"]),
+            (0.5, [f"edit {machine} quota", f"{machine}# spec apply"]),
+        ]
+
+    def _disasters(self, signer):
+        """Return the loss of the quorum with its repair, which single steps rarely add up to."""
+        members = self._site.members()
+        most = self._random.sample(members, (len(members) + 1) // 2)
+        survivor = self._random.choice([m for m in members if m not in most] or members)
+        names = " ".join(f"{{{member}}}" for member in most)
+        key = " --key {key}" if self._desk.keys else ""
+        others = [member for member in members if member != signer][: len(most)]
+        dead = "".join(f" --dead {{{member}}}" for member in others)
+        return [
+            (1.5, [*(f"off {m}" for m in most), f"{survivor}# mesh replace {names}{key} --yes"]),
+            (2, [*(f"off {m}" for m in others), f"{signer}# mesh etcd reset{dead}"]),
+            (1, [f"wipe {member}" for member in most]),
+        ]
+
+    def _disturbances(self, step, usable):
+        """Return the steps that interrupt a command, or that cut the time after it short."""
+        if "#" not in step and step != "join":
+            return []
+        draw = self._random
+        steps = ["hurry"] if draw.random() < HURRY_CHANCE else []
+        if draw.random() < KILL_CHANCE:
+            own = self._site.new_machine() if step == "join" else step[0]
+            is_long = step == "join" or "replace " in step or "reset" in step
+            effect = int(draw.expovariate(1 / (70 if is_long else 25)))
+            kills = [f"kill {own}", f"power-cut {own}", f"power-cut {draw.choice(usable)}"]
+            steps.append(f"{draw.choice(kills)} {effect}")
+        return steps
+
+    def _last_deaths(self):
+        """In a third of the seeds a minority stays dead. Otherwise a repair could wait for it."""
+        site = self._site
+        members = site.members()
+        if self._random.random() < 1 / 3 and not site.dead.intersection(members):
+            victims = sorted(members, key=lambda m: (site.is_on(m), self._random.random()))
+            for victim in victims[: (len(members) - 1) // 2]:
+                yield f"die {victim}"

@@ -1,0 +1,96 @@
+"""What the operator keeps outside the mesh: keys, exports, tokens and the names of files."""
+
+import re
+from collections import deque
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+
+from keel.mesh.etcd.backup import snapshots
+from tests.flow.replace import replace_kit
+
+PASSPHRASE = "a passphrase for the simulation"
+
+
+class Missing(Exception):
+    """A command needs something that the operator does not have."""
+
+
+class Desk:
+    def __init__(self, site):
+        self._site = site
+        self._serial = 0
+        self.keys = [path for path in [replace_kit.key(site.world)] if path.exists()]
+        self.exports = []
+        self.credentials = []
+        self.tokens = deque()
+        self.invites = []
+        self.interrupted = None
+        """The machine and the line of the last command, if that command was killed."""
+
+    def type(self, machine, line, kill=None):
+        """Fill in the placeholders, type the command, and keep what it has made.
+
+        {b} is the name in the mesh of the machine b. The other placeholders are in `_value`.
+        """
+        line = re.sub(r"\{(\w+)\}", lambda found: str(self._value(machine, found[1])), line)
+        result = self._site.type(machine, line, kill)
+        if result.status is None:
+            self.interrupted = (machine, line)
+        self._keep(machine, line, result.document)
+        return result
+
+    def join(self, machine, token, kill=None):
+        return self.type(machine, replace_kit.join_line(self._site.world, machine, token), kill)
+
+    def _keep(self, machine, line, document):
+        for made in (document, *document.get("tokens", ())):
+            if made.get("token") and made["token"] not in self.tokens:
+                self.tokens.append(made["token"])
+                self.invites.append(made["invite"])
+        root = self._site.nodes[machine].root
+        files = {"mesh recovery-key": self.keys, "export": self.exports, "--out": self.credentials}
+        for option, kept in files.items():
+            for name in re.findall(rf"{option} {root}/(new-\d+)", line):
+                if (root / name).exists() and root / name not in kept:
+                    kept.append(root / name)
+
+    def _value(self, machine, placeholder):
+        site = self._site
+        match placeholder:
+            case "new":
+                self._serial += 1
+                return site.nodes[machine].root / f"new-{self._serial}"
+            case "key":
+                return self._recovery_key(machine)
+            case "export":
+                return _last(self.exports)
+            case "passphrase":
+                file = site.world.scratch() / "passphrase"
+                file.write_text(PASSPHRASE)
+                return file
+            case "fingerprint":
+                root = x509.load_pem_x509_certificate(_last(self._roots()).read_bytes())
+                return root.fingerprint(hashes.SHA256()).hex(":").upper()
+            case "invite":
+                return _last(self.invites)
+            case "snapshot":
+                host = site.nodes[machine].host
+                return snapshots.path(host, _last(snapshots.stored(host)[:1]).taken)
+            case _:
+                return site.name_of(placeholder, on=machine)
+
+    def _roots(self):
+        return [path / "ca.pem" for path in self.credentials if (path / "ca.pem").exists()]
+
+    def _recovery_key(self, machine):
+        """Return the key whose public part the node's status shows."""
+        node = self._site.node_of(machine)
+        wanted = node and node.view.recovery_key
+        return _last([key for key in self.keys if wanted and wanted.recipient in key.read_text()])
+
+
+def _last(things):
+    if not things:
+        raise Missing
+    return things[-1]

@@ -1,0 +1,97 @@
+"""What must hold at the end of a sequence."""
+
+from dataclasses import dataclass
+
+from keel.types import LOCALHOST
+from keel.unit_names import ETCD_UNIT, FAST_TIMER
+from tests.flow.held import status_json
+from tests.simulation.fault import Fault
+
+ROTATION = "a rotation is open"
+
+
+@dataclass(frozen=True)
+class Trouble:
+    machine: str
+    code: str
+    """The code of a warning, or a sentence for a fault that keel does not warn about."""
+    text: str = ""
+    hint: str = ""
+    is_critical: bool = False
+
+
+def troubles(site):
+    """Return what is wrong. That includes a removed machine that has not left yet."""
+    found = []
+    for machine in site.in_mesh():
+        status = status_json(site.nodes[machine].host)
+        found += [
+            Trouble(machine, w["code"], w["text"], w["remedy"], w["severity"] == "critical")
+            for w in status["warnings"]
+        ]
+        if status["rotation"]:
+            found.append(Trouble(machine, ROTATION, str(status["rotation"])))
+        elif not status["warnings"]:
+            found += _unreported(machine, status)
+    return found or list(_disagreements(site))
+
+
+def _unreported(machine, status):
+    if status["etcd"]["phase"] != "voter":
+        yield Trouble(machine, "a member is no voter", str(status["etcd"]["waiting"]))
+    recovery = status["recovery"]
+    if recovery["recipient"] and not recovery["recoverable"]:
+        yield Trouble(machine, "the recovery key would not work", recovery["why"])
+
+
+def _disagreements(site):
+    """Check the machines themselves, in case every status is wrong."""
+    machines = site.in_mesh()
+    keys = {site.node_of(machine).key for machine in machines}
+    for machine in machines:
+        if {member.key for member in site.node_of(machine).view.members} != keys:
+            yield Trouble(machine, "the members are not the running machines")
+    if len(site.signers()) != 1:
+        yield Trouble(machines[0], "there is not exactly one signer", str(site.signers()))
+    clusters = set(map(site.served_cluster, machines))
+    if len(clusters) != 1 or None in clusters:
+        yield Trouble(machines[0], "the members do not serve one cluster")
+    elif len(clusters.pop().voters()) != len(machines):
+        yield Trouble(machines[0], "the voters are not the members")
+
+
+def check_data(site, desk):
+    """No write is lost, and a new snapshot brings a deleted key back."""
+    machine = site.in_mesh()[-1]
+    cluster = site.served_cluster(machine)
+    site.writes.check(cluster)
+    etcd = site.nodes[machine].host.etcd_at(LOCALHOST)
+    etcd.put(b"last", b"kept")
+    backup = desk.type(machine, "mesh etcd backup now")
+    etcd.write_keys((), [b"last"])
+    restore = desk.type(machine, "mesh etcd restore {snapshot} --yes")
+    if backup.status or restore.status or etcd.get(b"last") != b"kept":
+        raise Fault("a new snapshot does not restore")
+
+
+def check_idle(site):
+    """An idle mesh runs only the passes of its two slow timers, and those change nothing."""
+    site.wait(300)  # The last change may need one more pass on each member.
+    site.wait(300)
+    before = _activity(site)
+    site.wait(60)
+    for machine in site.in_mesh():
+        if site.nodes[machine].units.unit(FAST_TIMER).active:
+            raise Fault("an idle mesh runs its fast timer", machine)
+    if changed := [what for what, value in _activity(site).items() if value != before[what]]:
+        raise Fault(f"an idle mesh is busy: {changed[0][1]}", changed[0][0])
+
+
+def _activity(site):
+    activity = {}
+    for machine in site.in_mesh():
+        node = site.node_of(machine)
+        records = (entry for entry in node.roster.entries.values() if entry.kind != "self")
+        activity[machine, "it signs records"] = {entry.raw for entry in records}
+        activity[machine, "etcd restarts"] = site.nodes[machine].units.unit(ETCD_UNIT).starts
+    return activity

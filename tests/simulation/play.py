@@ -1,0 +1,92 @@
+"""Runs a sequence to its end, and shortens a sequence that fails."""
+
+import tempfile
+import traceback
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.fakes.effects import Crash
+from tests.flow import growing
+from tests.flow.arranged import arranged
+from tests.flow.replace.replace_kit import create_key
+from tests.flow.world import World
+from tests.simulation import choice, health
+from tests.simulation.desk import Desk
+from tests.simulation.fault import Fault
+from tests.simulation.operator import Operator
+from tests.simulation.safety import Safety
+from tests.simulation.site import Site
+from tests.simulation.steps import Steps
+
+CLUSTERS = {3: growing.three_voters, 4: growing.four_voters, 5: growing.five_voters}
+
+
+@dataclass
+class Outcome:
+    sequence: list[str] = field(default_factory=list)
+    log: list[str] = field(default_factory=list)
+    fault: Fault | None = None
+    turns: int = 0
+    """How many turns of hints the mesh has needed."""
+
+
+@arranged
+def first_mesh(scratch, size, has_key):
+    if size in CLUSTERS:
+        world = CLUSTERS[size](scratch)
+    else:
+        world = World(scratch)
+        world.mesh("abcde"[:size])
+    return create_key(world) if has_key else world
+
+
+def play(start, sequence=None):
+    """Run these steps after the line `start`. Without steps, draw them from the seed."""
+    _, size, key, seed = start.split()
+    outcome = Outcome([start], [start])
+    with tempfile.TemporaryDirectory(prefix="keel-simulation-") as scratch:
+        world = first_mesh(Path(scratch), int(size), key == "key")
+        site = Site(world, seed, lambda text: outcome.log.append(text.replace(f"{scratch}/", "")))
+        try:
+            _play(site, int(seed), sequence, outcome)
+        except Fault as fault:
+            outcome.fault = fault
+        except (Exception, Crash) as error:  # Any traceback is a result.
+            last = traceback.extract_tb(error.__traceback__)[-1]
+            kind = f"a traceback: {type(error).__name__} in {Path(last.filename).name}"
+            outcome.fault = Fault(kind, traceback.format_exc(limit=-12))
+    return outcome
+
+
+def _play(site, seed, sequence, outcome):
+    desk, safety = Desk(site), Safety(site)
+    steps = Steps(site, desk)
+    for step in choice.Choice(seed, site, desk, steps) if sequence is None else sequence:
+        outcome.sequence.append(step)
+        steps.take(step)
+        safety.check()
+    outcome.turns = Operator(site, desk, safety).repair()
+    health.check_data(site, desk)
+    health.check_idle(site)
+
+
+def shorten(failed):
+    """Leave out steps while the same kind of fault remains. Return the shortest outcome."""
+    size = max(1, len(failed.sequence) // 4)
+    while size:
+        end = len(failed.sequence)
+        while end > 1:
+            start, *steps = failed.sequence[: max(1, end - size)] + failed.sequence[end:]
+            trial = play(start, steps)
+            if trial.fault is not None and trial.fault.kind == failed.fault.kind:
+                failed = trial
+            end = min(end - size, len(failed.sequence))
+        size //= 2
+    return failed
+
+
+def read_sequence(file):
+    """Return the line `start`, and the steps."""
+    lines = file.read_text().splitlines()
+    start, *steps = [line for line in lines if line.strip() and not line.startswith("#")]
+    return start, steps

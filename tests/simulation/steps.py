@@ -1,0 +1,169 @@
+"""Carries out the steps of a sequence.
+
+A sequence has one step on each line, and begins with `start`. Comments begin with #.
+
+    start 3 key 17    a mesh of 1 to 5 members, with `key` or `no-key` for recovery, and a seed
+    b# mesh LINE      type `keel mesh LINE` on b; desk.py describes placeholders such as {key}
+    join              join a new machine with the oldest token that has not been used
+    rejoin b          the same on b, which has left the mesh
+    again             type the last command that was killed again
+    kill b 12         in the next command, kill keel on b before its twelfth effect
+    power-cut b 12    the same, but b is off afterwards
+    hurry             the next step does not wait for the passes that it starts
+    off b, on b       cut b's power; boot or reboot b
+    die b             b never runs again
+    wipe b            b loses etcd's data
+    edit b port       change a setting in b's spec
+    update            apt offers a security update of etcd
+    cut ab cd, heal   drop all packets between a or b and c or d; repair all links
+    wait 60, days 20  let time pass
+
+A step that makes no sense is left out, because a shortened sequence may have lost the steps before
+it. That includes a step that would destroy the last copy of etcd's data.
+"""
+
+import re
+import shutil
+
+from tests.fakes.etcd import UNIT as ETCD_UNIT
+from tests.simulation import packages
+from tests.simulation.desk import Missing
+from tests.simulation.site import PLAYED_SECONDS, Kill
+
+EDITS = {
+    "port": ("port: 51820", "port: 51821"),
+    "quota": ("overlays:", "etcd: {quota_mb: 512}\noverlays:"),
+}
+MAX_SKIPPED_DAYS = 10
+"""A member renews its certificates of 30 days in time if its timer runs this often."""
+NOTICE_SECONDS = 120.0
+"""The operator needs this long to notice that a member is down."""
+
+
+class Steps:
+    def __init__(self, site, desk):
+        self._site = site
+        self._desk = desk
+        self._kill = None
+        self._hurries = False
+        self.leaving = set()
+        """The machines that a command has tried to take out of the mesh."""
+
+    def take(self, step):
+        site = self._site
+        site.say(step)
+        verb, *words = step.split()
+        if verb in ("kill", "power-cut"):
+            self._kill = Kill(words[0], int(words[1]), is_power_cut=verb == "power-cut")
+            return
+        if verb == "hurry":
+            self._hurries = True
+            return
+        try:
+            if verb.endswith("#"):
+                self._command(verb[0], " ".join(words))
+            else:
+                getattr(self, f"_{verb}")(*words)
+        except Missing:
+            site.say("    (left out)")
+        if not self._hurries:
+            site.run_kicked()
+        self._kill, self._hurries = None, False
+        site.writes.write()
+
+    def can_lose(self, *machines):
+        """Whether another member that stays has etcd's data, or is there if etcd has not begun."""
+        site = self._site
+        staying = set(site.members()) - site.dead - self.leaving - set(machines)
+        if not site.world.etcd.births():
+            return bool(staying)
+        return any(map(site.writes.has_newest_data, staying))
+
+    # --- commands
+
+    def _command(self, machine, line):
+        site = self._site
+        _require(site.is_on(machine) and machine not in self.leaving)
+        named = [name for name in re.findall(r"\{(\w)\}", line) if name in site.nodes]
+        if line.startswith("mesh replace"):  # The manual says to switch those machines off.
+            _require(named and not any(map(site.is_on, named)) and self.can_lose(*named))
+            site.dead.update(named)
+        if line.startswith(("mesh replace", "mesh etcd reset")):
+            site.clock.sleep(NOTICE_SECONDS)
+        leavers = set()
+        if line.startswith(("mesh leave", "mesh remove")):
+            leavers = set(named or machine)
+            _require(self.can_lose(*leavers))
+        result = self._desk.type(machine, line, self._kill)
+        if result.status not in (2, 3, 6):  # Neither refused, nor only a block.
+            self.leaving |= leavers
+
+    def _join(self):
+        self._rejoin(self._site.new_machine())
+
+    def _rejoin(self, machine):
+        _require(self._desk.tokens and self._site.is_on(machine))
+        self.leaving.discard(machine)
+        self._desk.join(machine, self._desk.tokens.popleft(), self._kill)
+
+    def _again(self):
+        _require(self._desk.interrupted and self._site.is_on(self._desk.interrupted[0]))
+        machine, line = self._desk.interrupted
+        self._desk.interrupted = None
+        self._desk.type(machine, line, self._kill)
+
+    def _edit(self, machine, setting):
+        _require(self._site.is_on(machine))
+        spec = self._site.nodes[machine].paths.spec
+        old, new = EDITS[setting]
+        _require(new.splitlines()[0] not in spec.read_text())
+        spec.write_text(spec.read_text().replace(old, new))
+
+    def _update(self):
+        for node in self._site.nodes.values():
+            packages.offer_update(node)
+
+    # --- faults
+
+    def _off(self, machine):
+        _require(self._site.is_on(machine))
+        self._site.nodes[machine].power_off()
+
+    def _on(self, machine):
+        _require(machine in self._site.nodes and machine not in self._site.dead)
+        self._site.world.boot(machine)
+
+    def _die(self, machine):
+        _require(machine in self._site.nodes and self.can_lose(machine))
+        self._site.nodes[machine].power_off()
+        self._site.dead.add(machine)
+
+    def _wipe(self, machine):
+        _require(self._site.is_on(machine) and self.can_lose(machine))
+        node = self._site.nodes[machine]
+        _require(node.paths.etcd_data.exists())
+        node.units.stop(ETCD_UNIT)
+        shutil.rmtree(node.paths.etcd_data)
+
+    def _cut(self, *groups):
+        nodes = self._site.nodes
+        self._site.world.net.partition(*([m for m in group if m in nodes] for group in groups))
+
+    def _heal(self):
+        self._site.world.net.heal()
+
+    # --- time
+
+    def _wait(self, seconds):
+        for _ in range(0, int(seconds), int(PLAYED_SECONDS)):
+            self._site.wait(PLAYED_SECONDS)
+
+    def _days(self, days):
+        for left in range(int(days), 0, -MAX_SKIPPED_DAYS):
+            self._site.clock.leap(min(left, MAX_SKIPPED_DAYS) * 86400)
+            self._site.wait(PLAYED_SECONDS)
+
+
+def _require(condition):
+    if not condition:
+        raise Missing
