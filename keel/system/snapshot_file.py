@@ -72,6 +72,10 @@ class SnapshotKeys:
     def load(self) -> Iterator[int]:
         """Replay the history as etcd does at its start. Yields the number of records so far."""
         for number, entry in enumerate(self._database.bucket(b"key"), 1):
+            if not entry.size:
+                # `etcdutl snapshot restore --bump-revision` writes this record, so every reset
+                # leaves one. It names no key, and survives compaction and defragmentation.
+                continue
             key = _key_value(self._database.read(entry.offset, entry.size)).key
             if len(entry.key) > REVISION_BYTES:
                 self._places.pop(key, None)

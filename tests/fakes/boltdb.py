@@ -33,12 +33,20 @@ def leaf(entries: list[tuple[bytes, bytes]]) -> bytes:
 
 
 def database(
-    data: dict[bytes, bytes], leased: dict[bytes, int], leases: dict[int, int], rest: bytes = b""
+    data: dict[bytes, bytes],
+    leased: dict[bytes, int],
+    leases: dict[int, int],
+    rest: bytes = b"",
+    *,
+    bumped: bool = False,
 ) -> bytes:
-    """The pages are: two headers, the root, the keys, the leases, and `rest`."""
+    """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
+    empty record that `etcdutl snapshot restore --bump-revision` leaves."""
+    values = [message({1: key, 5: value, 6: leased.get(key, 0)}) for key, value in data.items()]
+    if bumped:
+        values.insert(len(values) // 2, b"")
     records = [
-        (number.to_bytes(8) + b"_" + bytes(8), message({1: key, 5: value, 6: leased.get(key, 0)}))
-        for number, (key, value) in enumerate(data.items(), 1)
+        (number.to_bytes(8) + b"_" + bytes(8), value) for number, value in enumerate(values, 1)
     ]
     granted = [
         (id.to_bytes(8, signed=True), message({1: id, 2: ttl})) for id, ttl in leases.items()

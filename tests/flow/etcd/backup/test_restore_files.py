@@ -153,3 +153,11 @@ def test_a_gzipped_encrypted_copy_is_refused_with_a_hint(world, tmp_path):
     file = tmp_path / "copy.age.gz"
     file.write_bytes(gzip.compress(b"age-encryption.org/v1\n" + bytes(100)))
     assert "unpack the file with `gunzip`" in refusal(world, file)
+
+
+@pytest.mark.parametrize("data", [{}, {b"a": b"1", b"b": b""}])
+def test_the_empty_record_of_a_reset_is_not_a_key(world, tmp_path, data):
+    file = tmp_path / "db"
+    file.write_bytes(boltdb.database(data, {}, {}, bumped=True))
+    with world.host("a").open_snapshot(file, file) as keys:
+        assert {key.key: key.value for key in keys} == data
