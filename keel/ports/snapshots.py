@@ -22,6 +22,10 @@ class SnapshotFiles(Protocol):
     def sync_and_verify(self, path: Path) -> bool:
         """Sync the file, and check that it ends with its own SHA-256, as etcd's snapshots do."""
 
+    def read_through(self, path: Path, name: Path) -> Iterator[int]:
+        """Parse a snapshot as a restore does, and yield the number of records so far. Raises
+        Refused if a restore could not read the file. Messages call the file `name`."""
+
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""
 

@@ -9,6 +9,8 @@ Invariants:
 (S2) A gzipped snapshot is unpacked into an unnamed file, which disappears with the process.
      Unpacking leaves RESERVE_BYTES of the disk free.
 (S3) Only the names of the keys are kept in memory. Values are read when they are needed.
+(S4) `read_through` refuses the same records as a restore. It keeps no key in memory, because it
+     runs in units that have a memory limit.
 """
 
 import fcntl
@@ -20,6 +22,7 @@ import tempfile
 import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import chain
 from pathlib import Path
 from typing import IO
 
@@ -71,24 +74,13 @@ class SnapshotKeys:
 
     def load(self) -> Iterator[int]:
         """Replay the history as etcd does at its start. Yields the number of records so far."""
-        for number, entry in enumerate(self._database.bucket(b"key"), 1):
-            if not entry.size:
-                # `etcdutl snapshot restore --bump-revision` writes this record, so every reset
-                # leaves one. It names no key, and survives compaction and defragmentation.
-                continue
-            key = _key_value(self._database.read(entry.offset, entry.size)).key
+        for number, (key, entry) in enumerate(_history(self._database), 1):
             if len(entry.key) > REVISION_BYTES:
                 self._places.pop(key, None)
             else:
                 self._places[key] = (entry.offset, entry.size)
             yield number
-        for entry in self._database.bucket(b"lease"):
-            fields = dict(protobuf.fields(self._database.read(entry.offset, entry.size)))
-            lease = fields.get(LEASE_ID)
-            seconds = fields.get(LEASE_TTL, 0)
-            if not isinstance(lease, int) or not isinstance(seconds, int):
-                raise ValueError("a lease's record is invalid")
-            self._leases[_signed(lease)] = seconds
+        self._leases = dict(_leases(self._database))
 
 
 class SnapshotReader(Struct, frozen=True):
@@ -162,6 +154,34 @@ class SnapshotReader(Struct, frozen=True):
         if os.pread(source.fileno(), DIGEST_BYTES, end) != digest.digest():
             raise ValueError("the checksum does not match the content")
         return True
+
+
+def read_through(file: Path, name: Path) -> Iterator[int]:
+    """Parse every record of a plain snapshot (S4). Yields the number of records so far."""
+    with _errors(name), _open(file, name) as source:
+        database = boltdb.Database(source.fileno(), _header(source, name))
+        for number, _ in enumerate(chain(_history(database), _leases(database)), 1):
+            yield number
+
+
+def _history(database: boltdb.Database) -> Iterator[tuple[bytes, boltdb.Entry]]:
+    """Yield each write and each deletion with its key, oldest first."""
+    for entry in database.bucket(b"key"):
+        # `etcdutl snapshot restore --bump-revision` writes an empty record, so every reset leaves
+        # one. That record names no key, and survives compaction and defragmentation.
+        if entry.size:
+            yield _key_value(database.read(entry.offset, entry.size)).key, entry
+
+
+def _leases(database: boltdb.Database) -> Iterator[tuple[int, int]]:
+    """Yield each lease's ID and TTL."""
+    for entry in database.bucket(b"lease"):
+        fields = dict(protobuf.fields(database.read(entry.offset, entry.size)))
+        lease = fields.get(LEASE_ID)
+        seconds = fields.get(LEASE_TTL, 0)
+        if not isinstance(lease, int) or not isinstance(seconds, int):
+            raise ValueError("a lease's record is invalid")
+        yield _signed(lease), seconds
 
 
 def _open(file: Path, name: Path) -> IO[bytes]:

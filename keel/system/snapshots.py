@@ -3,7 +3,7 @@
 import hashlib
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, TypeVar
@@ -34,6 +34,11 @@ class SnapshotDisk:
                 digest.update(piece)
                 left -= len(piece)
             return os.read(descriptor, DIGEST_BYTES) == digest.digest()
+
+    def read_through(self, path: Path, name: Path) -> Iterator[int]:
+        from keel.system import snapshot_file  # an idle command must stay cheap
+
+        return snapshot_file.read_through(path, name)
 
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""

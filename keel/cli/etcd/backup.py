@@ -31,7 +31,7 @@ def now(host: Host, *, if_due: bool) -> Report:
 
     The command then deletes old snapshots that exceed backup.keep or backup.limit_mb in the spec,
     and copies the new snapshot to the destinations in backup.copies. The exit status is 4 if a copy
-    fails.
+    fails, or if `keel mesh etcd restore` could not read the snapshot.
 
     Every member of the etcd cluster runs this command automatically once a day.
     """
@@ -43,6 +43,10 @@ def now(host: Host, *, if_due: bool) -> Report:
     note = snapshots.load_note(host, taken)
     path = str(snapshots.path(host, taken))
     without_leader = note is not None and note.without_leader
+    readable = not snapshots.problem_of(host, taken)
+    notes = [_WITHOUT_LEADER] if without_leader else []
+    if not readable:
+        notes.append(f"hint: {daily.UNREADABLE_HINT}")
     copied = _copy_newest(host)
     if not if_due:
         _update_warnings(host)
@@ -51,9 +55,10 @@ def now(host: Host, *, if_due: bool) -> Report:
         "\n".join(filter(None, (path, copied.text))),
         path=path,
         without_leader=without_leader,
+        readable=readable,
         copies=copied.document,
-        notes=(*((_WITHOUT_LEADER,) if without_leader else ()), *copied.notes),
-        exit=copied.exit,
+        notes=(*notes, *copied.notes),
+        exit=copied.exit if readable else Exit.INCOMPLETE,
     )
 
 
@@ -62,9 +67,11 @@ def list_snapshots(host: Host) -> Report:
     """List the snapshots of etcd's data on this node, newest first.
 
     Each row shows the snapshot's path, time and size, etcd's revision at that time, and the number
-    of keys. Copies at other destinations are not listed.
+    of keys. A note follows for each snapshot that keel could not read when it was taken. Copies at
+    other destinations are not listed.
     """
     rows = []
+    problems = []
     for snapshot in snapshots.stored(host):
         note = snapshots.load_note(host, snapshot.taken)
         rows.append(
@@ -76,8 +83,15 @@ def list_snapshots(host: Host) -> Report:
                 "keys": note.keys if note else None,
             }
         )
-    text = render.table(("PATH", "TIME", "BYTES", "REVISION", "KEYS"), rows)
-    return report("keel.snapshots/1", text, snapshots=rows)
+        problems.append(note.problem if note else "")
+    return report(
+        "keel.snapshots/1",
+        render.table(("PATH", "TIME", "BYTES", "REVISION", "KEYS"), rows),
+        snapshots=[
+            row | {"problem": problem or None} for row, problem in zip(rows, problems, strict=True)
+        ],
+        notes=[f"keel cannot read a snapshot: {problem}" for problem in problems if problem],
+    )
 
 
 @changes("keel mesh etcd backup copy")

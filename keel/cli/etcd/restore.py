@@ -66,6 +66,7 @@ def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
     argument("--key", "FILE", "decrypt the snapshot with the private key in FILE", type=absolute),
     flag("--without-checksum", "accept a file that has no checksum, such as etcd's member/snap/db"),
     flag("--leased-keys", "also restore and delete keys that have a lease, such as locks"),
+    flag("--without-undo", "continue if keel cannot read its snapshot of the current data"),
     flag("--yes", "do not ask before deleting keys"),
 )
 def restore(
@@ -76,6 +77,7 @@ def restore(
     key: Path | None = None,
     without_checksum: bool = False,
     leased_keys: bool = False,
+    without_undo: bool = False,
     yes: bool = False,
 ) -> Report:
     """Restore etcd's keys and values from a snapshot.
@@ -92,7 +94,11 @@ def restore(
     If the restore is interrupted, run the same command again on the same member.
     """
     request = Request(
-        file=file, key=key, without_checksum=without_checksum, leased_keys=leased_keys
+        file=file,
+        key=key,
+        without_checksum=without_checksum,
+        leased_keys=leased_keys,
+        without_undo=without_undo,
     )
     if dry_run:
         return render.plan_report(restore_flow.plan(host, request))
@@ -137,10 +143,7 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
     if result.interrupted:
         notes.append(f"saved the data from after the interruption in {result.interrupted}")
     if result.survey.writes or result.interrupted:
-        option = " --leased-keys" if request.leased_keys else ""
-        notes.append(
-            f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{option}`"
-        )
+        notes.append(_how_to_undo(result, request))
     return report(
         "keel.restore/1",
         text,
@@ -149,3 +152,10 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
         before=result.undo,
         notes=notes,
     )
+
+
+def _how_to_undo(result: restore_flow.Restored, request: Request) -> str:
+    if not result.can_undo:
+        return f"{result.undo} has the data from before the restore, but keel cannot read that file"
+    option = " --leased-keys" if request.leased_keys else ""
+    return f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{option}`"

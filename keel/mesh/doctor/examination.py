@@ -285,7 +285,7 @@ class _Examination:
     def _check_mesh(self, mesh: MeshReport, etcd: EtcdReport) -> None:
         self.checks[Topic.RECOVERY_KEY] = recovery_checks.recovery_key(mesh.recovery)
         if etcd.in_cluster:
-            self._run(Topic.COPIES, lambda: self._copies(mesh))
+            self._run(Topic.COPIES, lambda: self._copies(mesh, etcd))
         network = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
         causes = {finding.code for finding in network} - {firewall_check.UNLOADED}
         if causes:  # The usual hint would suggest that the other voters may be lost.
@@ -330,7 +330,7 @@ class _Examination:
             if path.member == node.key and path.endpoint
         }
 
-    def _copies(self, mesh: MeshReport) -> Check:
+    def _copies(self, mesh: MeshReport, etcd: EtcdReport) -> Check:
         if attempts := copies.last_attempts(self.host, self.spec.backup):
-            return recovery_checks.own_copies(attempts, self.host.clock.now())
+            return recovery_checks.own_copies(attempts, etcd.cluster_id, self.host.clock.now())
         return recovery_checks.copies_elsewhere([report.member for report in mesh.members])

@@ -43,7 +43,10 @@ _WARNINGS = {
     Topic.UDP: ("member-down", "member-suspect", "all-silent"),
     Topic.PACKET_SIZE: ("path-mtu",),
     Topic.RECOVERY_KEY: ("recovery-outdated", "signer-unexported"),
-    Topic.COPIES: ("copies-ended", "snapshot-not-copied", "snapshot-copy-unencrypted"),
+    Topic.COPIES: (
+        *("copies-ended", "snapshot-unreadable"),
+        *("snapshot-not-copied", "snapshot-copy-unencrypted"),
+    ),
 }
 """The warnings of `keel mesh status` that belong to a check. All others belong to STATUS."""
 _SOUNDS_HEALTHY = (Topic.SETUP, Topic.FIREWALL)

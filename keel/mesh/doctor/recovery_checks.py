@@ -10,6 +10,7 @@ from keel.mesh.etcd.backup.copies import Copied
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import COPIES_SNAPSHOTS, RECOVERY_KEY
 from keel.mesh.monitoring.recovery_status import RecoverySummary
+from keel.types import EtcdClusterId
 
 OLD_COPY = timedelta(days=2)  # A member takes a snapshot every day.
 COPY_NOW = "run `keel mesh etcd backup now` to take a snapshot and copy it"
@@ -29,15 +30,24 @@ def recovery_key(recovery: RecoverySummary) -> Check:
     return Check(Topic.RECOVERY_KEY, "the mesh has no recovery key", (finding,))
 
 
-def own_copies(attempts: Mapping[str, Copied | None], now: datetime) -> Check:
+def own_copies(
+    attempts: Mapping[str, Copied | None], cluster: EtcdClusterId | None, now: datetime
+) -> Check:
     """`attempts` has the last attempt for each destination in this node's spec."""
-    findings = [_judge_copy(place, last, now) for place, last in attempts.items()]
-    times = [last.taken for last in attempts.values() if last and not last.problem]
+    findings = [_judge_copy(place, last, cluster, now) for place, last in attempts.items()]
+    copied = [last for last in attempts.values() if last and not last.problem]
+    times = [last.taken for last in copied if not _is_of_earlier_cluster(last, cluster)]
     detail = f"the newest copy is {_age(now - max(times))} old" if times else SEE_BELOW
     return Check(Topic.COPIES, detail, tuple(filter(None, findings)))
 
 
-def _judge_copy(place: str, last: Copied | None, now: datetime) -> Finding | None:
+def _is_of_earlier_cluster(last: Copied, cluster: EtcdClusterId | None) -> bool:
+    return cluster is not None and last.cluster_id not in (None, cluster)
+
+
+def _judge_copy(
+    place: str, last: Copied | None, cluster: EtcdClusterId | None, now: datetime
+) -> Finding | None:
     if last is None:
         return Finding(
             code="copy-missing",
@@ -51,6 +61,14 @@ def _judge_copy(place: str, last: Copied | None, now: datetime) -> Finding | Non
             text=f"the last copy of etcd's snapshot to {place} failed",
             evidence=(f"the attempt at {codec.time_text(last.tried)} ended with: {last.problem}",),
             remedy=copies.REMEDY,
+        )
+    if _is_of_earlier_cluster(last, cluster):
+        time = codec.time_text(last.taken)
+        return Finding(
+            code="copy-missing",
+            text=f"this node has copied no snapshot of the current etcd cluster to {place} yet",
+            evidence=(f"the last copied snapshot is from {time}, and is of an earlier cluster",),
+            remedy=COPY_NOW,
         )
     if now - last.taken < OLD_COPY:
         return None

@@ -303,6 +303,7 @@ KINDS: Mapping[str, WarningKind] = {
         " {subject}. If you have neither, omit --from, and the command prints the further steps",
     ),
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
+    "snapshot-unreadable": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "snapshot-not-copied": _warning("{detail}", "run `keel mesh etcd backup copy` to retry"),
     "snapshot-copy-unencrypted": _warning(
         "{detail}", "run `keel mesh etcd backup copy` to list the files and check again"

@@ -9,6 +9,8 @@ Invariants:
 (C4) Copies have a separate lock, so a slow copy never delays a new snapshot.
 (C5) A snapshot's checksum is verified before the copy, so a damaged snapshot never replaces or
      prunes a good copy.
+(C6) The copies of unreadable snapshots are a separate series, so they never replace or prune the
+     copy of a readable snapshot. The operator sees the difference in the name.
 """
 
 import hashlib
@@ -30,6 +32,7 @@ from keel.ports import Host
 from keel.record_types import StateRecord, replace
 from keel.spec.model import Backup, CommandTarget, DirectoryCopy, SnapshotCopy
 from keel.spec.recipient import format_for
+from keel.types import EtcdClusterId
 
 COPY_SECONDS = 3600.0
 MAX_RESULT_BYTES = 1 << 20
@@ -57,6 +60,8 @@ class Copied(StateRecord, frozen=True, kw_only=True):
     """Shell patterns for the unencrypted copies in a directory. Empty without a recipient."""
     last_unencrypted: datetime | None = None
     """The last time that a command destination received an unencrypted copy."""
+    cluster_id: EtcdClusterId | None = None
+    """The cluster that the snapshot is of. keel 0.3 and earlier did not record it."""
 
 
 class Copies(StateRecord, frozen=True, kw_only=True):
@@ -147,7 +152,12 @@ def load(host: Host) -> Copies:
 
 def last_attempts(host: Host, wanted: Backup) -> dict[str, Copied | None]:
     """Return the last attempt for each destination, or None if there has been no attempt."""
-    attempts = {last.place: last for last in load(host).places}
+    attempts = {
+        last.place: replace(
+            last, cluster_id=last.cluster_id or snapshots.cluster_of(host, last.taken)
+        )
+        for last in load(host).places
+    }
     return {place: attempts.get(place) for place in map(_label, wanted.copies)}
 
 
@@ -217,6 +227,8 @@ def _series(host: Host, node: Node, taken: datetime) -> Series:
     note = snapshots.load_note(host, taken)
     digits = copy_names.ID_DIGITS
     cluster = id_text(note.cluster_id)[:digits] if note else "unknown"
+    if note and note.problem:  # C6
+        cluster += copy_names.UNREADABLE
     return Series(node=node.name, mesh=node.mesh[:digits], cluster=cluster)
 
 
@@ -329,6 +341,7 @@ def _record(
         recipient=wanted.recipient or "",
         unencrypted=result.unencrypted if wanted.recipient else (),
         last_unencrypted=last_unencrypted,
+        cluster_id=snapshots.cluster_of(host, taken),
     )
     others = tuple(last for last in kept.places if last.place != place)
     host.save(host.paths.snapshot_copies, replace(kept, places=(*others, this)))
@@ -354,7 +367,7 @@ def _unencrypted(last: Copied) -> Refused:
     files = " ".join(f"{shlex.quote(str(Path(last.place)))}/{name}" for name in last.unencrypted)
     return Refused(
         "snapshot-copy-unencrypted",
-        f"{last.place} still has unencrypted copies, although backup.recipient is set",
+        f"{last.place} still has unencrypted copies, although new copies are encrypted",
         "check that your private key decrypts the newest copy. The unencrypted files may be the"
         " only copies of an earlier mesh or cluster. If you need none of those files,"
         f" run `rm -- {files}`, then run `keel mesh etcd backup copy`",

@@ -23,6 +23,8 @@ from keel.spec.model import Backup
 
 PLAIN = ".db"
 PARTIAL = ".part"
+UNREADABLE = "_unreadable"
+"""Follows the cluster's ID in the name of a copy that keel cannot restore."""
 ID_DIGITS = 8
 _SUFFIX = r"\.(?:db|sealed|age)"
 _TIME = r"\d{8}T\d{6}Z"

@@ -20,6 +20,11 @@ from keel.record_types import StateRecord
 from keel.spec.model import Spec
 from keel.unit_names import BACKUP_UNIT
 
+UNREADABLE_HINT = (
+    "run `keel mesh etcd backup now` to take another snapshot. If keel cannot read that snapshot"
+    " either, see snapshot-unreadable in docs/trouble.md"
+)
+
 
 class Failure(StateRecord, frozen=True, kw_only=True):
     """The reason why the last snapshot failed. The record is kept until a snapshot succeeds."""
@@ -30,7 +35,8 @@ class Failure(StateRecord, frozen=True, kw_only=True):
 
 
 def snapshot_daily(state: State) -> StepResult:
-    """Start the unit if a snapshot or a copy is due. Raises Refused if the last attempt failed."""
+    """Start the unit if a snapshot or a copy is due. Raises Refused if the last attempt failed, or
+    if the newest snapshot is unreadable."""
     host = state.host
     if state.cluster.stage is not Stage.FORMED:
         return nothing("no snapshot is due, because this node has not joined an etcd cluster")
@@ -46,6 +52,8 @@ def snapshot_daily(state: State) -> StepResult:
     if failed is not None:
         text = f"the last snapshot of etcd failed: {failed.text}. {_describe_newest(newest)}"
         raise Refused("snapshot-failed", text, failed.remedy)
+    if newest is not None:
+        _refuse_unreadable(host, newest)
     copies.refuse_failing(wanted, copied)
     if is_due:
         return done(f"started {BACKUP_UNIT} to take the daily snapshot")
@@ -56,12 +64,35 @@ def snapshot_daily(state: State) -> StepResult:
     return nothing(f"the newest snapshot is from {codec.format_time(newest)}")
 
 
+def _refuse_unreadable(host: Host, newest: datetime) -> None:
+    if not (problem := snapshots.problem_of(host, newest)):
+        return
+    times = (snapshot.taken for snapshot in snapshots.stored(host))
+    readable = next((taken for taken in times if not snapshots.problem_of(host, taken)), None)
+    instead = "This member has no readable snapshot"
+    if readable is not None:
+        instead = f"The newest readable snapshot is from {codec.format_time(readable)}"
+    text = f"keel cannot read the newest snapshot of etcd: {problem}. {instead}"
+    raise Refused("snapshot-unreadable", text, UNREADABLE_HINT)
+
+
 def is_turn(host: Host, node: Node) -> bool:
-    """Whether this member's daily turn has begun since the member's last snapshot."""
+    """Whether this member's daily turn has begun since the member's last snapshot. A snapshot of an
+    earlier cluster does not count."""
     capable = [m.address for m in node.view.members if m.capable]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
     newest = snapshots.newest(host)
-    return newest is None or newest < turn
+    return newest is None or newest < turn or _is_of_earlier_cluster(host, newest)
+
+
+def _is_of_earlier_cluster(host: Host, taken: datetime) -> bool:
+    """keel's own record is checked first, so that an idle member sends no request to etcd. etcd has
+    the last word, because a new snapshot gets the ID that etcd reports."""
+    cluster = snapshots.cluster_of(host, taken)
+    if cluster in (None, files.load_cluster(host).cluster_id):
+        return False
+    status = local_status.status(host)
+    return status is not None and status.cluster_id != cluster
 
 
 def take(host: Host, spec: Spec) -> datetime:

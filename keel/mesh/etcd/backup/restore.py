@@ -7,7 +7,8 @@ Invariants:
 (R1) A restore compares all keys and runs all checks before its first write. A dry run runs the same
      comparison and the same checks.
 (R2) Before the first write, the cluster's data is saved in a snapshot that undoes the restore. That
-     snapshot is protected from deletion and recorded on disk, and its name is printed.
+     snapshot is protected from deletion and recorded on disk, and its name is printed. If keel
+     cannot read that snapshot, the restore writes only with --without-undo.
 (R3) A key that has a lease, in the snapshot or in the cluster, is changed only with --leased-keys.
 (R4) Running the command again completes an interrupted restore. The source file is protected from
      pruning until a restore completes.
@@ -63,6 +64,7 @@ class Request(Struct, frozen=True, kw_only=True):
     """The private key for an encrypted copy."""
     without_checksum: bool = False
     leased_keys: bool = False
+    without_undo: bool = False
 
 
 class Survey(Struct):
@@ -105,6 +107,8 @@ class Restored(Struct, frozen=True, kw_only=True):
     """The snapshot of the data from before the restore."""
     interrupted: Path | None
     """The snapshot of the partly restored data, if this run continued an interrupted restore."""
+    can_undo: bool
+    """False if keel cannot read `undo`."""
 
 
 def count_of(count: int, noun: str = "key") -> str:
@@ -143,6 +147,9 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         undo = earlier or current
         done = Survey()
         if expected.writes:
+            if not request.without_undo and (problem := _problem(host, current, undo)):
+                snapshots.protect(host, protected)
+                raise _no_undo(problem)
             restore_record.begin(host, node.mesh, request.file, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
             changes = _compare(host, snapshot, live, "Restoring the keys")
@@ -153,7 +160,28 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         else:
             snapshots.protect(host, protected)
     survey = done if expected.writes else expected
-    return Restored(survey=survey, undo=undo, interrupted=current if earlier else None)
+    return Restored(
+        survey=survey,
+        undo=undo,
+        interrupted=current if earlier else None,
+        can_undo=not _problem(host, undo),
+    )
+
+
+def _problem(host: Host, *files: Path) -> str:
+    """Why keel cannot read one of these snapshots of its own, or "" if it can read all of them."""
+    times = (one.taken for one in snapshots.stored(host))
+    problems = (snapshots.problem_of(host, t) for t in times if snapshots.path(host, t) in files)
+    return next(filter(None, problems), "")
+
+
+def _no_undo(problem: str) -> Refused:
+    return Refused(
+        "restore-no-undo",
+        f"keel cannot read the snapshot that would undo the restore: {problem}. No key was changed",
+        "if you do not need to undo the restore, run the same command again with --without-undo."
+        " See snapshot-unreadable in docs/trouble.md",
+    )
 
 
 def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -> Survey:

@@ -10,6 +10,9 @@ Invariants:
 (S6) A file that the operator stores in the directory is never deleted, unless it has the name of a
      snapshot, of a snapshot's note or of one of keel's temporary files.
 (S7) Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
+(S8) Every new snapshot is read as a restore would read it, before it gets its final name. If only
+     etcdutl can read the snapshot, it is kept with the problem in its note, and the cluster's last
+     readable snapshot is not deleted.
 
 Before it takes the new snapshot, `take` deletes only as many old snapshots as the disk space
 requires. It applies backup.keep and backup.limit_mb after the new snapshot has its final name.
@@ -31,7 +34,7 @@ from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.node import store
 from keel.outcome import Row
-from keel.ports import Deadline, Host
+from keel.ports import Deadline, Host, Pace
 from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import StateRecord
 from keel.spec.model import Backup
@@ -49,7 +52,8 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
     """Facts about a snapshot, stored beside it.
 
     `keys` is the number of keys at the snapshot's revision, or None if they could not be counted.
-    `without_leader` means that the snapshot may lack the newest writes.
+    `without_leader` means that the snapshot may lack the newest writes. `problem` says why a
+    restore could not read the snapshot (S8). keel 0.3 and earlier did not check that.
     """
 
     cluster_id: EtcdClusterId
@@ -57,6 +61,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
     keys: int | None
     etcd_version: str
     without_leader: bool = False
+    problem: str = ""
 
 
 def stored(host: Host) -> tuple[Snapshot, ...]:
@@ -110,7 +115,8 @@ def take(
         host.files.make_dir(host.paths.snapshots)
         _delete(host, for_space)
         taken = _save(host, status, deadline)
-        _delete(host, over_limit)
+        deletable = _deletable(host, status)  # the new snapshot may be unreadable (S8)
+        _delete(host, [snapshot for snapshot in over_limit if snapshot in deletable])
         return taken
 
 
@@ -158,9 +164,29 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
         keys=etcd.count_keys(revision=revision, local=local).count,
         etcd_version=status.version,
         without_leader=local,
+        problem=_read_through(host, taken, deadline),
     )
     _commit(host, taken, note)
     return taken
+
+
+def _read_through(host: Host, taken: datetime, deadline: Deadline) -> str:
+    """Read a new snapshot (S8). Returns the problem, or "" if a restore can read the snapshot."""
+    name = path(host, taken)
+    pace = Pace(host.clock)
+    problem = ""
+    try:
+        for number in host.snapshots.read_through(path(host, taken, PARTIAL), name):
+            if deadline.passed(host.clock):
+                problem = f"reading {name} timed out"
+                break
+            if pace.due():
+                host.console.waiting(f"Reading the new snapshot: {number} records done")
+    except Refused as error:
+        problem = error.summary()
+    if problem:
+        host.console.say(f"etcdutl accepts the new snapshot, but keel cannot read it: {problem}.")
+    return problem
 
 
 def etcd_status(host: Host) -> EtcdStatus:
@@ -193,6 +219,7 @@ def adopt(
         revision=revision,
         keys=keys,
         etcd_version=host.machine.etcd_version() or "",
+        problem=_read_through(host, taken, Deadline.after(host.clock, SAVE_SECONDS)),
     )
     old = [one for one in stored(host) if path(host, one.taken).name not in protected(host)]
     same = [snapshot for snapshot in old if load_note(host, snapshot.taken) == note]
@@ -207,13 +234,15 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
-    """The snapshots that may be pruned (S3, S4, S5), newest first."""
+    """The snapshots that may be pruned (S3, S4, S5, S8), newest first."""
     if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
         return ()
     notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
     newest_of = {note.cluster_id: taken for taken, note in notes.items() if note}
     earlier = (taken for cluster, taken in newest_of.items() if cluster != status.cluster_id)
-    kept = protected(host) | {path(host, taken).name for taken in earlier}
+    readable = {note.cluster_id: t for t, note in notes.items() if note and not note.problem}
+    last_readable = (taken for cluster, taken in readable.items() if taken != newest_of[cluster])
+    kept = protected(host) | {path(host, taken).name for taken in (*earlier, *last_readable)}
     return tuple(old for old in stored(host) if path(host, old.taken).name not in kept)
 
 
@@ -272,6 +301,17 @@ def _sweep(host: Host) -> None:
 def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
     """Returns None if the note is missing or damaged. The snapshot itself may still be good."""
     return store.load_hint(host, SnapshotNote, path(host, taken, NOTE))
+
+
+def problem_of(host: Host, taken: datetime) -> str:
+    """Why a restore could not read this snapshot when it was taken, or "" (S8)."""
+    note = load_note(host, taken)
+    return note.problem if note else ""
+
+
+def cluster_of(host: Host, taken: datetime) -> EtcdClusterId | None:
+    note = load_note(host, taken)
+    return note.cluster_id if note else None
 
 
 def locked(host: Host, wait_seconds: float) -> AbstractContextManager[None]:

@@ -5,25 +5,21 @@ import shutil
 import subprocess
 import tarfile
 from contextlib import ExitStack
-from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from keel import codec
 from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
 from keel.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
 from keel.mesh.etcd.backup import copies, daily, snapshots
-from keel.mesh.etcd.backup.copy_names import DirectoryRequest
 from keel.outcome import Result
 from keel.ports import Completed
-from keel.system import copy_directory
-from tests.fakes.machine import FakeProc
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
+from tests.flow.etcd.backup.copies_kit import COMMAND, far_from
 from tests.flow.etcd.backup.snapshots_kit import pass_day, step, taken, wants
 from tests.flow.etcd.signer.move_and_replace_kit import exported, offline
 from tests.flow.faults import stories_reset
@@ -32,48 +28,14 @@ from tests.flow.held import warned
 from tests.flow.node.kept_state_kit import STATE
 from tests.raises import raises
 
-COMMAND = "{type: command, argv: [/bin/far]}"
 AGE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 
 world = given(three_in_a_cluster)
 
 
-@dataclass
-class Far:
-    """Replaces systemd-run. A command stores its input in `took`. A directory is written by keel's
-    own program."""
-
-    directory: Path
-    took: dict[str, bytes] = field(default_factory=dict)
-    status: int = 0
-
-    def run(self, call):
-        if self.status:
-            return Completed(returncode=self.status, stdout=b"", stderr=b"no such host")
-        if call.stdin:
-            request = codec.loads(DirectoryRequest, call.stdin, max_bytes=1 << 16)
-            return codec.dumps(copy_directory.store(request, FakeProc()))
-        name, file = (
-            next(word.removeprefix(start) for word in call.argv if word.startswith(start))
-            for start in ("--setenv=KEEL_SNAPSHOT=", "--property=StandardInput=file:")
-        )
-        self.took[name] = Path(file).read_bytes()
-        return b""
-
-    @property
-    def spec(self):
-        return f"{{type: directory, path: '{self.directory}'}}"
-
-    def files(self):
-        return {file.name: file.read_bytes() for file in sorted(self.directory.iterdir())}
-
-
 @pytest.fixture
 def far(world, tmp_path_factory):
-    made = Far(tmp_path_factory.mktemp("far") / "my share")
-    made.directory.mkdir()
-    world.net.nodes["a"].proc.answers["systemd-run",] = made.run
-    return made
+    return far_from(world, "a", tmp_path_factory.mktemp("far"))
 
 
 @pytest.fixture
