@@ -50,6 +50,9 @@ class SnapshotContent(Protocol):
     def __iter__(self) -> Iterator[KeyValue]:
         """Every key, in order."""
 
+    def keep_only(self, prefix: bytes) -> None:
+        """Forget the keys that do not begin with `prefix`."""
+
     def lease_seconds(self, lease: int) -> int:
         """The TTL that the lease was granted with."""
 

@@ -68,6 +68,11 @@ class SnapshotKeys:
             for key in sorted(self._places):
                 yield _key_value(self._database.read(*self._places[key]))
 
+    def keep_only(self, prefix: bytes) -> None:
+        """Forget the keys that do not begin with `prefix`."""
+        for key in [key for key in self._places if not key.startswith(prefix)]:
+            del self._places[key]
+
     def lease_seconds(self, lease: int) -> int:
         """The TTL that the lease was granted with, or 0 if the snapshot lacks the lease."""
         return self._leases.get(lease, 0)

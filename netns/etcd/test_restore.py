@@ -16,11 +16,14 @@ from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.backup import restore_checks, restore_writes
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.key_reader import NARROW, read_all
+from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdclient import GatewayClient
 from keel.paths import Paths
 from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
+from keel.system.snapshots import SnapshotDisk
 from netns import image
 from netns.etcd.cluster import Member, Network, until
 from netns.process import PATIENCE_SECONDS
@@ -37,6 +40,11 @@ def start(network: Network, layer: str = "appliance") -> tuple[Member, GatewayCl
     member.start("a")
     until(lambda: network.client("a").count_keys())
     return member, network.client("a")
+
+
+def etcdutl(layer: str, *words: str) -> None:
+    argv = (str(program(layer, "etcdutl")), *words)
+    subprocess.run(argv, check=True, capture_output=True, timeout=PATIENCE_SECONDS)
 
 
 def etcdctl(member: Member, *words: str) -> None:
@@ -105,6 +113,84 @@ def test_keel_reads_from_etcds_files_what_etcd_serves(network: Network, layer: s
     member.kill()
     with opened(database) as keys:
         assert (keys.verified, list(keys)) == (False, held)
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_keel_reads_the_snapshots_of_a_cluster_that_was_reset_twice(
+    network: Network, layer: str
+) -> None:
+    member, etcd = start(network, layer)
+    file, data = member.scratch / "snapshot", member.scratch / "data"
+    name, url = member_name(member.address), peer_url(member.address)
+
+    def assert_readable() -> None:
+        etcdctl(member, "snapshot", "save", str(file))
+        list(SnapshotDisk().read_through(file, file))
+        with opened(file) as keys:
+            assert list(keys) == list(read_all(etcd, etcd.count_keys().revision))
+
+    for turn in (b"first", b"second"):  # the first reset has no keys
+        assert_readable()
+        member.kill()
+        member.wipe()
+        etcdutl(
+            layer,
+            *("snapshot", "restore", str(file), f"--data-dir={data}", f"--name={name}"),
+            *(f"--initial-cluster={name}={url}", f"--initial-advertise-peer-urls={url}"),
+            *(f"--bump-revision={REVISION_BUMP}", "--mark-compacted"),
+        )
+        member.start("a")
+        until(etcd.count_keys)
+        assert etcd.count_keys().revision >= REVISION_BUMP
+        assert_readable()
+        etcd.write_keys([KeyValue(key=turn), KeyValue(key=b"deleted", value=turn)], ())
+        etcd.write_keys((), [b"deleted"])
+        etcd.compact(etcd.count_keys().revision)  # exactly at a deletion
+        etcd.defragment()
+    assert_readable()
+    member.kill()
+    etcdutl(layer, "defrag", f"--data-dir={data}")
+    with opened(data / "member/snap/db") as keys:
+        assert [found.key for found in keys] == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_keel_reads_a_snapshot_with_users_and_with_revoked_and_extreme_leases(
+    network: Network, layer: str
+) -> None:
+    member, etcd = start(network, layer)
+    file = member.scratch / "snapshot"
+    for lease, seconds in ((7, 600), (2**63 - 1, 9_000_000_000), (-(2**63), 600)):
+        etcd.grant_lease(lease, seconds)
+        etcd.write_keys([KeyValue(key=b"%d" % lease, lease=lease)], ())
+    etcd.write_keys([KeyValue(key=b"\0"), KeyValue(key=b"k" * 100_000)], ())
+    etcdctl(member, "lease", "revoke", "7")
+    etcdctl(member, "user", "add", "root:secret")
+    etcdctl(member, "role", "add", "root")
+    etcdctl(member, "snapshot", "save", str(file))
+    with opened(file) as keys:
+        assert (len(keys), list(keys)) == (4, list(read_all(etcd, etcd.count_keys().revision)))
+
+
+@pytest.mark.parametrize("layer", ["appliance", "newer"])
+def test_creating_keys_changes_no_key_that_exists(network: Network, layer: str) -> None:
+    _, etcd = start(network, layer)
+    etcd.grant_lease(7, 600)
+    old = [KeyValue(key=b"a/%03d" % n, value=b"old", lease=7) for n in range(restore_writes.BATCH)]
+    newer = KeyValue(key=old[0].key, value=b"new")
+    etcd.write_keys([newer, KeyValue(key=old[1].key), KeyValue(key=b"a"), KeyValue(key=b"a0")], ())
+    etcd.write_keys((), [old[1].key])
+    before = etcd.count_keys()
+    etcd.create_keys(old, rehearse=True)
+    assert etcd.count_keys() == before
+    etcd.create_keys(old)
+    assert list(read_all(etcd, etcd.count_keys().revision, prefix=b"a/")) == [newer, *old[1:]]
+    with pytest.raises(EtcdError) as error:
+        etcd.create_keys([KeyValue(key=b"k", value=bytes(1_800_000))], rehearse=True)
+    assert cause_of(error.value) is Cause.TOO_LARGE
+    with pytest.raises(EtcdError) as error:
+        etcd.create_keys([KeyValue(key=b"k", lease=8)])
+    assert cause_of(error.value) is Cause.NO_LEASE
 
 
 def test_a_range_with_many_keys_is_halved_and_read_whole(network: Network) -> None:

@@ -1,10 +1,12 @@
 """Two of three machines are destroyed while a client writes, and the third resets the cluster.
 
 The new cluster must have every acknowledged write. Two new machines join. The old machines are then
-switched on together, and must not form a second cluster.
+switched on together, and must not form a second cluster. A snapshot of the new cluster must restore.
 """
 
+import json
 from functools import partial
+from typing import Any
 
 from netns import etcdcluster, mesh
 from netns.lab import Lab
@@ -65,6 +67,35 @@ def run(lab: Lab, report: Report) -> None:
         never = new.identity in started and old.identity not in started
         report.expect(never, f"{name}: its etcd was not started for the old cluster again")
     judge(lab, report, E, acked)
+    restored_after_the_reset(lab, report, E)
+    judge(lab, report, A, acked)
+
+
+def restored_after_the_reset(lab: Lab, report: Report, name: Name) -> None:
+    """Restore deleted keys from a snapshot of the new cluster, first in part and then in full."""
+
+    def keel(*words: str) -> dict[str, Any]:
+        argv = ["keel", "mesh", "etcd", *words, "--json"]
+        answer: dict[str, Any] = json.loads(lab.exec(name, argv).stdout)
+        return answer
+
+    def restore(file: str, *options: str) -> tuple[tuple[int, ...], str]:
+        answer = keel("restore", file, *options)
+        return tuple(answer[kind] for kind in ("back", "changed", "deleted")), answer["before"]
+
+    for key in ("app/gone", "app/changed", "other"):
+        etcdcluster.etcdctl(lab, name, "put", key, "old")
+    file = keel("backup", "now")["path"]
+    for words in ("del app/gone", "del other", "put app/changed new", "put app/new new"):
+        etcdcluster.etcdctl(lab, name, *words.split())
+    counts, _ = restore(file, "--prefix", "app/", "--only-missing")
+    report.expect(counts == (1, 0, 0), f"one missing key is restored after the reset: {counts}")
+    counts, undo = restore(file)
+    report.expect(counts == (1, 1, 1), f"the whole snapshot is restored: {counts}")
+    counts, _ = restore(undo)
+    report.expect(counts == (1, 1, 1), f"that restore is undone: {counts}")
+    listed = keel("backup", "list")["snapshots"]
+    report.expect(not any(row["problem"] for row in listed), "keel has read every snapshot")
 
 
 def destroyed_under_a_writer(lab: Lab, report: Report) -> set[str]:

@@ -1,6 +1,7 @@
 """The commands `keel mesh etcd restore` and `keel mesh etcd compare`."""
 
 import os
+import shlex
 import sys
 from itertools import islice
 from pathlib import Path
@@ -8,9 +9,11 @@ from typing import Any
 
 from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
+from keel.cli.values import UNSET_VARIABLE
 from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
 from keel.mesh.etcd.backup.restore import LEASED, Request, Survey, count_of
+from keel.mesh.etcd.backup.restore_record import Scope
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
@@ -18,6 +21,7 @@ from keel.ports.etcd import KeyValue
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
 CONTEXT_BYTES = 10
+MAX_PREFIX_BYTES = 4096
 
 
 @reads("keel mesh etcd compare b", argument("name", "NAME", "the member to compare with"))
@@ -60,10 +64,22 @@ def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
     )
 
 
+def _prefix(text: str) -> bytes:
+    """A key may contain any bytes, so nothing is stripped. An empty prefix would match all keys."""
+    prefix = os.fsencode(text)
+    if not prefix:
+        raise ValueError(f"the prefix is empty. {UNSET_VARIABLE}")
+    if len(prefix) > MAX_PREFIX_BYTES:
+        raise ValueError(f"the prefix is longer than {MAX_PREFIX_BYTES} bytes")
+    return prefix
+
+
 @changes(
     "keel mesh etcd restore /var/lib/keel/snapshots/20260301T080012Z.db --dry-run",
     argument("file", "FILE", "the snapshot, which may be gzipped or encrypted", type=absolute),
     argument("--key", "FILE", "decrypt the snapshot with the private key in FILE", type=absolute),
+    argument("--prefix", "PREFIX", "restore only the keys that begin with PREFIX", type=_prefix),
+    flag("--only-missing", "only recreate deleted keys, and change no key that exists"),
     flag("--without-checksum", "accept a file that has no checksum, such as etcd's member/snap/db"),
     flag("--leased-keys", "also restore and delete keys that have a lease, such as locks"),
     flag("--without-undo", "continue if keel cannot read its snapshot of the current data"),
@@ -75,6 +91,8 @@ def restore(
     file: Path,
     dry_run: bool,
     key: Path | None = None,
+    prefix: bytes | None = None,
+    only_missing: bool = False,
     without_checksum: bool = False,
     leased_keys: bool = False,
     without_undo: bool = False,
@@ -88,6 +106,9 @@ def restore(
     Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
     keys. Keys with a lease, such as locks, are neither restored nor deleted without --leased-keys.
 
+    To restore only a part of the data, use --prefix, --only-missing or both. All other keys keep
+    their current values, so programs that write only those keys may keep running.
+
     The command first saves the current data in a new snapshot and prints its path. Restore that
     snapshot to undo the restore.
 
@@ -99,6 +120,7 @@ def restore(
         without_checksum=without_checksum,
         leased_keys=leased_keys,
         without_undo=without_undo,
+        scope=Scope(prefix=prefix or b"", only_missing=only_missing),
     )
     if dry_run:
         return render.plan_report(restore_flow.plan(host, request))
@@ -125,7 +147,7 @@ def _ask(host: Host, survey: Survey) -> None:
 
 
 def _restored(result: restore_flow.Restored, request: Request) -> Report:
-    counts = result.survey.counts
+    counts, scope = result.survey.counts, request.scope
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
     if result.survey.writes:
         text = (
@@ -134,6 +156,11 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
         )
     elif counts[LEASED]:
         text = "Nothing to do: only keys with a lease differ from the snapshot."
+    elif scope.only_missing:
+        keys = "key with the prefix" if scope.prefix else "key of the snapshot"
+        text = f"Nothing to do: no {keys} is missing."
+    elif scope.prefix:
+        text = "Nothing to do: no key with the prefix differs from the snapshot."
     else:
         text = "Nothing to do: the cluster already has the snapshot's data."
     notes = []
@@ -150,6 +177,8 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
         **totals,
         skipped=counts[LEASED],
         before=result.undo,
+        prefix=compare_flow.printable(scope.prefix) or None,
+        only_missing=scope.only_missing,
         notes=notes,
     )
 
@@ -157,5 +186,19 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
 def _how_to_undo(result: restore_flow.Restored, request: Request) -> str:
     if not result.can_undo:
         return f"{result.undo} has the data from before the restore, but keel cannot read that file"
-    option = " --leased-keys" if request.leased_keys else ""
-    return f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{option}`"
+    scope = request.scope
+    options = f" --prefix={_shell_word(scope.prefix)}" if scope.prefix else ""
+    options += " --leased-keys" if request.leased_keys else ""
+    hint = f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{options}`"
+    if scope.only_missing:  # programs may have kept running, and the undo is an ordinary restore
+        keys = "a key with the prefix" if scope.prefix else "any key"
+        hint += f". That command also reverts every later write to {keys}"
+    return hint
+
+
+def _shell_word(raw: bytes) -> str:
+    """Quote any bytes for a shell, in printable characters."""
+    text = os.fsdecode(raw)
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + "".join(f"\\x{byte:02x}" for byte in raw) + "'"

@@ -22,15 +22,22 @@ NARROW = 16 * MAX_PAGE
 """etcd counts this many keys in little time, compared with the time to read one page."""
 
 
-def read_all(etcd: EtcdApi, revision: int, *, or_newer: bool = False) -> Iterator[KeyValue]:
-    """Yield every key at `revision`.
+def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
+    """The start and the end of the range of all keys that begin with `prefix`."""
+    return prefix or FIRST, _after_prefix(prefix, 8 * len(prefix))
+
+
+def read_all(
+    etcd: EtcdApi, revision: int, *, prefix: bytes = b"", or_newer: bool = False
+) -> Iterator[KeyValue]:
+    """Yield every key at `revision` that begins with `prefix`.
 
     etcd may compact that revision during the read. With `or_newer`, the remaining keys are then
     read at the newest revision. Without it, the read fails.
     """
     reader = _Reader(etcd, revision, or_newer)
-    start = FIRST
-    ends = [OPEN]  # the ends of the nested ranges, with the innermost last
+    start, end = prefix_range(prefix)
+    ends = [end]  # the ends of the nested ranges, with the innermost last
     while ends:
         page = reader.page(start, ends[-1])
         yield from page.keys

@@ -16,6 +16,8 @@ Invariants:
      snapshot has that key. The exception is a restore that runs until etcd compacts the compared
      revision: the remaining keys are then compared at the newest revision.
 (R6) Only one restore runs on a member at a time.
+(R7) With --prefix, no other key changes. With --only-missing, no existing key changes: etcd checks
+     that in the transaction, because a program may create the key after the comparison.
 
 The order of the steps keeps these invariants: check, confirm, protect the source file, read the
 cluster's revision, take the snapshot, record it, write, and remove the record.
@@ -40,12 +42,13 @@ from keel.mesh.etcd.backup import (
     snapshots,
 )
 from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_line, printable
-from keel.mesh.etcd.backup.key_reader import read_all
+from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
+from keel.mesh.etcd.backup.restore_record import Scope
+from keel.mesh.etcd.backup.restore_writes import Batch
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Row
 from keel.ports import Host
-from keel.ports.etcd import KeyCount
 from keel.ports.snapshots import SnapshotContent
 from keel.types import LOCALHOST
 
@@ -65,6 +68,7 @@ class Request(Struct, frozen=True, kw_only=True):
     without_checksum: bool = False
     leased_keys: bool = False
     without_undo: bool = False
+    scope: Scope = field(default_factory=Scope)
 
 
 class Survey(Struct):
@@ -119,7 +123,7 @@ def plan(host: Host, request: Request) -> Plan:
     """Return the steps that `restore` would take. Raises Refused if `restore` would (R1)."""
     node = store.require(host)
     with _opened(host, request) as snapshot:
-        if undo := restore_record.unfinished(host, node.mesh, request.file):
+        if undo := restore_record.unfinished(host, node.mesh, request.file, request.scope):
             host.console.say(
                 f"An earlier restore of this file was interrupted. The snapshot {undo} has the"
                 " data from before that restore."
@@ -135,13 +139,13 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
     """
     node = store.require(host)
     with _opened(host, request) as snapshot:
-        earlier = restore_record.unfinished(host, node.mesh, request.file)
+        earlier = restore_record.unfinished(host, node.mesh, request.file, request.scope)
         expected = _confirmed(partial(_check, host, node, request, snapshot), confirm)
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
         snapshots.protect(host, {*protected, request.file.name})
         # Keys that are created after this revision stay, because `current` may lack them (R5).
-        live = host.etcd_at(LOCALHOST).count_keys()
+        revision = host.etcd_at(LOCALHOST).count_keys().revision
         # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
         undo = earlier or current
@@ -150,10 +154,10 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
             if not request.without_undo and (problem := _problem(host, current, undo)):
                 snapshots.protect(host, protected)
                 raise _no_undo(problem)
-            restore_record.begin(host, node.mesh, request.file, undo)
+            restore_record.begin(host, node.mesh, request.file, request.scope, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
-            changes = _compare(host, snapshot, live, "Restoring the keys")
-            for batch in restore_writes.batches(_wanted(request, changes, done)):
+            changes = _compare(host, request, snapshot, revision, "Restoring the keys")
+            for batch in _batches(request, changes, done):
                 restore_writes.write(host, snapshot, batch)
         if earlier or expected.writes:
             restore_record.complete(host, undo, current)
@@ -204,19 +208,30 @@ def _check(host: Host, node: Node, request: Request, snapshot: SnapshotContent) 
         host.console.say(f"The disk is almost full, so the restore deletes the old snapshot {old}.")
     survey = Survey()
     demand = restore_checks.Demand()
-    live = host.etcd_at(LOCALHOST).count_keys()
-    changes = _compare(host, snapshot, live, "Comparing the snapshot with the cluster")
-    for batch in restore_writes.batches(_wanted(request, changes, survey)):
+    revision = host.etcd_at(LOCALHOST).count_keys().revision
+    changes = _compare(host, request, snapshot, revision, "Comparing the snapshot with the cluster")
+    for batch in _batches(request, changes, survey):
         demand.add(batch)
     if survey.writes:
         restore_checks.require(host, node, demand)
     return survey
 
 
-def _compare(host: Host, snapshot: SnapshotContent, live: KeyCount, what: str) -> Iterator[Change]:
-    keys = read_all(host.etcd_at(LOCALHOST), live.revision, or_newer=True)
+def _compare(
+    host: Host, request: Request, snapshot: SnapshotContent, revision: int, what: str
+) -> Iterator[Change]:
+    """Yield the differences within the request's scope (R7)."""
+    etcd, scope = host.etcd_at(LOCALHOST), request.scope
+    keys = read_all(etcd, revision, prefix=scope.prefix, or_newer=True)
+    live = etcd.read_range(*prefix_range(scope.prefix), limit=0, revision=0)
     progress = Progress(host, what, len(snapshot) + live.count)
-    return differences(progress.counted(snapshot), progress.counted(keys))
+    changes = differences(progress.counted(snapshot), progress.counted(keys))
+    return (change for change in changes if change.now is None or not scope.only_missing)
+
+
+def _batches(request: Request, changes: Iterator[Change], survey: Survey) -> Iterator[Batch]:
+    wanted = _wanted(request, changes, survey)
+    return restore_writes.batches(wanted, only_missing=request.scope.only_missing)
 
 
 def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:
@@ -231,7 +246,7 @@ def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iter
 
 @contextmanager
 def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
-    """Take the restore lock (R6), and open the snapshot."""
+    """Take the restore lock (R6), and open the snapshot. It has only the keys with the prefix."""
     file = request.file
     with ExitStack() as stack:
         lock = host.locks.hold(host.paths.restore_lock, what="restoring a snapshot")
@@ -246,6 +261,11 @@ def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
                 "if the file is the member/snap/db of a stopped etcd, add --without-checksum."
                 " Such a file may lack the last writes",
             )
+        if prefix := request.scope.prefix:
+            snapshot.keep_only(prefix)
+            if not len(snapshot):
+                name = one_line(printable(prefix))
+                host.console.say(f"The snapshot has no key that begins with '{name}'.")
         yield snapshot
 
 

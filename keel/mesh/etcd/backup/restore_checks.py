@@ -168,7 +168,10 @@ def _rehearse(host: Host, batch: Batch) -> None:
         KeyValue(key=put.key, value=bytes(len(put.value)), lease=put.lease) for put in batch.puts
     ]
     try:
-        host.etcd_at(LOCALHOST).rehearse_write(puts, batch.deletes)
+        if batch.only_missing:
+            host.etcd_at(LOCALHOST).create_keys(puts, rehearse=True)
+        else:
+            host.etcd_at(LOCALHOST).rehearse_write(puts, batch.deletes)
     except EtcdError as error:
         if cause_of(error) is Cause.TOO_LARGE:
             first = one_line(printable(puts[0].key if puts else batch.deletes[0]))

@@ -2,8 +2,8 @@
 
 Invariants:
 (U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
-(U2) Until a restore completes, every further restore of the same file in this mesh is undone by
-     that same snapshot. A restore of another file is a new restore, and only mentions the
+(U2) Until a restore completes, every further restore of the same file and scope in this mesh is
+     undone by that same snapshot. Any other restore is a new restore, and only mentions the
      interrupted one. Another member may have completed the interrupted restore, and the cluster may
      have been in use since.
 (U3) The snapshot that undoes a restore is never deleted before a later restore has completed.
@@ -15,12 +15,22 @@ keel may delete.
 from datetime import datetime
 from pathlib import Path
 
+from msgspec import field
+
 from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
+
+
+class Scope(StateRecord, frozen=True, kw_only=True):
+    """The keys that a restore may change. The default is all keys."""
+
+    prefix: bytes = b""
+    only_missing: bool = False
+    """Only the keys that the cluster lacks."""
 
 
 class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
@@ -30,9 +40,10 @@ class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
     source: str
     """The name of the file that was being restored."""
     time: datetime
+    scope: Scope = field(default_factory=Scope)
 
 
-def unfinished(host: Host, mesh: MeshId, source: Path) -> Path | None:
+def unfinished(host: Host, mesh: MeshId, source: Path, scope: Scope) -> Path | None:
     """Return the snapshot that undoes an interrupted restore of `source`. Returns None if there is
     no such restore (U2)."""
     path = host.paths.unfinished_restore
@@ -55,20 +66,21 @@ def unfinished(host: Host, mesh: MeshId, source: Path) -> Path | None:
             " that restore, but is missing."
         )
         return None
-    if record.source != source.name:
+    if (record.source, record.scope) != (source.name, scope):
+        what = "with other options" if record.source == source.name else f"of {record.source}"
         host.console.say(
-            f"A restore of {record.source} started at {codec.format_time(record.time)} and was"
+            f"A restore {what} started at {codec.format_time(record.time)} and was"
             f" interrupted. The snapshot {undo} has the data from before that restore."
         )
         return None
     return undo
 
 
-def begin(host: Host, mesh: MeshId, source: Path, undo: Path) -> None:
+def begin(host: Host, mesh: MeshId, source: Path, scope: Scope, undo: Path) -> None:
     """Record the restore. Call this before the first write (U1)."""
     snapshots.protect(host, {*snapshots.protected(host), undo.name})
     now = host.clock.now().replace(microsecond=0)
-    record = UnfinishedRestore(mesh=mesh, undo=undo.name, source=source.name, time=now)
+    record = UnfinishedRestore(mesh=mesh, undo=undo.name, source=source.name, time=now, scope=scope)
     host.save(host.paths.unfinished_restore, record)
 
 

@@ -30,21 +30,25 @@ class Batch(Struct):
     deletes: list[bytes] = []
     size: int = 0
     lease: int = 0
+    only_missing: bool = False
+    """etcd skips each key that exists. Such a batch has no deletions."""
 
     def __len__(self) -> int:
         return len(self.puts) + len(self.deletes)
 
 
-def batches(changes: Iterable[Change]) -> Iterator[Batch]:
-    batch = Batch()
+def batches(changes: Iterable[Change], *, only_missing: bool = False) -> Iterator[Batch]:
+    batch = Batch(only_missing=only_missing)
     for change in changes:
         put = change.then
         size = OPERATION_BYTES + len(change.key) + (len(put.value) if put else 0)
+        if only_missing:  # the condition names the key again
+            size += OPERATION_BYTES + len(change.key)
         lease = put.lease if put else 0
         other_lease = lease and batch.lease and lease != batch.lease
         if batch and (len(batch) == BATCH or batch.size + size > BATCH_BYTES or other_lease):
             yield batch
-            batch = Batch()
+            batch = Batch(only_missing=only_missing)
         if put:
             batch.puts.append(put)
         else:
@@ -62,7 +66,10 @@ def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
         try:
             if batch.lease:
                 _grant(host, batch.lease, snapshot.lease_seconds(batch.lease))
-            host.etcd_at(LOCALHOST).write_keys(batch.puts, batch.deletes)
+            if batch.only_missing:
+                host.etcd_at(LOCALHOST).create_keys(batch.puts)
+            else:
+                host.etcd_at(LOCALHOST).write_keys(batch.puts, batch.deletes)
         except EtcdError as error:
             is_unavailable = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
             is_transient = is_unavailable or cause_of(error) is Cause.NO_LEASE
