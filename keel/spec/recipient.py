@@ -15,6 +15,7 @@ from keel.types import parse_wg_key
 
 KEY_BYTES = 32
 MIN_RSA_BITS = 2048  # age refuses smaller keys
+BECH32_DIGITS = 58  # 32 bytes, four zero bits and a checksum
 _BECH32_ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _BECH32_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _PRIVATE = re.compile(r"AGE-SECRET-KEY-|AGE-PLUGIN-|PRIVATE KEY-----|PuTTY-User-Key-File", re.I)
@@ -84,14 +85,21 @@ def _age_key(text: str) -> str:
     """Bech32 (BIP 173) with the prefix `age`: 32 bytes, four zero bits and a checksum."""
     if re.match(r"age1[a-z-]+1[a-z0-9]{58}", text):
         raise ValueError("keys of age plugins are not supported. Use a key from `age-keygen`")
-    digits = [_BECH32_ALPHABET.find(char) for char in text.removeprefix("age1")]
-    if len(digits) != 58 or -1 in digits or _bech32_checksum(b"age", digits) != 1:
+    if (digits := bech32_digits(b"age", text.removeprefix("age1"))) is None:
         raise ValueError(_DAMAGED)
     key, padding = divmod(int("".join(f"{digit:05b}" for digit in digits[:-6]), 2), 16)
     if padding:
         raise ValueError(_DAMAGED)
     _check_x25519(key.to_bytes(KEY_BYTES))
     return text
+
+
+def bech32_digits(prefix: bytes, text: str) -> list[int] | None:
+    """Decode the lower-case text that follows an age key's prefix. None if the text is damaged."""
+    digits = [_BECH32_ALPHABET.find(char) for char in text]
+    if len(digits) != BECH32_DIGITS or -1 in digits or _bech32_checksum(prefix, digits) != 1:
+        return None
+    return digits
 
 
 def _bech32_checksum(prefix: bytes, digits: list[int]) -> int:

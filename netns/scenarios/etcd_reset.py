@@ -1,7 +1,8 @@
 """Two of three machines are destroyed while a client writes, and the third resets the cluster.
 
 The new cluster must have every acknowledged write. Two new machines join. The old machines are then
-switched on together, and must not form a second cluster. A snapshot of the new cluster must restore.
+switched on together, and must not form a second cluster. Finally, a snapshot of the new cluster is
+restored.
 """
 
 import json

@@ -18,16 +18,26 @@ ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 
 
 def key_file(seed: bytes) -> bytes:
-    return f"# public key: {recipient_of(seed)}\n{PRIVATE}{seed.hex().upper()}\n".encode()
+    private = _bech32("age-secret-key-", _key_of(seed)).upper()
+    return f"# public key: {recipient_of(seed)}\n{private}\n".encode()
 
 
 def recipient_of(seed: bytes) -> str:
-    """A well-formed age recipient: Bech32 of 32 bytes."""
-    number = int.from_bytes(hashlib.sha256(seed).digest()) << 4
+    """A well-formed age recipient."""
+    return _bech32("age", hashlib.sha256(_key_of(seed)).digest())
+
+
+def _key_of(seed: bytes) -> bytes:
+    """A key has 32 bytes. A test may name one by a word."""
+    return seed if len(seed) == 32 else hashlib.sha256(seed).digest()
+
+
+def _bech32(prefix: str, key: bytes) -> str:
+    number = int.from_bytes(key) << 4
     digits = [number >> shift & 31 for shift in range(255, -1, -5)]
-    checksum = recipient._bech32_checksum(b"age", [*digits, 0, 0, 0, 0, 0, 0]) ^ 1
+    checksum = recipient._bech32_checksum(prefix.encode(), [*digits, 0, 0, 0, 0, 0, 0]) ^ 1
     digits += [checksum >> shift & 31 for shift in range(25, -1, -5)]
-    return "age1" + "".join(ALPHABET[digit] for digit in digits)
+    return f"{prefix}1" + "".join(ALPHABET[digit] for digit in digits)
 
 
 def keygen(random: Random, call: Call) -> bytes | Completed:
@@ -40,7 +50,10 @@ def keygen(random: Random, call: Call) -> bytes | Completed:
 
 
 def _seed_in(identity: bytes) -> bytes:
-    return bytes.fromhex(identity.decode().partition(PRIVATE)[2].strip())
+    """Returns b"" unless the text is one intact key."""
+    text = identity.decode().strip().removeprefix(PRIVATE).lower()
+    digits = recipient.bech32_digits(b"age-secret-key-", text)
+    return int("".join(f"{one:05b}" for one in digits)[:256], 2).to_bytes(32) if digits else b""
 
 
 def age(call: Call) -> bytes | Completed:

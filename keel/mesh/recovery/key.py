@@ -21,7 +21,7 @@ from msgspec import Struct
 
 from keel.errors import BadSignature, BadValue, Internal, Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcd.backup import encryption
+from keel.mesh.etcd.backup import encryption, key_text
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
@@ -70,7 +70,7 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
         raise Refused(
             "recovery-key-wrong",
             _why_wrong(key_file, error),
-            f"use the private key that belongs to {record.recipient}",
+            f"use the mesh's recovery key, which is the private key for {record.recipient}",
         ) from error
     return _derive(seed)
 
@@ -78,7 +78,7 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
 def _why_wrong(key_file: Path, error: BadSignature | BadValue) -> str:
     if isinstance(error, BadSignature):
         return f"{key_file} is not the recovery key of this mesh"
-    if key_file.is_dir() or not key_file.exists():
+    if error.problem == key_text.DAMAGED or key_file.is_dir() or not key_file.exists():
         return error.summary()
     return f"{key_file} contains no usable private key"
 

@@ -176,7 +176,7 @@ def _secrets(world, file):
     keys = recovery_key.unlock(host, node, file)
     encrypted = host.paths.recovery / node.view.recovery_key.seed.digest
     return (
-        bytes.fromhex(file.read_text().partition(age.PRIVATE)[2]),
+        file.read_text().partition(age.PRIVATE)[2].strip().encode(),
         encryption.decrypt_secret(host, encrypted, file).reveal(),
         keys.signing.seed.reveal(),
         keys.sealing.private.reveal(),

@@ -1,16 +1,14 @@
 """The recovery key's seed, encrypted and decrypted by the real age."""
 
 import shutil
-import subprocess
 
 import pytest
 
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.etcd.backup import encryption
-from keel.ports import Completed
-from keel.spec.recipient import parse_recipient
 from keel.types import Secret
 from tests.flow.commands import typed
+from tests.flow.recovery.age_kit import age_key, output_of, really, ssh_key
 from tests.raises import raises
 
 pytestmark = pytest.mark.programs
@@ -18,33 +16,11 @@ pytestmark = pytest.mark.programs
 SEED = Secret(bytes(range(32)))
 
 
-def really(call):
-    """Run the program without a terminal, so that age cannot ask for a passphrase."""
-    done = subprocess.run(
-        call.argv, input=call.stdin, capture_output=True, check=False, start_new_session=True
-    )
-    return Completed(returncode=done.returncode, stdout=done.stdout, stderr=done.stderr)
-
-
-def output_of(*argv):
-    return subprocess.run(argv, input="", capture_output=True, text=True, check=True).stdout
-
-
 @pytest.fixture
 def host(world):
     node = world.node("a", mode="cloud")
     node.proc.answers["age",] = node.proc.answers["age-keygen",] = really
     return node.host
-
-
-def ssh_key(file, passphrase=""):
-    output_of("ssh-keygen", "-t", "ed25519", "-a", "1", "-N", passphrase, "-f", file)
-    return parse_recipient(file.with_suffix(".pub").read_text())
-
-
-def age_key(file):
-    output_of("age-keygen", "-o", file)
-    return output_of("age-keygen", "-y", file).strip()
 
 
 @pytest.mark.parametrize("make", [age_key, ssh_key])

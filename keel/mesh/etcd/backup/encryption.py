@@ -12,13 +12,15 @@ import base64
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from keel import text_input
 from keel.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
-from keel.mesh.etcd.backup.copy_formats import FIRST_LINES
+from keel.mesh.etcd.backup import key_text
+from keel.mesh.etcd.backup.copy_formats import FIRST_LINES, SEALED_MAGIC
 from keel.mesh.membership.key_pairs import KEY_BYTES, wg_pair
-from keel.mesh.node import store
+from keel.mesh.node import spec_file, store
 from keel.ports import Host
 from keel.spec.recipient import Format, format_for
 from keel.types import Secret, WgKey
@@ -26,8 +28,7 @@ from keel.types import Secret, WgKey
 MAX_KEY_BYTES = 64 << 10
 AGE_SECONDS = 3600.0  # enough for etcd's largest database on a slow disk
 NOT_FOUND = 127
-_AGE_KEY = re.compile(r"^AGE-SECRET-KEY-", re.MULTILINE)
-_SSH_KEY = re.compile(r"^-----BEGIN .*PRIVATE KEY-----.*", re.MULTILINE | re.DOTALL)
+MAX_SHOWN_RECIPIENT = 80
 
 
 def encrypt(host: Host, file: Path, recipient: str, to: Path) -> None:
@@ -53,8 +54,11 @@ def new_age_identity(host: Host) -> Secret:
 def age_public_key(host: Host, key: Path) -> str | None:
     """Compute the public key of an age key. Returns None if the file has no valid private key."""
     try:
-        public = _run(host, ("age-keygen", "-y"), stdin=_read_key(key).encode()).split()
-    except (BadValue, ProcFailed):
+        identities = key_text.age_identities(_read_text(key))
+        if identities is None:
+            return None
+        public = _run(host, ("age-keygen", "-y"), stdin=identities.reveal()).split()
+    except (text_input.UnreadableFile, ProcFailed):
         return None
     return public[0].decode() if len(public) == 1 else None
 
@@ -73,17 +77,45 @@ def decrypt_secret(host: Host, file: Path, key: Path) -> Secret:
         f" removes that of an SSH key, and `age --decrypt -o COPY {_quote(key)}`"
         " that of an age key",
     )
-    identity = _age_identity(file, key, _read_key(key), needs_terminal)
+    identity = _age_identity(host, file, key, _read_key(host, file, key), needs_terminal)
     argv = ("age", "--decrypt", "--identity=-", "--", str(file))
     try:
         return Secret(_run(host, argv, stdin=identity))
     except ProcFailed as error:
-        raise _why_not_decrypted(error, file, key, needs_terminal) from None
+        raise _why_not_decrypted(host, error, file, key, needs_terminal) from None
 
 
 def is_encrypted(host: Host, file: Path) -> bool:
     """Whether the file is an encrypted copy. Raises DiskTrouble if it cannot be read."""
     return _format_of(host, file) is not None
+
+
+def which_key(host: Host, file: Path) -> str:
+    """Name the private key for an encrypted copy, as the end of a hint.
+
+    A copy does not name its recipient. So this is the key that this node would encrypt to now.
+    """
+    if _format_of(host, file) is Format.SEALED:
+        return "the key that `keel mesh etcd backup key` wrote for the backup.recipient of the copy"
+    earlier = "A copy from an earlier mesh or key needs the key of that time"
+    with suppress(KeelError):  # a user other than root cannot read the spec or keel's state
+        recipient = spec_file.load(host).backup.recipient
+        if recipient and format_for(recipient) is Format.AGE:
+            return f"the private key for backup.recipient, {_short(recipient)}. {earlier}"
+        node = store.load(host)
+        if node and (key := node.view.recovery_key):
+            return f"the mesh's recovery key, {_short(key.recipient)}. {earlier}"
+    return (
+        "the recovery key of the mesh that made the copy. If that mesh's spec had a"
+        " backup.recipient, use the private key for that recipient instead"
+    )
+
+
+def _short(recipient: str) -> str:
+    """An RSA key would fill several lines, and its beginning is the same as any other's."""
+    if len(recipient) > MAX_SHOWN_RECIPIENT:
+        return f"whose public key ends in {recipient[-20:]}"
+    return f"whose public key is {recipient}"
 
 
 def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
@@ -100,7 +132,7 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
             remedy="an unencrypted snapshot needs no key. To check the file, run"
             f" `keel mesh etcd restore {_quote(file)} --dry-run` on a member",
         )
-    text = _read_key(key)
+    text = _read_key(host, file, key)
     # The name is not hidden, because a killed command leaves secret data in this file.
     partial = to.with_name(f"{to.name}.keel-part")
     host.console.waiting("Decrypting the snapshot")
@@ -133,30 +165,37 @@ def _format_of(host: Host, file: Path) -> Format | None:
     return next((kind for line, kind in FIRST_LINES.items() if head.startswith(line)), None)
 
 
-def _read_key(key: Path) -> str:
-    """Read the key file, and drop what editors may add: a BOM, CRLF, indentation and comments."""
+def _read_text(key: Path) -> str:
+    """A title in the file may be in any encoding, because the key itself consists of ASCII."""
+    raw = text_input.read_file(key, max_bytes=MAX_KEY_BYTES)
+    return raw.decode(text_input.encoding_of(raw), errors="replace")
+
+
+def _read_key(host: Host, file: Path, key: Path) -> str:
+    """Read the key file that was given for the encrypted `file`."""
     try:
-        text = text_input.decode_text(text_input.read_file(key, max_bytes=MAX_KEY_BYTES))
+        text = _read_text(key)
     except text_input.UnreadableFile as error:
-        raise _bad_key(key, error.problem) from error
-    except ValueError as error:
-        raise _bad_key(key, "is not a text file, so it is not a key file") from error
-    lines = (line.strip() for line in text.splitlines())
-    return "".join(f"{line}\n" for line in lines if not line.startswith("#"))
+        raise _bad_key(host, file, key, error.problem) from error
+    is_binary = "\0" in text or text.startswith(SEALED_MAGIC.decode())
+    if is_binary and not (key_text.is_locked(text) or key_text.has_marker(text)):
+        raise _bad_key(host, file, key, "is not a text file, so it is not a key file")
+    return text
 
 
 def _decrypt_sealed(host: Host, file: Path, key: Path, text: str, to: Path) -> None:
-    try:
-        private = wg_pair(Secret(base64.b64decode(text.strip(), validate=True))).private
-    except (ValueError, BadValue) as error:
+    candidates = key_text.sealing_keys(text)
+    if not candidates:
         problem = f"is the wrong type of key. {file} needs a key from `keel mesh etcd backup key`"
-        raise _bad_key(key, problem) from error
-    try:
-        key_fits = host.snapshots.decrypt(file, to, private)
-    except BadSignature as error:
-        raise _damaged(file) from error
-    if not key_fits:
-        raise _other_key(file, key)
+        raise _bad_key(host, file, key, problem)
+    for candidate in candidates:
+        try:
+            if host.snapshots.decrypt(file, to, wg_pair(candidate).private):
+                return
+        except BadSignature as error:
+            raise _damaged(file) from error
+        host.files.remove(to)
+    raise _other_key(host, file, key)
 
 
 def _decrypt_age(host: Host, file: Path, key: Path, text: str, to: Path) -> None:
@@ -166,7 +205,7 @@ def _decrypt_age(host: Host, file: Path, key: Path, text: str, to: Path) -> None
         "decrypt the copy with age: run"
         f" `(umask 077; age --decrypt -i {_quote(key)} -o snapshot.db {_quote(file)})`",
     )
-    identity = _age_identity(file, key, text, needs_terminal)
+    identity = _age_identity(host, file, key, text, needs_terminal)
     try:
         _run_age(host, ("--decrypt", "--identity=-"), file, to, stdin=identity)
     except ProcFailed as error:
@@ -176,32 +215,34 @@ def _decrypt_age(host: Host, file: Path, key: Path, text: str, to: Path) -> None
                 f"age could not write the snapshot: {reason.rpartition(': ')[2]}",
                 f"check the free space with `df -h {_quote(to.parent)}`, then retry",
             ) from error
-        raise _why_not_decrypted(error, file, key, needs_terminal) from None
+        raise _why_not_decrypted(host, error, file, key, needs_terminal) from None
     host.snapshots.sync(to)
 
 
-def _age_identity(file: Path, key: Path, text: str, needs_terminal: Refused) -> bytes:
+def _age_identity(host: Host, file: Path, key: Path, text: str, needs_terminal: Refused) -> bytes:
     """Return the private key in the form that age reads."""
-    if text.encode().startswith(tuple(FIRST_LINES)) or "AGE-PLUGIN-" in text:
+    if identity := key_text.ssh_identity(text) or key_text.age_identities(text):
+        return identity.reveal()
+    if key_text.is_locked(text):
         raise needs_terminal
-    if ssh_key := _SSH_KEY.search(text):
-        return ssh_key[0].encode()
-    if not _AGE_KEY.search(text):
-        raise _bad_key(key, f"is the wrong type of key. {file} needs a private age or SSH key")
-    return text.encode()
+    if key_text.has_marker(text):
+        raise _bad_key(host, file, key, key_text.DAMAGED)
+    raise _bad_key(
+        host, file, key, f"is the wrong type of key. {file} needs a private age or SSH key"
+    )
 
 
 def _why_not_decrypted(
-    error: ProcFailed, file: Path, key: Path, needs_terminal: Refused
+    host: Host, error: ProcFailed, file: Path, key: Path, needs_terminal: Refused
 ) -> KeelError:
     """age's own reason is not passed on, because it may quote a part of the key (E1)."""
     reason = _reason(error)
     if "passphrase" in reason or "public key" in reason:
         return needs_terminal
     if "no identity matched" in reason:
-        return _other_key(file, key)
+        return _other_key(host, file, key)
     if reason.startswith('reading "-"'):
-        return _bad_key(key, "is damaged, or is a type of key that age rejects")
+        return _bad_key(host, file, key, key_text.DAMAGED)
     return _damaged(file)
 
 
@@ -230,16 +271,15 @@ def _reason(error: ProcFailed) -> str:
     return found[1] if found else error.summary()
 
 
-def _bad_key(key: Path, problem: str) -> BadValue:
-    remedy = "use --key FILE with the private key that belongs to backup.recipient"
-    return BadValue(str(key), problem, remedy=remedy)
+def _bad_key(host: Host, file: Path, key: Path, problem: str) -> BadValue:
+    return BadValue(str(key), problem, remedy=f"use --key FILE with {which_key(host, file)}")
 
 
-def _other_key(file: Path, key: Path) -> BadSignature:
+def _other_key(host: Host, file: Path, key: Path) -> BadSignature:
     return BadSignature(
         str(file),
         f"cannot be decrypted with the key in {key}",
-        remedy="use the private key for the backup.recipient that was set at the time of the copy",
+        remedy=f"use --key FILE with {which_key(host, file)}",
     )
 
 

@@ -286,7 +286,7 @@ def _decrypted(host: Host, request: Request) -> Iterator[Path]:
         raise Refused(
             "snapshot-unreadable",
             f"{file} is encrypted",
-            "add --key FILE with the private key that belongs to backup.recipient",
+            f"add --key FILE with {encryption.which_key(host, file)}",
         )
     with snapshots.locked(host, snapshots.SAVE_SECONDS):
         try:
