@@ -92,6 +92,7 @@ READERS: Mapping[str, Callable[[str], str]] = {
     **dict.fromkeys(("FILE", "DIR", "PATH"), read_path),
     "NODE|FILE": str,  # `signer` calls one of the two readers, depending on its first argument
     "KEY": str,  # keel.spec.recipient reads a public key in all of its spellings
+    "PREFIX": str,  # blanks and quotes may be a part of a key in etcd
     "ID": read_invite_id,
     "COMMAND": read_command,
 }

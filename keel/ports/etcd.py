@@ -140,6 +140,9 @@ class EtcdApi(Protocol):
     def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
         """Fail if `write_keys` would exceed one of etcd's limits. No key is changed."""
 
+    def create_keys(self, puts: Sequence[KeyValue], *, rehearse: bool = False) -> None:
+        """In one transaction, write each key that does not exist. `rehearse` only checks limits."""
+
     def grant_lease(self, lease: int, seconds: int) -> None: ...
 
     def had_leader(self, *, timeout_seconds: float = ...) -> bool:

@@ -32,6 +32,7 @@ from cryptography import x509
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.backup.raft_log import read
+from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.bundle import parse_bundle
@@ -740,10 +741,22 @@ class FakeGateway:
         if sum(len(one.key) + len(one.value) for one in puts) > REQUEST_BYTES:
             raise EtcdError(GrpcCode.INVALID, "etcdserver: request is too large")
 
+    def create_keys(self, puts: Sequence[KeyValue], *, rehearse: bool = False) -> None:
+        if rehearse:
+            self.rehearse_write(puts, ())
+        else:
+            self._write(puts, (), only_missing=True)
+
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
+        self._write(puts, deletes, only_missing=False)
+
+    def _write(
+        self, puts: Sequence[KeyValue], deletes: Sequence[bytes], *, only_missing: bool
+    ) -> None:
         what = f"{len(puts)} keys, without {len(deletes)}"
         with self._change("txn", what) as process:
             cluster = process.cluster
+            puts = [one for one in puts if not (only_missing and one.key in cluster.data)]
             if any(one.lease and one.lease not in cluster.leases for one in puts):
                 raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: requested lease not found")
             for one in puts:
@@ -852,7 +865,8 @@ def _database(cluster: Cluster) -> bytes:
     leased = {key.hex(): lease for key, lease in cluster.leased.items()}
     every = {"revision": cluster.revision, "data": held, "leased": leased}
     raw = json.dumps({**every, "leases": list(cluster.leases.items())}).encode()
-    return boltdb.database(cluster.data, cluster.leased, cluster.leases, raw)
+    bumped = cluster.revision > REVISION_BUMP
+    return boltdb.database(cluster.data, cluster.leased, cluster.leases, raw, bumped=bumped)
 
 
 def _held(file: Path) -> dict[str, Any]:

@@ -76,6 +76,7 @@ CAUSES = {
     "snapshot-copy-unencrypted": ("etcd/backup/test_copies", "a recipient is added after a copy"),
     "snapshot-failed": ("etcd/backup/test_snapshots", "the disk is almost full"),
     "snapshot-not-copied": ("etcd/backup/test_copies", "age is not installed"),
+    "snapshot-unreadable": ("etcd/backup/test_unreadable", "etcd's data has an unknown record"),
     "spec-invalid": ("warnings_node", "a value is mistyped"),
     "state-damaged": ("reconcile/test_repair_safety", "a state file is truncated"),
     "sync-failed": ("disk_full", "keel's file system is full"),

@@ -228,6 +228,14 @@ class GatewayClient:
         conditions never runs its `failure` branch."""
         self._post("kv/txn", {"failure": _operations(puts, deletes)})
 
+    def create_keys(self, puts: Sequence[KeyValue], *, rehearse: bool = False) -> None:
+        """In one transaction, write each key that does not exist. `rehearse` only checks the
+        limits, as `rehearse_write` does."""
+        operations = [_unless_present(put) for put in puts]
+        answer = self._post("kv/txn", {"failure" if rehearse else "success": operations})
+        if not rehearse and len(answer.responses) != len(puts):
+            raise Internal("etcd did not confirm every operation of a transaction")
+
     def quota(self) -> int | None:
         """Read the running etcd's database quota in bytes. Returns None if there is no quota."""
         deadline = Deadline.after(self._clock, 20.0)
@@ -369,6 +377,11 @@ def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json
         for put in puts
     ]
     return operations + [{"requestDeleteRange": {"key": key}} for key in deletes]
+
+
+def _unless_present(put: KeyValue) -> Json:
+    absent = {"key": put.key, "target": "CREATE", "result": "EQUAL", "createRevision": "0"}
+    return {"requestTxn": {"compare": [absent], "success": _operations([put], ())}}
 
 
 @contextmanager
