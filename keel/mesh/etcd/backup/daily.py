@@ -20,6 +20,7 @@ from keel.record_types import StateRecord
 from keel.spec.model import Spec
 from keel.unit_names import BACKUP_UNIT
 
+CLEARS_FAILURE = "A successful `keel mesh etcd backup now` clears this warning"
 UNREADABLE_HINT = (
     "run `keel mesh etcd backup now` to take another snapshot. If keel cannot read that snapshot"
     " either, see snapshot-unreadable in docs/trouble.md"
@@ -51,7 +52,7 @@ def snapshot_daily(state: State) -> StepResult:
         host.units.start(BACKUP_UNIT, block=False)
     if failed is not None:
         text = f"the last snapshot of etcd failed: {failed.text}. {_describe_newest(newest)}"
-        raise Refused("snapshot-failed", text, failed.remedy)
+        raise Refused("snapshot-failed", text, f"{failed.remedy}. {CLEARS_FAILURE}")
     if newest is not None:
         _refuse_unreadable(host, newest)
     copies.refuse_failing(wanted, copied)

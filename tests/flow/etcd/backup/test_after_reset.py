@@ -1,5 +1,7 @@
 """Snapshots and copies of a cluster that was reset."""
 
+import pytest
+
 from keel.mesh.etcd.backup import copies
 from keel.record_types import replace
 from tests.flow.arranged import given
@@ -11,6 +13,7 @@ from tests.flow.etcd.backup.snapshots_kit import step, taken, wants
 from tests.flow.etcd.cluster.reset_kit import reset
 from tests.flow.faults.stories_reset import die
 from tests.flow.growing import three_in_a_cluster
+from tests.flow.replace.replace_kit import until_voters
 
 world = given(three_in_a_cluster)
 
@@ -21,8 +24,8 @@ def reset_alone(world):
     reset(world, "b", "c")
 
 
-def about_copies(world):
-    return [one["code"] for one in diagnosis(world)["findings"] if one["check"] == "copies"]
+def about_copies(world, name="a"):
+    return [one["code"] for one in diagnosis(world, name)["findings"] if one["check"] == "copies"]
 
 
 def test_a_snapshot_from_after_a_reset_is_restored_and_the_restore_is_undone(world):
@@ -49,6 +52,24 @@ def test_copies_of_the_old_cluster_are_not_ok(world, tmp_path_factory):
     machine.free = free
     typed(world, "a", "mesh etcd backup now")
     assert about_copies(world) == []
+
+
+@pytest.mark.lives
+def test_copies_from_before_a_member_has_joined_the_new_cluster_are_not_ok(world, tmp_path_factory):
+    far = far_from(world, "b", tmp_path_factory.mktemp("far"))
+    spec = world.host("b").paths.spec
+    spec.write_text(f"{spec.read_text()}backup: {{copies: [{far.spec}]}}\n")
+    typed(world, "b", "mesh etcd backup now")
+    assert about_copies(world, "b") == []
+    reset_alone(world)
+    machine = world.net.nodes["b"].machine
+    free, machine.free = machine.free, 400 << 20  # too little for a snapshot
+    world.boot("b")
+    until_voters(world, "ab")
+    assert about_copies(world, "b") == ["copy-missing"]
+    machine.free = free
+    typed(world, "b", "mesh etcd backup now")
+    assert about_copies(world, "b") == []
 
 
 def test_an_earlier_release_s_record_of_a_copy_is_judged_by_the_snapshot(world, tmp_path_factory):
