@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from enum import IntEnum
 from pathlib import Path
@@ -32,7 +33,7 @@ class KeelError(Exception):
     """The base class of keel's errors. Only its subclasses are raised."""
 
     code: ClassVar[str] = "keel"
-    exit: ClassVar[Exit] = Exit.INTERNAL
+    exit: Exit = Exit.INTERNAL  # `after_change` may override the status of the class
     for_others: ClassVar[str | None] = "the request failed because of a local error"
     """The text that other nodes get instead of the summary, or None if the summary may be sent.
 
@@ -56,6 +57,21 @@ class KeelError(Exception):
 
     def __str__(self) -> str:
         return f"{self._summary} ({self.code})"
+
+
+@contextmanager
+def after_change(*, changed: bool = True) -> Iterator[None]:
+    """Enclose the steps that follow a command's first change.
+
+    The statuses REFUSED and LOCKED promise that nothing was changed. So such an error keeps its
+    code and its rule, but exits with INCOMPLETE.
+    """
+    try:
+        yield
+    except KeelError as error:
+        if changed and error.exit in (Exit.REFUSED, Exit.LOCKED):
+            error.exit = Exit.INCOMPLETE
+        raise
 
 
 class UsageError(KeelError):
