@@ -3,7 +3,7 @@
 import shlex
 
 from keel.cli.command_types import Report, argument, changes, flag, reads, report
-from keel.errors import LockHeld, Refused
+from keel.errors import Exit, LockHeld, Refused
 from keel.mesh.etcd.cluster import (
     defragmentation,
     leadership,
@@ -48,18 +48,34 @@ def env(host: Host) -> Report:
     return report("keel.env/1", text, env=variables, notes=notes)
 
 
-@changes("keel mesh etcd restart")
-def restart(host: Host) -> Report:
+@changes(
+    "keel mesh etcd restart",
+    flag("--hung", "do not check with the other voters if this member's etcd does not respond"),
+)
+def restart(host: Host, *, hung: bool = False) -> Report:
     """Restart etcd on this member, and wait until it serves again.
 
     The command first checks with the other voters, so that two voters are never down at the same
     time. It refuses the restart while another voter is down or is being restarted.
 
     If this member's etcd is down, has no leader or does not vote yet, etcd is restarted without
-    that check.
+    that check. An etcd that runs but does not respond may only be slow, and still be needed for the
+    quorum. So the command waits 30 seconds for a response, and then makes the check unless you add
+    --hung.
+
+    The exit status is 4 if etcd was restarted, but is not serving yet.
     """
     with non_member.explaining(host, "start-"), store.between_passes(host):
-        waiting = restart_flow.restart(host, store.require(host))
+        waiting = restart_flow.restart(host, store.require(host), hung=hung)
+    if waiting is restart_flow.NOT_SERVING_YET:
+        return report(
+            "keel.restart/1",
+            "Restarted etcd. This member is not serving yet.",
+            restarted=True,
+            waiting=waiting.text,
+            notes=(waiting.text, "hint: run `keel mesh status`, and follow its hints"),
+            exit=Exit.INCOMPLETE,
+        )
     if waiting is not None:
         raise restart_flow.not_now(waiting)
     return report("keel.restart/1", "Restarted etcd. This member is serving again.", restarted=True)

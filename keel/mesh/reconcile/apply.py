@@ -5,7 +5,7 @@ A change to the network comes first, then the rest of the mesh, and then etcd.
 
 from msgspec import Struct
 
-from keel.errors import Refused
+from keel.errors import Refused, after_change
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, start_guard
 from keel.mesh.etcdstate import Stage, files
@@ -110,21 +110,26 @@ def apply(host: Host) -> Done[Applied]:
     network = _change_network(host, spec)
     if isinstance(network, Incomplete):
         return Done(value=Applied(waiting=network))
-    steps = list(dict.fromkeys((*network, *_apply_mesh(host, spec))))
+    with after_change(changed=bool(network)):
+        steps = tuple(dict.fromkeys((*network, *_apply_mesh(host, spec))))
     if not spec.etcd_enabled:
-        return _done(Applied(steps=tuple(steps)))
-    with store.between_passes(host):
-        before = _etcd_plan(host, spec, node)
+        return _done(Applied(steps=steps))
+    with after_change(changed=bool(steps)), store.between_passes(host):
+        etcd = _apply_etcd(host, spec, node)
+    return _done(replace(etcd, steps=(*steps, *etcd.steps)))
+
+
+def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:
+    steps = _etcd_plan(host, spec, node).steps
+    with after_change(changed=bool(steps)):
         left = local_etcd.reconcile(host, node)
-        steps += before.steps
         if start_guard.restart_due(host):
             waiting = restart.restart(host, node)
-            if waiting is None:
-                steps.append(Step(action="restart", subject=ETCD_UNIT, why=RESTART))
-            else:
+            if waiting in (None, restart.NOT_SERVING_YET):
+                steps += (Step(action="restart", subject=ETCD_UNIT, why=RESTART),)
+            if waiting is not None:
                 left = replace(left, waiting=(*left.waiting, waiting))
-    due = start_guard.restart_due(host)
-    return _done(Applied(steps=tuple(steps), left=left, restart_due=due))
+    return Applied(steps=steps, left=left, restart_due=start_guard.restart_due(host))
 
 
 def _done(applied: Applied) -> Done[Applied]:

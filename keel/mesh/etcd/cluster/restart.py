@@ -12,11 +12,13 @@ Invariants:
 (S4) A consent expires after PERMISSION_SECONDS, counted from before the request.
 (S5) A member without a leader first waits for one, because the leader may be restarting. If no
      leader appears, the member is not part of a quorum and needs no consent. Nor does a learner.
-     An etcd that does not answer this node's own status request counts as down, and needs none.
+     Nor does an etcd that is down: its unit is not active, or it keeps refusing connections.
 (S6) etcd is never stopped for a restart if the start guard's local checks would refuse the start.
+(S7) An etcd whose status requests time out, or which rejects keel, may be serving. So it needs the
+     same consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -25,7 +27,10 @@ from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcd.local import start_guard, status as local_status
+from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import RESTART
@@ -33,7 +38,8 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node, others
 from keel.outcome import Plan, Waiting
 from keel.ports import Deadline, Host, attempts
-from keel.ports.etcd import EtcdStatus
+from keel.ports.etcd import EtcdMember
+from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 
 RESTARTING = "the restart of this node's etcd"
@@ -51,6 +57,14 @@ BACKOFF_SECONDS = 1.0
 NOT_SERVING = "that member's etcd is not serving"
 BUSY = "that member has its own etcd maintenance in progress"
 """A request may be for a restart, a defragmentation, or the reopening of connections."""
+AGAIN = "run this command again once `keel mesh etcd status` shows the other voters as healthy"
+IF_HUNG = "If etcd on this node hangs, run `keel mesh etcd restart --hung`"
+NOT_SERVING_YET = Waiting(
+    what="this node's etcd",
+    waiting_for="a leader",
+    why="etcd is not serving yet (see `journalctl -u etcd`)",
+)
+"""The only wait that follows the interruption. After any other wait, etcd was left alone."""
 
 
 class RestartRequest(Struct, frozen=True, kw_only=True):
@@ -59,17 +73,19 @@ class RestartRequest(Struct, frozen=True, kw_only=True):
     since: float  # By the monotonic clock.
 
 
-def restart(host: Host, node: Node) -> Waiting | None:
-    """Restart etcd, and wait until it serves. The caller holds the tend's lock and no other."""
+def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
+    """Restart etcd, and wait until it serves. The caller holds the tend's lock and no other.
+
+    With `hung`, an etcd that does not respond needs no consent (S7).
+    """
     if host.dry_run:
-        host.begin(preview(host, node))
+        host.begin(preview(host, node, hung=hung))
     start_guard.refuse_next_start(host)
-    return in_turn(host, node, lambda: _restart(host), what=RESTARTING)
+    return in_turn(host, node, lambda: _restart(host), what=RESTARTING, hung=hung)
 
 
 def not_now(waiting: Waiting) -> Refused:
-    remedy = "run this command again once `keel mesh etcd status` shows the other voters as healthy"
-    return Refused("restart-not-now", waiting.text, remedy)
+    return Refused("restart-not-now", waiting.text, waiting.remedy or AGAIN)
 
 
 def restart_now(host: Host) -> Waiting | None:
@@ -79,14 +95,13 @@ def restart_now(host: Host) -> Waiting | None:
 
 
 def in_turn(
-    host: Host, node: Node, act: Callable[[], None], *, what: str = MAINTENANCE
+    host: Host, node: Node, act: Callable[[], None], *, what: str = MAINTENANCE, hung: bool = False
 ) -> Waiting | None:
     """Run `act`, which interrupts etcd for a few seconds, once all other voters consent."""
-    patience = Deadline.after(host.clock, SERVES_SECONDS)
     turn = Deadline.after(host.clock, TURN_SECONDS)
     while True:
-        own = _voter_status(host, patience)
-        if own is None:  # (S5)
+        own = _own_status(host)
+        if not _needs_consent(own, hung=hung):
             return _until_served(host, act)
         since = host.clock.monotonic()
         store.save_hint(host, host.paths.restart, RestartRequest(since=since))
@@ -96,17 +111,17 @@ def in_turn(
         host.files.remove(host.paths.restart)
         slow = Waiting(what=what, waiting_for="the other voters", why="the responses came too late")
         objection = objection or slow
-        if turn.passed(host.clock):
+        if own.status is None or turn.passed(host.clock):
             return objection
         host.console.waiting(f"Waiting for {objection.waiting_for} before interrupting etcd")
-        rank = sum(member.id < own.member_id for member in own.members or ())
+        rank = sum(member.id < own.status.member_id for member in own.status.members or ())
         host.clock.sleep(POLL_SECONDS + rank * BACKOFF_SECONDS)
 
 
-def preview(host: Host, node: Node) -> Plan:
+def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
     start_guard.refuse_next_start(host)
-    own = _voter_status(host, Deadline.after(host.clock, 0.0))
-    objection = None if own is None else _ask_voters(host, node, own, RESTARTING)
+    own = local_status.ask_patiently(host, listing=True)
+    objection = _ask_voters(host, node, own, RESTARTING) if _needs_consent(own, hung=hung) else None
     if objection is not None:
         return Plan(waiting=(objection,))
     return Plan.of((True, "restart", ETCD_UNIT, "restart etcd on this node"))
@@ -121,16 +136,27 @@ def answer(request: Request) -> RestartAnswer:
     return RestartAnswer(why=None if local_status.serves(host) else NOT_SERVING)
 
 
-def _voter_status(host: Host, patience: Deadline) -> EtcdStatus | None:
-    """Return the status of this node's etcd if it is a voter with a leader (S5)."""
-    while True:
-        own = local_status.ask_local(host, listing=True).status
-        if own is None or own.learner:
-            return None
-        if own.leader or patience.passed(host.clock):
-            return own if own.leader else None
+def _own_status(host: Host) -> LocalStatus:
+    """Query this node's etcd. A voter without a leader first waits for one (S5).
+
+    That wait begins with etcd's first response, because a stall may have caused the election.
+    """
+    own = local_status.ask_patiently(host, listing=True)
+    election = Deadline.after(host.clock, SERVES_SECONDS)
+    while own.status is not None and not (own.status.leader or own.status.learner):
+        if election.passed(host.clock):
+            break
         host.console.waiting("Waiting for etcd to elect a leader")
         host.clock.sleep(POLL_SECONDS)
+        own = local_status.ask_patiently(host, listing=True)
+    return own
+
+
+def _needs_consent(own: LocalStatus, *, hung: bool) -> bool:
+    """Whether this node's etcd may be a part of the quorum (S5, S7)."""
+    if own.status is None:
+        return own.barred or (own.timed_out and not hung)
+    return bool(own.status.leader) and not own.status.learner
 
 
 def _restart(host: Host) -> None:
@@ -150,8 +176,7 @@ def _until_served(host: Host, act: Callable[[], None]) -> Waiting | None:
             host.files.remove(host.paths.restart)
             return None
         host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
-    why = "etcd is not serving yet (see `journalctl -u etcd`)"
-    return Waiting(what="this node's etcd", waiting_for="a leader", why=why)
+    return NOT_SERVING_YET
 
 
 def _serves(host: Host) -> bool:
@@ -164,12 +189,32 @@ def _serves(host: Host) -> bool:
     return own is not None and bool(own.leader) and (own.learner or own.members is not None)
 
 
-def _ask_voters(host: Host, node: Node, own: EtcdStatus, what: str) -> Waiting | None:
+def _ask_voters(host: Host, node: Node, own: LocalStatus, what: str) -> Waiting | None:
+    """Return the reason why etcd must not be interrupted now, or None."""
+    if own.barred:
+        why = "etcd rejects keel because authentication is enabled"
+        remedy = f"run {DISABLE_USERS}, then run this command again"
+        return Waiting(what=what, waiting_for="the operator", why=why, remedy=remedy)
+    if own.status is not None:
+        return _first_objection(host, node, own.status.members, what)
+    serving = member_list.endpoints(health_probe.probe_capable(State(host, node)))
+    listed = member_list.best_known(host, None, serving)
+    members = listed.members if listed.source is member_list.Source.ETCD else None
+    objection = _first_objection(host, node, members, what)
+    if objection is None:
+        return None
+    why = f"{objection.why}, and this node's etcd runs but does not respond"
+    return replace(objection, why=why, remedy=f"{AGAIN}. {IF_HUNG}")
+
+
+def _first_objection(
+    host: Host, node: Node, members: Sequence[EtcdMember] | None, what: str
+) -> Waiting | None:
     """Return the objection of the first voter that does not consent."""
-    if own.members is None:
+    if members is None:
         why = "etcd did not list its voters in time"
         return Waiting(what=what, waiting_for="the other voters", why=why)
-    voters = {m.address: m.name for m in own.members if not m.learner and m.id != own.member_id}
+    voters = {m.address: m.name for m in members if not m.learner and m.address != node.address}
     peers = [peer for peer in others(node) if peer.address in voters]
     asked = {peer: Ask() for peer in peers if peer.speaks(RESTART)}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)

@@ -6,29 +6,34 @@ from msgspec import Struct
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd import ids as etcd_ids
-from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
+from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.node import self_record, spec_file, store
-from keel.ports import Host
+from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdStatus
 from keel.types import LOCALHOST, EtcdMemberId
+from keel.unit_names import ETCD_UNIT
 
 STATUS_SECONDS = 5.0
 LIST_SECONDS = 6.0
 """Reading the member list takes two more round trips, and fails on a member without a quorum."""
+SILENCE_SECONDS = 30.0
+"""How long a running etcd may fail to respond. A stalled disk or a busy machine can cause that."""
 
 
 class LocalStatus(Struct, frozen=True, kw_only=True):
     """The result of a query to this node's etcd.
 
     `status` is None if etcd does not respond, or if it rejects keel. `barred` means that etcd
-    rejects keel because authentication is enabled.
+    rejects keel because authentication is enabled. `timed_out` means that etcd neither responded
+    nor refused the connection. In both cases etcd may be serving.
     """
 
     status: EtcdStatus | None = None
     barred: bool = False
+    timed_out: bool = False
 
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
@@ -41,7 +46,25 @@ def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
             return LocalStatus(status=etcd.look(timeout_seconds=LIST_SECONDS))
         return LocalStatus(status=etcd.status(timeout_seconds=STATUS_SECONDS))
     except EtcdError as error:
-        return LocalStatus(barred=cause_of(error) is Cause.BARRED)
+        timed_out = error.grpc_code == GrpcCode.DEADLINE
+        return LocalStatus(barred=cause_of(error) is Cause.BARRED, timed_out=timed_out)
+
+
+def ask_patiently(host: Host, *, listing: bool = False) -> LocalStatus:
+    """Query this node's etcd before a step that would harm an etcd that is serving.
+
+    One failed request proves nothing, so the request is repeated while the unit is active. The unit
+    becomes active when etcd begins to serve. In any other state etcd is down, even if the request
+    has timed out.
+    """
+    for _ in attempts(host.clock, SILENCE_SECONDS, pause=1.0):
+        local = ask_local(host, listing=listing)
+        if local.status is not None or local.barred:
+            break
+        if host.units.state(ETCD_UNIT).active != "active":
+            return LocalStatus()
+        host.console.waiting("Waiting for this node's etcd to respond")
+    return local
 
 
 def status(host: Host) -> EtcdStatus | None:
@@ -71,14 +94,16 @@ def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
     return named - {NAMELESS} | data_hash.find_differing(host)
 
 
-def serves(host: Host) -> bool:
-    """Whether etcd has a leader and is not corrupt."""
+def serves(host: Host, *, patiently: bool = False) -> bool:
+    """Whether etcd has a leader and is not corrupt. See `ask_patiently` for the option."""
+    if patiently and ask_patiently(host).status is None:
+        return False
     local = health(host)
     return local is not None and bool(local.leader)
 
 
-def sees_leader(host: Host) -> bool:
-    local = status(host)
+def sees_leader(host: Host, *, patiently: bool = False) -> bool:
+    local = ask_patiently(host).status if patiently else status(host)
     return local is not None and local.leader != 0
 
 
