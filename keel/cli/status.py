@@ -24,6 +24,7 @@ from keel.errors import Exit, UsageError
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import status as status_flow
 from keel.mesh.monitoring.status_document import ClusterStatus, Status, summarize, to_json
+from keel.mesh.monitoring.verdict import Health
 from keel.mesh.node import self_record, spec_file
 from keel.ports import Host
 from keel.record_types import replace
@@ -35,7 +36,7 @@ WATCH_SECONDS = 5.0
     "keel mesh status --check",
     flag("--long", "also show addresses, IDs, endpoints, clocks and etcd's list of members"),
     either(
-        flag("--check", "exit with status 1 if there is any warning"),
+        flag("--check", "exit with status 1 if there is any warning, or the verdict is critical"),
         flag("--watch", f"refresh the status every {WATCH_SECONDS:g} seconds, until Ctrl-C"),
     ),
     argument("--html", "FILE", "also write the status to FILE as a web page", type=absolute),
@@ -64,7 +65,9 @@ def status(
     if watch:
         return _watch(host, long=long)
     found = collect_status(host)
-    exit = Exit.DIFFERS if check and found.warnings else Exit.DONE
+    # A node without etcd has no warning of its own when the cluster has lost its leader.
+    has_fault = bool(found.warnings) or found.verdict.health is Health.CRITICAL
+    exit = Exit.DIFFERS if check and has_fault else Exit.DONE
     result = lines_report(status_lines(found, long=long), to_json(found), exit=exit)
     if html is None:
         return result

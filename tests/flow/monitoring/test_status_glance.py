@@ -88,7 +88,7 @@ def test_a_node_without_etcd_reports_only_what_the_voters_say(world):
     world.net.nodes["b"].units.stop("etcd.service")
     world.etcd.settle()
     assert lines(world, "d")[0] == "Critical. 4 of 4 members up. This node sees no etcd leader."
-    assert typed(world, "d", "mesh status --check")[0] == 0  # There is still no warning.
+    assert typed(world, "d", "mesh status --check")[0] == 1  # There is still no warning.
     for name in "abc":
         world.net.cut("d", name)
     assert lines(world, "d")[0].endswith("1 of 4 members up. The state of etcd is unknown.")
