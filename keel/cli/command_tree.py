@@ -140,6 +140,7 @@ MESH = GroupWithHeadings(
         _entry("adopt", "adopt.adopt", "run keel beside an existing WireGuard interface"),
         _entry("leave", "mesh.leave", "remove this node from the mesh"),
         _entry("remove", "remove.remove", "remove another member from the mesh and from etcd"),
+        _entry("unblock", "trust.unblock", "reconnect to a member that `remove` has only blocked"),
         _entry("replace", "replace.replace", "replace dead members with new machines"),
         _entry(
             "recovery-key",

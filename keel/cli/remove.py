@@ -1,17 +1,19 @@
 """The command `keel mesh remove`."""
 
+import sys
+from functools import partial
 from pathlib import Path
 
-from keel.cli import render
+from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
-from keel.errors import Exit
+from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.recovery import key as recovery_key
-from keel.outcome import Incomplete
+from keel.outcome import Incomplete, Plan
 from keel.ports import Host
 
 CONSENTS = (
@@ -67,8 +69,9 @@ def remove(
     members. NODE counts as one of the members.
 
     In all other cases the command only blocks NODE, and exits with status 6. A block disconnects
-    this node from NODE, but NODE stays in the mesh. `keel mesh trust add --help` explains how to
-    lift a block.
+    this node from NODE, but NODE stays in the mesh. On a terminal, the command asks first, unless
+    you add --confirm NODE. If NODE or this node leads etcd, the leadership is first transferred to
+    a voter that both reach. `keel mesh unblock NODE` lifts a block.
 
     The command refuses if etcd would lose its quorum, the majority that it needs to work. It also
     protects the signer, the member that issues etcd's certificates. If NODE is the signer, first
@@ -90,8 +93,16 @@ def remove(
         node = store.require(host)
         recovery = recovery_key.unlock(host, node, key).signing
         recovery_key.refuse_older_members(host, node, store.others(node))
+    ask = partial(_confirm_block, host) if sys.stdin.isatty() else None
     outcome = remove_flow.remove(
-        host, spec, member, mode, typed=confirm, consent=consent, recovery=recovery
+        host,
+        spec,
+        member,
+        mode,
+        typed=confirm,
+        consent=consent,
+        recovery=recovery,
+        confirm_block=ask,
     )
     if isinstance(outcome, Incomplete):
         return report_pending(outcome)
@@ -112,6 +123,33 @@ def remove(
         not_yet=render.waiting_rows(removed.enforced.waiting),
         notes=removal_notes(removed),
         exit=exit_status(removed),
+    )
+
+
+def _confirm_block(host: Host, view: removal_policy.RemovalView, plan: Plan) -> None:
+    name = view.name
+    lines = [
+        f"This node has no right to remove {name}, and can only block {name}. The command will:",
+        render.plan_list(plan),
+        f"{name} stays in the mesh, but this node and {name} can no longer reach each other.",
+    ]
+    if view.listed:
+        lines.append(f"While {name} leads etcd, an etcd on this node does not serve.")
+    lines.append(f"`keel mesh unblock {name}` lifts the block.")
+    host.console.say("\n".join(lines))
+    if prompt.agrees(f"Block {name} on this node?"):
+        return
+    if view.has_recovery_key:
+        removal = f"run `keel mesh remove {name} --key FILE`, where FILE is the recovery key"
+    elif view.admitter:
+        removal = f"run `keel mesh remove {name}` on {view.admitter}"
+    else:
+        removal = f"run `keel mesh remove --vote {name}` on more than half of the members"
+    raise Refused(
+        "block-not-confirmed",
+        f"the block of {name} was not confirmed, so nothing was changed",
+        f"to remove {name} from the mesh, {removal}. To block {name} on this node, run"
+        f" `keel mesh remove {name} --confirm {name}`",
     )
 
 
@@ -169,6 +207,7 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
         lines.append(f"{name} is removed from the mesh as soon as the votes reach a majority")
     else:
         lines.append(f"{name} is still a member, because this node has no right to remove it")
+        lines.append(f"`keel mesh unblock {name}` lifts the block")
     return (*lines, f"hint: {_for_all(removed)}")
 
 

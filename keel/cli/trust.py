@@ -1,4 +1,4 @@
-"""The commands `keel mesh trust list|add|drop`."""
+"""The commands `keel mesh trust list|add|drop` and `keel mesh unblock`."""
 
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, reads, report
@@ -63,3 +63,22 @@ def trust_drop(host: Host, *, member: str) -> Report:
     else:
         text = f"Nothing to do: {name} is not a trust root of this node."
     return report("keel.trust-change/1", text, member=name)
+
+
+@changes(
+    "keel mesh unblock web-3",
+    argument("member", "NODE", "the name, address or key of the member to unblock"),
+)
+def unblock(host: Host, *, member: str) -> Report:
+    """Connect this node again to a member that `keel mesh remove` has blocked.
+
+    The command grants no trust: NODE is a trust root afterwards only if it was one before the
+    block. A vote to remove NODE still counts.
+    """
+    done = trust.unblock(host, member)
+    name = done.value.display
+    if done.changed:
+        text = f"Unblocked {name}."
+    else:
+        text = f"Nothing to do: this node does not block {name}."
+    return report("keel.unblock/1", text, member=name, changed=bool(done.changed))

@@ -116,12 +116,14 @@ def is_done(view: RemovalView, means: Means) -> bool:
     return view.blocked and (means is Means.BLOCK or view.voted)
 
 
-def plan(view: RemovalView, means: Means) -> Plan:
+def plan(view: RemovalView, means: Means, next_leader: str = "") -> Plan:
     name = view.name
     is_peer = not view.blocked
+    transfer = f"transfer the leadership of etcd to {next_leader}"
     start_timer = f"start a timer that reconnects {name} after {WINDOW_SECONDS:.0f} s"
     confirm = "stop that timer once most other members still respond, or once you confirm"
     return Plan.of(
+        (bool(next_leader), "move-leader", next_leader, transfer),
         (is_peer, "arm-window", name, start_timer),
         (is_peer, "drop-peer", name, f"disconnect this node from {name}"),
         (is_peer, "confirm", name, confirm),

@@ -2,7 +2,8 @@
 
 keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, in this order:
 
-1. Check that etcd keeps its quorum (keel.mesh.etcd.cluster.member_removal).
+1. Check that etcd keeps its quorum (keel.mesh.etcd.cluster.member_removal). Before a block or a
+   vote, transfer the leadership to a voter that both members still reach afterwards.
 2. Drop the member's WireGuard peer, as a pending change.
 3. Once that change is confirmed, sign the removal or the vote, or store the block.
 4. Send the record to the other members.
@@ -21,15 +22,15 @@ Invariants:
 """
 
 import contextlib
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel.errors import KeelError, Refused
+from keel.errors import KeelError, Refused, after_change
 from keel.mesh.channel import broadcast, exchange, rpc
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer
-from keel.mesh.etcd.cluster import member_removal
+from keel.mesh.etcd.cluster import leadership, member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
@@ -78,11 +79,13 @@ def remove(
     typed: str | None = None,
     consent: Override | None = None,
     recovery: SigningPair | None = None,
+    confirm_block: Callable[[RemovalView, Plan], None] | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
     """Remove the member that `text` names. The result is Incomplete if the operator must confirm.
 
     With Mode.LOST or a `consent`, `typed` must repeat the member's name. `recovery` is the
-    recovery key, which may remove any member.
+    recovery key, which may remove any member. `confirm_block` is called before a removal becomes a
+    mere block, unless `typed` repeats the name. It raises an error to cancel the block.
     """
     node = store.require(host)
     removed.refuse_removed(host, node)
@@ -110,15 +113,46 @@ def remove(
     commit_confirm.refuse_pending(host)
     option += "" if recovery is None else "--key FILE "
     command = f"keel mesh remove {option}{member.display}"
-    notes = member_removal.check_removal(host, node, member, consent, command=command, means=means)
+
+    def check() -> tuple[tuple[str, ...], Member | None]:
+        """Return the warnings, and the voter that is to take over the leadership."""
+        notes = member_removal.check_removal(
+            host, node, member, consent, command=command, means=means
+        )
+        if means is Means.REMOVAL or view.blocked:
+            return notes, None
+        return notes, leadership.successor_for_block(host, spec, node, member)
+
+    notes, successor = check()
     for note in notes:
         host.console.say(note)
-    host.begin(removal_policy.plan(view, means))
-    if view.blocked:  # the peer is already gone, so there is no network change to confirm
+    plan = removal_policy.plan(view, means, successor.display if successor else "")
+    host.begin(plan)
+    if means is Means.BLOCK and confirm_block is not None and typed != member.display:
+        confirm_block(view, plan)
+        _, successor = check()  # The question may have waited for hours.
+    if successor is not None:
+        _transfer_leadership(host, node, successor)
+    # With that consent, the check has already removed the member from etcd.
+    with after_change(changed=consent is not None and consent.one_voter):
+        if not view.blocked:
+            return _drop_peer(host, spec, removing)
+        # The peer is already gone, so there is no network change to confirm.
         with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
         return _announce(host, spec, node, removing, records)
-    return _drop_peer(host, spec, removing)
+
+
+def _transfer_leadership(host: Host, node: Node, successor: Member) -> None:
+    """A failure does not stop the block, because a stolen leader could refuse the transfer."""
+    name = successor.display
+    host.console.waiting(f"Transferring the leadership of etcd to {name}")
+    try:
+        leadership.move(host, node, name)
+    except KeelError as error:
+        host.console.say(f"warning: cannot transfer the leadership to {name}: {error.summary()}")
+    else:
+        host.console.say(f"Transferred the leadership of etcd to {name}.")
 
 
 def _signer_notice(view: RemovalView) -> str:
@@ -215,6 +249,7 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     return store.sign(host, node, record_builder.new_vote, subject)
 
 
+@after_change()
 def _announce(
     host: Host, spec: Spec, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
 ) -> Done[Removed]:

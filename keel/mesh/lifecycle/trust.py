@@ -1,4 +1,4 @@
-"""`keel mesh trust`: lists, adds and drops this node's trust roots.
+"""`keel mesh trust`: lists, adds and drops this node's trust roots. Also `keel mesh unblock`.
 
 keel.mesh.membership.trust_store says what a trust root may do.
 """
@@ -64,3 +64,17 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         units.kick_sync(host)  # the sync adds the member's WireGuard peer again
     what = "trusted" if add else "no longer trusted"
     return Done(value=member, changed=(f"member/{member.display} {what}",))
+
+
+def unblock(host: Host, name: str) -> Done[Member]:
+    """Lift this node's block of a member. The trust roots stay as they are."""
+    with commit_confirm.changing(host) as node:
+        removed.refuse_removed(host, node)
+        member = members.find(node.view, name)
+        lifts = trust.is_blocked(node.trust, member.key)
+        host.begin((lifts, "lift-block", member.display, f"unblock {member.display} on this node"))
+        if not lifts:
+            return Done(value=member)
+        store.save_trust(host, trust.without_block(node.trust, member.key))
+    units.kick_sync(host)  # the sync adds the member's WireGuard peer again
+    return Done(value=member, changed=(f"member/{member.display} unblocked",))

@@ -59,7 +59,10 @@ def with_block(store: TrustStore, key: SigningKey, *, why: str, now: datetime) -
     return replace(store, blocks=(*store.blocks, Block(key=key, since=now, why=why)))
 
 
+def without_block(store: TrustStore, key: SigningKey) -> TrustStore:
+    return replace(store, blocks=tuple(block for block in store.blocks if block.key != key))
+
+
 def without(store: TrustStore, key: SigningKey) -> TrustStore:
     roots = tuple(root for root in store.roots if root.key != key)
-    blocks = tuple(block for block in store.blocks if block.key != key)
-    return replace(store, roots=roots, blocks=blocks)
+    return replace(without_block(store, key), roots=roots)

@@ -237,7 +237,5 @@ def _remedy_for_block(mesh: MeshReport, blocked: Member) -> str:
         removal = f"run {by_votes}"
     else:
         removal = "invite more members, and then vote. Too few members are left for a majority"
-    return (
-        f"to remove {name} from the mesh, {removal}. To unblock {name} and make it a trust root,"
-        f" run `keel mesh trust add --root {name}`"
-    )
+    unblock = f"To unblock {name}, run `keel mesh unblock {name}`"
+    return f"to remove {name} from the mesh, {removal}. {unblock}"

@@ -1,12 +1,19 @@
-"""`keel mesh etcd leader NAME`: transfers the leadership to another voter, without an election."""
+"""`keel mesh etcd leader NAME`: transfers the leadership to another voter, without an election.
+
+`keel mesh remove` uses the same transfer before it blocks a voter.
+"""
 
 from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import find
+from keel.mesh.membership.members import Member, find
 from keel.mesh.node.store import Node
+from keel.mesh.reach import path_status
+from keel.mesh.reach.tolerance import LinkKind
 from keel.ports import Host, attempts
+from keel.spec.model import Spec
 
 
 def move(host: Host, node: Node, name: str) -> bool:
@@ -39,3 +46,31 @@ def move(host: Host, node: Node, name: str) -> bool:
             if leader.status().leader == target.id:
                 return True
     raise DeadlinePassed("the transfer of the leadership", name)
+
+
+def successor_for_block(host: Host, spec: Spec, node: Node, blocked: Member) -> Member | None:
+    """Return the voter that should lead before this node blocks a member.
+
+    A member of etcd serves only while it reaches the leader. So if one of the two members leads,
+    the block stops the other one. The result is None if neither leads, or if no other voter stays
+    reachable for both.
+    """
+    own = local_status.status(host)
+    if own is None or not own.leader:
+        return None
+    answers = probe_capable(State(host, node))
+    serving = {m: a.etcd for m, a in answers.items() if a.etcd is not None and a.etcd.leader}
+    theirs = next((etcd for member, etcd in serving.items() if member.key == blocked.key), None)
+    if theirs is None or own.leader not in (own.member_id, theirs.member_id):
+        return None
+    device = host.wireguard.show(spec.network.wireguard.interface)
+    paths = path_status.topology(host, node, device, path_status.ask(host, node, serving), ())
+    pair = (node.key, blocked.key)
+
+    def stays_reachable(voter: Member) -> bool:
+        links = [paths.link(key, voter.key) for key in pair]
+        # The block also ends a path on which one of the two members is the other one's relay.
+        return all(link.kind is not LinkKind.NONE and link.relay not in pair for link in links)
+
+    voters = (m for m, etcd in serving.items() if not etcd.learner and m.key != blocked.key)
+    return min(filter(stays_reachable, voters), key=lambda voter: voter.display, default=None)
