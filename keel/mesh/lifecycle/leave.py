@@ -11,14 +11,17 @@ Invariants:
      signs no second removal.
 (L3) Keys, state and etcd's data are moved aside, not deleted.
 (L4) The only possible relay of two members does not leave, unless the operator accepts that too.
+(L5) Open alerts are resolved. If a channel misses that, alerts.json stays in place for the next
+     membership.
 """
 
+from collections.abc import Callable
 from itertools import combinations
 from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import Refused
+from keel.errors import Refused, after_change
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import Override
@@ -26,13 +29,16 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.node import hosts_file, store, units
+from keel.mesh.node import hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host
 from keel.spec.model import Spec
+
+ResolveAlerts = Callable[[Host, Spec], bool]
+"""Resolves this node's alerts, and returns whether every channel was notified."""
 
 
 class Left(Struct, frozen=True, kw_only=True):
@@ -44,16 +50,25 @@ class Left(Struct, frozen=True, kw_only=True):
 
 
 def leave(
-    host: Host, spec: Spec, *, typed: str | None = None, consent: Override | None = None
+    host: Host,
+    spec: Spec,
+    *,
+    typed: str | None = None,
+    consent: Override | None = None,
+    resolve_alerts: ResolveAlerts | None = None,
 ) -> Done[Left]:
-    """Leave the mesh. With a `consent`, `typed` must be this node's name."""
+    """Leave the mesh. With a `consent`, `typed` must be this node's name.
+
+    `resolve_alerts` is called once the removal is sent, while this node still has its state.
+    """
     with joiner.locked(host):
         node = check_may_leave(host)
-        _check_quorum(host, node, typed, consent)
         _check_relayed_pairs(host, node, typed, consent)
+        _check_quorum(host, node, typed, consent)  # last, because it may change etcd's list
         host.begin(_plan(host, spec, node))
-        with store.between_passes(host):
-            return _leave(host, spec)
+        left_etcd = consent is not None and consent.one_voter
+        with after_change(changed=left_etcd), store.between_passes(host):
+            return _leave(host, spec, resolve_alerts)
 
 
 def _plan(host: Host, spec: Spec, node: Node) -> Plan:
@@ -75,12 +90,20 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
     )
 
 
-def _leave(host: Host, spec: Spec) -> Done[Left]:
+def _leave(host: Host, spec: Spec, resolve_alerts: ResolveAlerts | None) -> Done[Left]:
     with commit_confirm.changing(host) as before:
         others = _members_to_notify(before)
         node, removal = store.sign(host, before, record_builder.new_removal, before.key)
-    told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
-    member_removal.leave_last_of_two(host, before)
+    with after_change():
+        told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
+        member_removal.leave_last_of_two(host, before)
+        keep_alerts = resolve_alerts is not None and not resolve_alerts(host, spec)
+        _take_down(host, spec, node, keep_alerts=keep_alerts)
+    left = Left(told=told, not_told=not_told, root=_find_root_keys(host, node))
+    return Done(value=left, changed=(f"member/{node.address} left",))
+
+
+def _take_down(host: Host, spec: Spec, node: Node, *, keep_alerts: bool) -> None:
     with store.locked(host):
         if _is_in_cluster(host):  # etcd must stop while its network is still up (L2)
             host.overlay.stop()
@@ -94,10 +117,8 @@ def _leave(host: Host, spec: Spec) -> Done[Left]:
         hosts_file.clear(host)
         host.files.remove(host.paths.textfile)
         host.files.remove(host.paths.spec_cache)
-        _move_aside(host, node)
+        _move_aside(host, node, keep_alerts=keep_alerts)
         host.installation.clear()
-    left = Left(told=told, not_told=not_told, root=_find_root_keys(host, node))
-    return Done(value=left, changed=(f"member/{node.address} left",))
 
 
 def check_may_leave(host: Host) -> Node:
@@ -166,14 +187,18 @@ def _is_in_cluster(host: Host) -> bool:
     return host.files.exists(host.paths.etcd_cluster)
 
 
-def _move_aside(host: Host, node: Node) -> None:
+def _move_aside(host: Host, node: Node, *, keep_alerts: bool) -> None:
     """Move the mesh's state last, because a second run needs it to finish the leave (L2)."""
     stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
     target = host.paths.left / f"{node.mesh}-{stamp}"
     host.files.make_dir(target)
+    alerts = set_aside.readable(host, host.paths.alerts) if keep_alerts else None
     for source in (host.paths.etcd, host.paths.mesh):
         if host.files.exists(source):
             host.files.rename(source, target / source.name)
+    if alerts is not None:  # (L5)
+        host.files.make_dir(host.paths.alerts.parent)
+        host.files.write(host.paths.alerts, alerts)
 
 
 def _find_root_keys(host: Host, node: Node) -> Path | None:

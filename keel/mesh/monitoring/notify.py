@@ -10,6 +10,8 @@ Invariants:
      alert.
 (A3) A failure to write the metrics stops no alert, because the metrics are written last.
 (A4) A status that cannot be collected resolves no alert.
+(A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
+     stays in alerts.json, and is sent after the node has joined again.
 """
 
 import hashlib
@@ -169,6 +171,36 @@ def deliver(
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
     return Done(value=tuple(accepted), changed=tuple(f"notified {label}" for label in accepted))
+
+
+def resolve_all(host: Host, spec: Spec) -> bool:
+    """Resolve every alert, and notify the channels (A5). A failure must not stop the leave.
+
+    Return False if a channel still has to be notified.
+    """
+    now = host.clock.now()
+    alerts = alert_state.Alerts()
+    try:
+        with store.locked(host):
+            alerts = load_alerts(host)
+            if not alerts.open:
+                return True
+            alerts = alert_state.update(alerts, (), now)
+            alerts = alert_state.keep_channels(alerts, channel_names(spec))
+            notices = alert_state.due(alerts, JOURNAL, now)
+            alerts = alert_state.mark_sent(alerts, JOURNAL, notices, now)
+            store.save_anyway(host, host.paths.alerts, alerts)
+        for notice in notices:
+            host.console.say(f"alert: {notice.text}")
+        if alerts.open:
+            host.console.waiting("Sending the resolution of this node's alerts")
+        problems = deliver(host, spec).missing
+    except KeelError as error:
+        host.console.say(f"Could not resolve this node's alerts: {error.summary()}")
+        return not alerts.open
+    for problem in problems:
+        host.console.say(f"Could not send the resolution of the alerts to {problem}")
+    return not problems
 
 
 def channel_names(spec: Spec) -> dict[str, str]:
