@@ -69,6 +69,9 @@ class Machine(Protocol):
     def apt_stamp(self) -> str:
         """A text that changes whenever an installed or a candidate version may have changed."""
 
+    def dpkg_is_locked(self) -> bool:
+        """Whether another process has a lock that apt needs to install a package."""
+
 
 class Random(Protocol):
     def bytes(self, size: int) -> bytes:

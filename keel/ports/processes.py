@@ -1,6 +1,7 @@
 """Running other programs."""
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 from msgspec import Struct
@@ -26,3 +27,6 @@ class Processes(Protocol):
         Raises DeadlinePassed after the timeout. With `check`, raises ProcFailed for an exit status
         other than 0.
         """
+
+    def uninterrupted(self) -> AbstractContextManager[None]:
+        """Delay Ctrl-C, SIGTERM and the loss of the terminal until the end of the block."""

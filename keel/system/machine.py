@@ -53,6 +53,7 @@ APT_INPUTS = (
     "etc/apt/preferences.d",
 )
 """The files that determine a package's installed version and the version that apt would install."""
+DPKG_LOCKS = ("var/lib/dpkg/lock-frontend", "var/lib/dpkg/lock", "var/cache/apt/archives/lock")
 
 _TUNNELS = frozenset(
     {"wireguard", "vxlan", "geneve", "gre", "gretap", "ip6gre", "ip6gretap", "ipip", "sit"}
@@ -211,6 +212,9 @@ class LinuxMachine:
         paths += sorted(paths[-1].glob("*"))  # an edit in place does not change the directory
         return " ".join(str(_changed_at(path)) for path in paths)
 
+    def dpkg_is_locked(self) -> bool:
+        return any(_is_locked(self._root / name) for name in DPKG_LOCKS)
+
     def _sync(self, file: int) -> float:
         begun = self._clock.monotonic()
         os.pwrite(file, b"\0" * SYNC_BYTES, 0)
@@ -243,6 +247,16 @@ def _proxy_assignments(lines: bytes) -> dict[str, str]:
     """Parse lines of the form NAME=VALUE. systemd quotes a value as $'VALUE'."""
     pattern = r"""(?im)^[ \t]*(?:export )?(\w+_proxy)=(?:\$?'|")?([^'"\n]*)"""
     return dict(re.findall(pattern, lines.decode("utf-8", "replace")))
+
+
+def _is_locked(path: Path) -> bool:
+    """Test a lock without taking it, which could make another apt fail."""
+    with contextlib.suppress(OSError), path.open("rb") as file:  # a missing file is not locked
+        try:
+            os.lockf(file.fileno(), os.F_TEST, 0)
+        except (PermissionError, BlockingIOError):
+            return True
+    return False
 
 
 def _changed_at(path: Path) -> int:

@@ -7,6 +7,8 @@ Invariants:
 (X3) When a program exits or times out, its whole process group is killed.
 (X4) Standard input is never logged, so callers pass secrets there. Arguments are logged, and every
      user can read them with `ps`.
+(X5) A program has its own session, so the terminal's signals reach only keel. Ctrl-C kills the
+     program by (X3), except inside `uninterrupted`.
 """
 
 import os
@@ -15,7 +17,8 @@ import shlex
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 from keel.errors import DeadlinePassed, Internal, ProcFailed
 from keel.ports import Completed
@@ -24,6 +27,7 @@ MAX_OUTPUT_BYTES = 4 << 20  # more than `ip -j` prints for a thousand links; the
 TAIL_BYTES = 2000
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127
+INTERRUPTIONS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM, signal.SIGQUIT)
 
 ENVIRONMENT = {
     "PATH": "/usr/sbin:/usr/bin:/sbin:/bin",
@@ -57,6 +61,22 @@ class Programs:
             tail = done.stderr[-TAIL_BYTES:].decode("utf-8", "replace").strip()
             raise ProcFailed(argv, done.returncode, tail)
         return done
+
+    @contextmanager
+    def uninterrupted(self) -> Iterator[None]:
+        """Note the signals, and raise them afterwards. Programs would inherit a signal mask."""
+        received: set[int] = set()
+        handlers = {
+            number: signal.signal(number, lambda arrived, _: received.add(arrived))
+            for number in INTERRUPTIONS
+        }
+        try:
+            yield
+        finally:
+            for number, handler in handlers.items():
+                signal.signal(number, handler)
+            for arrived in received:
+                signal.raise_signal(arrived)
 
 
 def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed:

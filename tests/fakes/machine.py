@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -49,6 +49,9 @@ class FakeProc:
         if check and answer.returncode != 0:
             raise ProcFailed(call.argv, answer.returncode, answer.stderr.decode())
         return answer
+
+    def uninterrupted(self) -> AbstractContextManager[None]:
+        return nullcontext()
 
     def _answer(self, call: Call) -> Completed:
         for length in range(len(call.argv), 0, -1):
@@ -253,6 +256,7 @@ class FakeMachine:
     """The version of etcd-server in apt's indexes."""
     apt_fails: bool = False
     apt_queries: int = 0
+    dpkg_locked: bool = False
     firewall: str = "table inet keel {\n}\n"
     listening: dict[int, tuple[IPv6Address, str, int]] = field(default_factory=dict)
     proxies: dict[str, dict[str, str]] = field(default_factory=dict)
@@ -332,6 +336,9 @@ class FakeMachine:
 
     def apt_stamp(self) -> str:
         return f"{self.etcd} {self.revision} {self.candidate}"
+
+    def dpkg_is_locked(self) -> bool:
+        return self.dpkg_locked
 
 
 @dataclass

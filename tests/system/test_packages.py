@@ -1,6 +1,7 @@
 """Package versions, with this machine's own dpkg and apt; nothing is installed."""
 
 import subprocess
+import sys
 
 import pytest
 
@@ -37,3 +38,18 @@ def test_a_package_has_an_installed_version_and_a_candidate():
 def test_an_unknown_package_has_no_version_and_no_candidate():
     assert MACHINE.installed_version("keel-no-such-package") == ""
     assert MACHINE.candidate_version("keel-no-such-package") == ""
+
+
+def test_the_lock_of_dpkg_is_seen_while_another_process_holds_it(tmp_path):
+    machine = LinuxMachine(Programs(), SystemClock(), root=tmp_path)
+    assert not machine.dpkg_is_locked()
+    lock = tmp_path / "var/lib/dpkg/lock-frontend"
+    lock.parent.mkdir(parents=True)
+    code = f"import fcntl; f = open('{lock}', 'w'); fcntl.lockf(f, fcntl.LOCK_EX); print(); input()"
+    argv = [sys.executable, "-u", "-c", code]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout is not None
+        holder.stdout.readline()
+        assert machine.dpkg_is_locked()
+        holder.communicate(b"\n")
+    assert not machine.dpkg_is_locked()

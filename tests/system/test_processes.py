@@ -1,6 +1,9 @@
 """keel.system.processes, on real programs."""
 
 import os
+import signal
+import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -110,3 +113,17 @@ def _runs(pid):
             return False
         time.sleep(0.01)
     return True
+
+
+@pytest.mark.parametrize("interruption", [signal.SIGINT, signal.SIGHUP, signal.SIGTERM])
+def test_a_signal_takes_effect_after_an_uninterrupted_program(tmp_path, interruption):
+    script = f"kill -{interruption.value} $PPID; sleep 0.2; touch {tmp_path}/finished"
+    code = f"""
+import signal
+from keel.system.processes import Programs
+signal.signal({interruption.value}, signal.SIG_DFL)  # The test's own parent may ignore the signal.
+with Programs().uninterrupted():
+    Programs().run({_shell(script)})
+"""
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == -interruption
+    assert (tmp_path / "finished").exists()

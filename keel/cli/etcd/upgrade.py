@@ -7,7 +7,7 @@ from pathlib import Path
 from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
 from keel.errors import Exit, Refused
-from keel.mesh.etcd.cluster import non_member, upgrade as upgrade_flow
+from keel.mesh.etcd.cluster import etcd_install, non_member, upgrade as upgrade_flow
 from keel.mesh.etcd.cluster.version_policy import version_text
 from keel.mesh.node import store
 from keel.outcome import Plan, Waiting
@@ -36,6 +36,9 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     The command takes a snapshot, installs the packages with apt, and restarts etcd once the other
     voters agree. It refuses a version that cannot run beside the other members' versions.
 
+    The command waits up to ten minutes for another apt or dpkg. Ctrl-C takes effect only after dpkg
+    has finished. After any interruption, run the command again.
+
     The exit status is 4 if the packages are installed, but the new etcd is not serving yet. In that
     case, run the command again.
     """
@@ -46,6 +49,8 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
         if name.endswith(".deb") and not os.path.isfile(name):
             remedy = "check the path. docs/upgrade.md says where to download the packages"
             raise Refused("upgrade-no-file", f"cannot find the package file {name}", remedy)
+    if not dry_run:  # The other program may change the versions.
+        etcd_install.wait_for_lock(host)
     with non_member.explaining(host, "upgrade-no-member", "space-no-leader"):
         survey = upgrade_flow.survey_versions(host, node, wanted)
     notes: tuple[str, ...] = () if survey.is_due or packages else (NO_UPDATE,)
@@ -60,7 +65,7 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
             runs=None,
             runs_package=None,
             waiting=result.text,
-            notes=(f"hint: {RESUME}",),
+            notes=(f"hint: {result.remedy or RESUME}",),
             exit=Exit.INCOMPLETE,
         )
     if survey.is_due:

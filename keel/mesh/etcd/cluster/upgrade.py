@@ -5,27 +5,27 @@ update changes nothing else.
 
 Invariants:
 (U1) An upgrade begins only if every member of etcd is a healthy voter.
-(U2) Debian's package never restarts etcd: apt runs with systemctl in offline mode. keel restarts
+(U2) Debian's package never restarts etcd (keel.mesh.etcd.cluster.etcd_install). keel restarts
      etcd afterwards, with the other voters' consent (keel.mesh.etcd.cluster.restart).
 (U3) The leader is upgraded last. It transfers the leadership first, which avoids an election.
 (U4) A version is installed only if it can run beside the version of every member. A newer series is
      installed only if this member's database marks no member as a learner.
 (U5) The running version is recorded before apt runs. So after an interruption the command still
      knows that a restart is due.
-(U6) A package that was held is held again, even if apt fails.
+(U6) An installation that was interrupted is completed before etcd is restarted.
 """
 
-import re
 from collections.abc import Sequence
 
 from msgspec import Struct
 
-from keel.errors import Refused
+from keel.errors import Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca.health_probe import capable_others
-from keel.mesh.etcd.cluster import defragmentation, etcd_package, leadership, restart
+from keel.mesh.etcd.cluster import defragmentation, etcd_install, etcd_package, leadership, restart
 from keel.mesh.etcd.cluster.defragmentation import Database
+from keel.mesh.etcd.cluster.etcd_install import PACKAGES
 from keel.mesh.etcd.cluster.version_policy import BESIDE, version_text
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.etcdstate import Stage, files
@@ -34,18 +34,11 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.types import LOCALHOST, parse_version
 
-PACKAGES = ("etcd-server", "etcd-client")
 COUNT_LEARNERS = (
     *("grep", "--count", "--text", "--extended-regexp"),
     r'"peerURLs":\["https://[^"]*:2380"\][^}]*"isLearner":true',
 )
 """The command that counts the learners in a database file, including its free pages."""
-APT_SECONDS = 3600.0  # Long enough to download 20 MB over a bad link.
-APT = ("apt-get", "install", "--only-upgrade", "--allow-change-held-packages")
-INSTALL = (
-    *("env", "SYSTEMD_OFFLINE=1", "DEBIAN_FRONTEND=noninteractive"),
-    *(*APT, "-q", "-y", "-o", "Dpkg::Options::=--force-confold"),
-)
 
 
 class Upgrade(Struct, frozen=True, kw_only=True):
@@ -60,7 +53,7 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     installed: dict[str, str]
     own: Database
     gets: str  # The version that this member runs after the upgrade.
-    packages: tuple[str, ...]  # What apt must install. Empty if `gets` is already installed.
+    packages: tuple[str, ...]  # What apt must install. Empty if `gets` is completely installed.
     is_due: bool
     next: tuple[str, ...]  # The other members that run an older version than `gets`.
 
@@ -83,10 +76,11 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
             "run this command on a member that `keel mesh etcd status` lists as a voter",
         )
     host.console.waiting("Checking the versions of etcd in apt and on the members")
-    offered = _offered(host, packages or PACKAGES)
+    offered = etcd_install.offered(host, packages or PACKAGES)
     running, installed = _versions(host, node, members, own)
-    installs = host.machine.is_newer(offered, than=installed[own.name])
-    gets = offered if installs else installed[own.name]
+    is_newer = host.machine.is_newer(offered, than=installed[own.name])
+    gets = offered if is_newer else installed[own.name]
+    installs = is_newer or etcd_install.is_unfinished(host)  # (U6)
     behind = [name for name, version in running.items() if _is_behind(host, version, gets)]
     return Upgrade(
         members=members,
@@ -158,11 +152,11 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
         return survey.running[survey.own.name]
     daily.before_change(host)
     if survey.packages:
-        host.console.waiting(f"Installing etcd {survey.gets} with apt")
-        _install(host, survey.packages)
-    if survey.next_leader is not None:
-        leadership.move(host, node, survey.next_leader)
-    waiting = restart.restart(host, node)
+        etcd_install.install(host, survey.packages, survey.gets)
+    with after_change(changed=bool(survey.packages)):
+        if survey.next_leader is not None:
+            leadership.move(host, node, survey.next_leader)
+        waiting = restart.restart(host, node)
     etcd_package.refresh(host)
     if waiting:
         return waiting
@@ -170,6 +164,7 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
     return survey.gets
 
 
+@after_change()
 def _require_running(host: Host, package: str) -> None:
     runs = host.etcd_at(LOCALHOST).status().version
     if parse_version(runs) != parse_version(package):
@@ -178,20 +173,6 @@ def _require_running(host: Host, package: str) -> None:
             f"etcd {package} is installed, but the restarted etcd reports version {runs}",
             "run `dpkg --verify etcd-server` and `systemctl cat etcd` to see which program starts",
         )
-
-
-def _install(host: Host, packages: Sequence[str]) -> None:
-    """Install the packages without restarting etcd (U2).
-
-    A hold keeps `apt upgrade` from restarting etcd. The installation clears the hold (U6).
-    """
-    held = host.proc.run(("apt-mark", "showhold", *PACKAGES)).stdout.decode().split()
-    try:
-        host.proc.run((*INSTALL, *packages), timeout_seconds=APT_SECONDS)
-    finally:
-        if held:
-            host.proc.run(("apt-mark", "hold", *held))
-    host.units.reload_configuration()
 
 
 def refuse_series(members: Sequence[Database], gets: str) -> None:
@@ -244,10 +225,3 @@ def _refuse_learners(host: Host) -> None:
             "run `keel mesh etcd restart` on each member, one at a time. Then run"
             " `keel mesh etcd defrag`, and run this command again",
         )
-
-
-def _offered(host: Host, packages: Sequence[str]) -> str:
-    """Return the version of etcd-server that apt would install, or "" if there is none."""
-    output = host.proc.run((*APT, "-s", *packages)).stdout.decode(errors="replace")
-    match = re.search(r"^Inst etcd-server [^(]*\(([^ )]+)", output, re.MULTILINE)
-    return match[1] if match else ""

@@ -5,6 +5,8 @@ from functools import partial
 import pytest
 
 from keel.mesh.etcd.backup import snapshots
+from keel.ports import Completed
+from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.restart_kit import asks
@@ -285,7 +287,7 @@ def test_a_member_that_reports_no_revision_does_not_delay_the_leader(world):
 def test_an_upgrade_fails_if_the_old_version_still_runs(world):
     world.net.nodes["b"].proc.answers["env",] = b""  # apt leaves the old program in place
     status, text, _ = upgrade(world, "b")
-    assert status == 3
+    assert status == 4
     assert text.endswith("but the restarted etcd reports version 3.5.16")
 
 
@@ -293,3 +295,89 @@ def test_a_missing_package_file_is_refused(world, tmp_path):
     file = tmp_path / "etcd-server.deb"
     status, text, _ = upgrade(world, "b", str(file))
     assert (status, text) == (3, f"keel: error: cannot find the package file {file}")
+
+
+class Dpkg:
+    """b's dpkg, with a hold on etcd-server. An installation clears the hold."""
+
+    def __init__(self, world):
+        self.world = world
+        self.is_held = True
+        self.is_configured = True
+        self.power_fails = False
+        answers = world.net.nodes["b"].proc.answers
+        answers["env",] = self.run
+        answers["apt-mark",] = self.mark
+        answers["dpkg-query",] = self.query
+
+    def run(self, call):
+        assert not self.world.net.nodes["b"].machine.dpkg_locked
+        if "--configure" in call.argv:
+            self.is_configured = True
+            return b""
+        if not self.is_configured:
+            return Completed(returncode=100, stdout=b"", stderr=b"E: dpkg was interrupted")
+        self.is_held = False
+        install(self.world, "b", f"{NEWEST}-2", call)
+        self.is_configured = not self.power_fails
+        if self.power_fails:
+            raise Crash
+        return b""
+
+    def mark(self, call):
+        if self.power_fails and not self.is_held:
+            raise Crash
+        self.is_held |= call.argv[1] == "hold"
+        return b"etcd-server\n" if self.is_held else b""
+
+    def query(self, call):
+        return b"installed\n" if self.is_configured else b"half-configured\n"
+
+
+def test_the_next_run_completes_a_killed_dpkg_and_restores_the_hold(world):
+    dpkg = Dpkg(world)
+    dpkg.power_fails = True
+    assert world.net.nodes["b"].dies(lambda: upgrade(world, "b"))
+    dpkg.power_fails = False
+    assert upgrade(world, "b")[0] == 0
+    assert (dpkg.is_configured, dpkg.is_held, runs(world)[1]) == (True, True, NEWEST)
+    assert document(world, "b", "mesh etcd upgrade --dry-run")[1]["steps"] == []
+
+
+def test_an_upgrade_completes_the_interrupted_dpkg_of_another_program(world):
+    dpkg = Dpkg(world)
+    dpkg.is_configured = False
+    assert upgrade(world, "b")[0] == 0
+    assert (dpkg.is_configured, dpkg.is_held) == (True, True)
+
+
+def test_an_upgrade_waits_for_the_lock_of_dpkg(world):
+    Dpkg(world)
+    node = world.net.nodes["b"]
+    node.machine.dpkg_locked = True
+    world.net.clock.after(120, partial(setattr, node.machine, "dpkg_locked", False))
+    assert upgrade(world, "b")[0] == 0
+    assert any("dpkg" in line for line in node.console.waited)
+
+
+def test_an_upgrade_is_refused_if_dpkg_stays_locked(world):
+    world.net.nodes["b"].machine.dpkg_locked = True
+    status, error = document(world, "b", "mesh etcd upgrade")
+    assert (status, error.get("rule"), runs(world)[1]) == (3, "upgrade-dpkg-locked", "3.5.16")
+
+
+def test_a_refusal_after_the_installation_does_not_claim_that_nothing_was_changed(world):
+    def and_the_marker_is_lost(call):
+        world.host("b").paths.etcd_marker.unlink()
+        return install(world, "b", f"{NEWEST}-2", call)
+
+    world.net.nodes["b"].proc.answers["env",] = and_the_marker_is_lost
+    status, error = document(world, "b", "mesh etcd upgrade")
+    assert (status, error["code"]) == (4, "refused")
+
+
+def test_a_package_that_stays_half_installed_is_not_started(world):
+    world.net.nodes["b"].proc.answers["dpkg-query",] = b"half-installed\n"
+    before = starts(world)
+    status, error = document(world, "b", "mesh etcd upgrade")
+    assert (status, error.get("rule"), starts(world)) == (4, "upgrade-half-installed", before)
