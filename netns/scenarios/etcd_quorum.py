@@ -1,5 +1,8 @@
 """The cluster loses its quorum, and later one member's data is corrupted.
 
+First one voter is off, and another voter's etcd stalls. keel does not restart the stalled etcd
+unless the operator declares that it hangs.
+
 Two of four voters are switched off. keel refuses to remove them, and the scenario follows the hint.
 The cluster has its data again when both voters return. A snapshot that a survivor took without a
 quorum is restored afterwards.
@@ -7,6 +10,7 @@ quorum is restored afterwards.
 Then one member's data is changed on its disk. keel names that member, and the hint replaces it.
 """
 
+import json
 import re
 
 from netns import etcdcluster, mesh
@@ -29,7 +33,9 @@ COMMAND = re.compile("`(keel [^`]+)`")
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.wait_for_write(lab, A, "early", "kept", PATIENCE_SECONDS)
-    lab.kill(C, D)
+    lab.kill(D)
+    stalled(lab, report)
+    lab.kill(C)
     for name in (C, D):
         as_advised(lab, report, name)
     saved = lab.exec(B, ["keel", "mesh", "etcd", "reset", "--only-snapshot"]).stdout.strip()
@@ -43,6 +49,29 @@ def run(lab: Lab, report: Report) -> None:
     kept = etcdcluster.get(lab, D, "early") == "kept"
     report.expect(kept, f"{saved}, which {B} took without a quorum, restores the key")
     corrupted(lab, report)
+
+
+def stalled(lab: Lab, report: Report) -> None:
+    """b's etcd is stopped by a signal: first for 8 s, and then for good."""
+
+    def process() -> str:
+        return lab.exec(B, ["systemctl", "show", "-P", "MainPID", "etcd"]).stdout.strip()
+
+    etcdcluster.wait_for_write(lab, B, "stall", "before", PATIENCE_SECONDS)
+    before = process()
+    restart = "keel mesh etcd restart --json"
+    scripts = (
+        f"kill -STOP {before}; (sleep 8; kill -CONT {before}) & {restart}",
+        f"kill -STOP {before}; {restart}",
+    )
+    for script in scripts:
+        done = lab.exec(B, ["sh", "-c", script], check=False, timeout=4 * PATIENCE_SECONDS)
+        refusal = json.loads(done.stdout)
+        is_refused = refusal.get("rule") == "restart-not-now" and process() == before
+        report.expect(is_refused, f"`{script}` leaves etcd alone: {refusal}")
+    lab.exec(B, COMMAND.findall(refusal["remedy"])[-1].split(), timeout=4 * PATIENCE_SECONDS)
+    report.expect(process() != before, "the hint restarts the etcd that hangs")
+    etcdcluster.wait_for_write(lab, B, "stall", "after", PATIENCE_SECONDS)
 
 
 def as_advised(lab: Lab, report: Report, name: Name) -> None:
