@@ -1,7 +1,8 @@
 """Debian publishes a security revision of etcd: the same upstream version in a newer package.
 
 Status reports the update, and its hint installs the update on one member at a time. On one member
-the package is held. On another, the first attempt is killed between apt and the restart.
+the package is held, and dpkg is interrupted in several ways. On another, the first attempt is
+killed between apt and the restart.
 """
 
 import json
@@ -31,6 +32,10 @@ REPOSITORY = "/srv/security"
 UPGRADE = "keel mesh etcd upgrade"
 KILL_HOOK = "/etc/apt/apt.conf.d/99kill-keel"
 KILL_KEEL = """DPkg::Post-Invoke { "kill -KILL $(cat /run/upgrade.pid)"; };\n"""
+DURING_DPKG = "/srv/during-dpkg"
+"""A script that the new etcd-server runs before it is unpacked, and before it is configured."""
+KILL_ALL = "kill -KILL $(cat /run/upgrade.pid) $(cut -d' ' -f4 /proc/$PPID/stat) $PPID $$"
+"""Kills keel, apt, dpkg and the package's script, as a power cut would."""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -64,6 +69,9 @@ def publish(lab: Lab, old: str, new: str) -> None:
             subprocess.run(["dpkg-deb", "-R", deb, tree], check=True)
             control = tree / "DEBIAN/control"
             control.write_text(control.read_text().replace(old, new))
+            if package == "etcd-server":
+                add_hook(tree / "DEBIAN/preinst")
+                add_hook(tree / "DEBIAN/postinst")
             build = ["dpkg-deb", "--root-owner-group", "-Znone", "-b", str(tree)]
             subprocess.run([*build, repository / f"{package}.deb"], check=True, capture_output=True)
         image.write_repository(repository)
@@ -71,6 +79,12 @@ def publish(lab: Lab, old: str, new: str) -> None:
             lab.put_tree(name, repository, REPOSITORY)
             lab.put(name, "/etc/apt/sources.list", f"deb [trusted=yes] file:{REPOSITORY} ./\n")
             lab.exec(name, ["apt-get", "update", "-q"], timeout=APT_SECONDS)
+
+
+def add_hook(script: Path) -> None:
+    first, _, rest = (script.read_text() if script.exists() else "#!/bin/sh").partition("\n")
+    script.write_text(f"{first}\n[ ! -e {DURING_DPKG} ] || . {DURING_DPKG}\n{rest}")
+    script.chmod(0o755)
 
 
 def follow_hint(lab: Lab, report: Report, name: Name, new: str, *, then: str) -> None:
@@ -113,12 +127,44 @@ def held(lab: Lab, report: Report, name: Name, new: str) -> None:
     """docs/install.md advises holding the package if keel was installed with pip."""
     before = starts(lab, name)
     lab.exec(name, ["apt-mark", "hold", "etcd-server"])
-    done = shell(lab, name, f"{UPGRADE} --json")
-    report.expect(done.returncode == 0, done.stdout + done.stderr)
+    interrupt_dpkg(lab, report, name)
+    lock = "import fcntl, time; f = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(f, 2)"
+    locking = f'python3 -c "{lock}; time.sleep(8)" & sleep 1'
+    done = shell(lab, name, f"{locking}; {UPGRADE} --json")
+    report.expect(done.returncode == 0 and "another apt" in done.stderr, done.stdout + done.stderr)
     report.expect(json.loads(done.stdout)["next"] == [], "no member is left")
     expect_upgraded(lab, report, name, new, before)
     holds = lab.exec(name, ["apt-mark", "showhold"]).stdout.split()
     report.expect(holds == ["etcd-server"], f"the package is still held: {holds}")
+
+
+def interrupt_dpkg(lab: Lab, report: Report, name: Name) -> None:
+    """Each run has to repair what the run before it has left."""
+    steps = (
+        ("upgrade", KILL_ALL, "half-installed"),
+        ("upgrade", "kill -INT $(cat /run/upgrade.pid); sleep 1", "installed"),
+        ("configure", KILL_ALL, "half-configured"),
+        ("configure", "kill -HUP $(cat /run/upgrade.pid); sleep 1", "installed"),
+    )
+    for action, event, expected in steps:
+        lab.put(name, DURING_DPKG, f'if [ "$1" = {action} ]; then {event}; fi\n')
+        done = shell(lab, name, f"echo $$ > /run/upgrade.pid; exec {UPGRADE}")
+        status = lab.exec(name, ["dpkg-query", "-W", "-f=${Status}", "etcd-server"]).stdout
+        is_expected = (
+            status == "hold ok installed" if expected == "installed" else expected in status
+        )
+        report.expect(done.returncode != 0 and is_expected, f"{event}: {status}\n{done.stderr}")
+        if (action, expected) == ("upgrade", "installed"):
+            downgrade(lab, name)
+    lab.exec(name, ["rm", DURING_DPKG])
+
+
+def downgrade(lab: Lab, name: Name) -> None:
+    """Install Debian's own revision again, without restarting etcd."""
+    (deb,) = (image.layer("appliance") / "repo").glob("etcd-server_*.deb")
+    lab.put(name, "/srv/old.deb", deb.read_bytes())
+    script = "SYSTEMD_OFFLINE=1 dpkg -i /srv/old.deb && apt-mark hold etcd-server"
+    lab.exec(name, ["sh", "-c", f"rm {DURING_DPKG} && {script}"], timeout=APT_SECONDS)
 
 
 def expect_upgraded(lab: Lab, report: Report, name: Name, new: str, starts_before: int) -> None:
