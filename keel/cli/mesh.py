@@ -16,7 +16,7 @@ from keel.mesh.lifecycle import (
     network_change,
 )
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring import command_log
+from keel.mesh.monitoring import command_log, notify
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.ports import Host
@@ -152,7 +152,9 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     # Check first, so that the operator is not asked to confirm a leave that is then refused.
     name = leave_flow.check_may_leave(host).name
     typed = None if host.dry_run else prompt.ask_name(name, confirm, yes=yes)
-    left = leave_flow.leave(host, spec, typed=typed, consent=consent).value
+    left = leave_flow.leave(
+        host, spec, typed=typed, consent=consent, resolve_alerts=notify.resolve_all
+    ).value
     notes = [f"this node's keys and state were moved to {host.paths.left}"]
     if left.root is not None:
         notes.append(

@@ -344,6 +344,7 @@ def test_the_removed_signer_leaves_without_losing_a_file_and_names_the_key_s_pat
     paths = told.host("a").paths
     key = (paths.generation(1) / "root.key").read_bytes()
     before = everything_below(paths.etcd) | everything_below(paths.etcd_data)
+    before.remove(paths.alerts.read_bytes())  # The leave resolves the alerts.
     status, out, err = typed(told, "a", "mesh leave --yes")
     assert (status, out) == (0, "Removed a (this node) from the mesh.")
     (text,) = [line for line in err if "the key of etcd's root certificate is in " in line]
