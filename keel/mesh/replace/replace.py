@@ -15,7 +15,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, KeelError
+from keel.errors import DeadlinePassed, KeelError, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.cluster import member_removal, reset
@@ -116,6 +116,11 @@ def _confirmed_survey(
 def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     if found.dead:
         _remove(host, spec, found)  # R2
+    with after_change(changed=bool(found.dead)):
+        return _repair(host, spec, order, found)
+
+
+def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     if found.signer_files is not None:
         export.take_over(host, found.signer_files)
         host.console.say("This node is now the signer.")

@@ -17,7 +17,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, EtcdError, Refused
+from keel.errors import DeadlinePassed, EtcdError, Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
@@ -82,6 +82,12 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
         host.console.waiting(f"Defragmenting {db.name}: {count} of {len(before)} members done")
         _defragment(host, db.address, leader, db.name)
         host.console.say(f"Defragmented the database of {db.name}.")
+    return sum(db.size for db in before), _disarm(host, spec, node, leader, full)
+
+
+@after_change()
+def _disarm(host: Host, spec: Spec, node: Node, leader: IPv6Address, full: Sequence[int]) -> int:
+    """Disarm the quota alarms of the members `full` (E4). Return the databases' total size."""
     after = require_healthy(host, node)
     largest = max(after, key=lambda db: db.size)
     if full and largest.size >= spec.etcd.quota_mb << 20:
@@ -95,7 +101,7 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
     with member_list.etcd_of(host, leader) as etcd:
         for member in full:
             etcd.disarm(member, Alarm.FULL)
-    return sum(db.size for db in before), sum(db.size for db in after)
+    return sum(db.size for db in after)
 
 
 def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:

@@ -105,7 +105,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
             raise Refused("replace-on-copy", wait.why, wait.remedy)  # (M4)
-        add_learners.refuse_replacing(host, serves=local_status.serves(host))
+        add_learners.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
             answer = _ask_signer(host, node, dry_run=True)  # (M2)

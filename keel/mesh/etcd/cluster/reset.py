@@ -21,7 +21,15 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import DeadlinePassed, EtcdError, KeelError, PeerError, Refused, StateCorrupt
+from keel.errors import (
+    DeadlinePassed,
+    EtcdError,
+    KeelError,
+    PeerError,
+    Refused,
+    StateCorrupt,
+    after_change,
+)
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
@@ -226,7 +234,7 @@ def resume(state: State) -> StepResult:
 
 def save_only(host: Host) -> tuple[Path, SnapshotNote]:
     """Save everything in this member's log as a snapshot. Restart etcd if it was running."""
-    if local_status.sees_leader(host):
+    if local_status.sees_leader(host, patiently=True):
         raise Refused(
             "reset-has-leader",
             "--only-snapshot is for a cluster without a leader, but etcd has a leader",
@@ -354,6 +362,7 @@ def _serves(host: Host) -> bool:
     return files.load_cluster(host).stage is Stage.FORMED and local_status.serves(host)
 
 
+@after_change()
 def _finish(host: Host, begun: Reset) -> None:
     """Check that the new cluster began with every key, unless etcd has compacted that revision."""
     count = begun.keys
