@@ -42,7 +42,7 @@ PROGRAM_SOON = timedelta(days=30)
 ROOT_SOON = timedelta(days=730)
 """A rotation takes minutes, but can wait a long time for a member that is offline."""
 BLOCKED_SIGNER = (
-    "to unblock {subject} and make it a trust root, run `keel mesh trust add --root {subject}`."
+    "to unblock {subject}, run `keel mesh unblock {subject}`."
     " Only if {subject} is permanently lost, run `keel mesh remove --lost {subject} --confirm"
     " {subject}` on more than half of the members"
 )
