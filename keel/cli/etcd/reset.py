@@ -29,9 +29,9 @@ def reset(
 ) -> Report:
     """Create a new etcd cluster from this member's data, after most voters are permanently lost.
 
-    Use this command only if the missing voters cannot be started again. etcd recovers without a
-    reset once most of its voters are running. If new machines are to take the place of the lost
-    ones, use `keel mesh replace`, which includes the reset.
+    Use this command only if the missing voters cannot be started again, or have lost their data.
+    etcd recovers without a reset once most of its voters are running. If new machines are to take
+    the place of the lost ones, use `keel mesh replace`, which includes the reset.
 
     Run the command with --dry-run first. That compares the surviving members, and names the member
     with the newest data. Then run it on that member only, with --dead for each member that does not

@@ -5,7 +5,7 @@ other members remember each member's count, so a restored or copied disk shows a
 they do. The start guard makes that comparison. The state and the messages call the count `lived`.
 
 Invariants:
-(A1) The tend only raises the count: by one after a start of etcd, and by one each hour.
+(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A6).
 (A2) The count rises only while etcd is running, so the guard has already compared it. etcd must
      also have a leader, unless this node has a clone that must fall behind.
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
@@ -13,6 +13,8 @@ Invariants:
 (A4) A remembered count is accepted only from a self record that this node has signed.
 (A5) The guard's query also refuses the start if a reset has replaced this node's cluster. If no
      member responds in time, neither check is made.
+(A6) A restored disk adopts the remembered count only when it abandons its member ID, in a
+     replacement or a reset.
 """
 
 from __future__ import annotations
@@ -73,6 +75,24 @@ def count_disk_age(state: State) -> StepResult:
         text = f"the disk age is {age.counter}, and is published after this node's next sync"
         return done(text, is_open=True)
     return nothing(f"the disk age is {age.counter}")
+
+
+def is_behind(host: Host, node: Node) -> bool:
+    """Whether the roster shows that this disk was restored. The guard then refuses its data."""
+    return node.published_age > files.load_disk_age(host).counter
+
+
+def adopt(host: Host, node: Node, remembered: int = 0) -> None:
+    """Adopt the count that other members remember, or the guard would reject this disk (A6).
+
+    The caller holds the lock.
+    """
+    age = files.load_disk_age(host)
+    remembered = max(remembered, node.published_age)
+    if remembered > age.counter:
+        # A disk age without cluster.json would look as if that file had been lost.
+        host.save(host.paths.etcd_cluster, files.load_cluster(host))
+        files.save_disk_age(host, replace(age, counter=remembered))
 
 
 def _note_member_id(host: Host, status: EtcdStatus) -> None:

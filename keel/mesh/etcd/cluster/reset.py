@@ -4,7 +4,8 @@ The parts of the signer and of the other members are in keel.mesh.etcd.cluster.r
 
 Invariants:
 (Z1) No reset begins while a reachable member has a leader, or while most voters have their data and
-     respond. Every member that does not respond must have been declared dead by the operator.
+     respond. The data on a restored disk does not count, because etcd may not start with it. Every
+     member that does not respond must have been declared dead by the operator.
 (Z2) Only the survivor with the newest log may reset. The new cluster then has every acknowledged
      write that is on the disk of a responding member.
 (Z3) The old data is only read, and later moved aside. It is never deleted.
@@ -36,7 +37,7 @@ from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
-from keel.mesh.etcd.cluster import member_list, non_member, reset_record
+from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_record
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
@@ -54,6 +55,7 @@ from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, StepResult, done
 from keel.ports import Deadline, Host
 from keel.ports.local_etcd import DataState
+from keel.record_types import replace
 from keel.types import LOCALHOST, FormationId
 from keel.unit_names import ETCD_UNIT
 
@@ -110,7 +112,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     try:
         reset_record.refuse_living(leaders)
         _refuse_answers(me, listed, gone, answers, logs)
-        _refuse_logs(me, {m: log for m, log in logs.items() if log is not None})
+        _refuse_logs(me, {m: log for m, log in logs.items() if log is not None}, _has_log(host))
         if logs.get(me) is not None:
             salvage.refuse_without_room(host)
         _refuse_without_signer(State(host, node), answers, gone)
@@ -170,8 +172,16 @@ def _refuse_answers(
         )
 
 
-def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
+def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer], has_log: bool) -> None:
     """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
+    if not logs and not has_log:
+        raise Refused(
+            "reset-no-data",
+            "cannot reset the cluster: no member that responds has etcd's data",
+            "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
+            " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
+            " FILE is the snapshot. Then run this command on the same member",
+        )
     if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
         return
     newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
@@ -183,6 +193,12 @@ def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer]) -> None:
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
             f"run `keel mesh etcd tend` on {list_names(alive)} to start etcd, then check"
             " `keel mesh etcd status`",
+        )
+    if not has_log:
+        raise Refused(
+            "reset-no-data",
+            f"cannot reset the cluster on {me.display}, which has lost etcd's data",
+            f"run this command on {newest.display}",
         )
     if newest != me:
         raise Refused(
@@ -224,6 +240,9 @@ def resume(state: State) -> StepResult:
         # These are left over from a reset that was never signed, or that was superseded.
         for leftover in (paths.etcd_next_data, paths.etcd_reset, paths.etcd_reset_copy):
             host.files.remove(leftover)
+        if reset_record.has_ended(state):
+            with store.locked(host):
+                disk_age.adopt(host, state.node)
         return reset_record.follow(state)
     _swap_data(host, begun)
     if not _serves(host):
@@ -269,7 +288,13 @@ def inspect_own_data(host: Host) -> LogAnswer:
     """Describe this member's log to another survivor. Data replaced by hand does not count."""
     if why := _why_foreign(host):
         raise Refused("reset-no-data", why, data_identity.REPLACED)
-    return salvage.inspect_data(host)
+    log = salvage.inspect_data(host)
+    # No voter has the ID 0. So the log of a restored disk is compared, but is no vote (Z1).
+    return replace(log, member=0) if disk_age.is_behind(host, store.require(host)) else log
+
+
+def _has_log(host: Host) -> bool:
+    return host.overlay.data_state() is DataState.PRESENT
 
 
 def _why_foreign(host: Host) -> str | None:
@@ -306,6 +331,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
+        disk_age.adopt(host, store.require(host))
         host.files.write(host.paths.etcd_record, signed.record)
         host.save(host.paths.etcd_cluster, new_cluster)
 
@@ -393,7 +419,7 @@ def _read_logs(
     host.console.waiting("Comparing the members' logs")
     requests = {member: Ask() for member in members if member.speaks(RESET)}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
-    own = None if _why_foreign(host) else salvage.inspect_data(host)
+    own = inspect_own_data(host) if _has_log(host) and not _why_foreign(host) else None
     logs: dict[Member, LogAnswer | None] = {me: own}
     for member, reply in replies.items():
         if not isinstance(reply, KeelError):

@@ -41,6 +41,11 @@ DATA_LOST = (
     "if /var/lib/keel-etcd was moved or is not mounted, restore it and run `keel mesh etcd tend`."
     " If the data is lost, run `keel mesh etcd recover --replace` to copy it from the other members"
 )
+MOST_DATA_LOST = (
+    "If the data of too many voters is permanently lost, run `keel mesh etcd reset` on a member"
+    " that still has its data"
+)
+"""This hint is safe, because a reset is refused while the voters that have data are a quorum."""
 UNMARKED = (
     "restore the file /var/lib/keel-etcd/marker.json that belongs to the data. If that file is lost"
     " and this node was a running member of the cluster, run `keel mesh etcd recover --replace`. If"
