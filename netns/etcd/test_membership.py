@@ -203,6 +203,29 @@ def test_a_voter_that_lost_its_data_rejoins_with_a_new_id(cluster: Network) -> N
     until(in_sync(cluster))
 
 
+def test_a_learner_is_promoted_once_the_voter_without_data_is_removed(cluster: Network) -> None:
+    """etcd removes a voter beside a learner, but adds no second learner."""
+    cluster.client("a").put(b"early", b"kept")
+    learner = add(cluster, "d")
+    cluster.members["d"].start("abcd", RecordState.EXISTING)
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
+    cluster.members["b"].kill()
+    cluster.members["b"].wipe()
+    until(lambda: isinstance(member_list.read_list(host(cluster)), member_list.MemberList))
+    assert isinstance(decided(cluster), Waiting)
+    old = member_id(address("b"), TOKEN)
+    until(lambda: not why_not(member_list.remove, host(cluster), old))
+    until(
+        lambda: why_not(member_list.add, host(cluster), address("b")) == learner_plan.ONE_AT_A_TIME
+    )
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
+    until(lambda: not why_not(member_list.promote, host(cluster), learner))
+    new_id = add_again(cluster, "b")
+    cluster.members["b"].start("abcd", RecordState.EXISTING)
+    until(lambda: not why_not(member_list.promote, host(cluster), new_id))
+    until(in_sync(cluster))
+
+
 def in_sync(network: Network) -> Callable[[], bool]:
     return lambda: network.client("b").get(b"early") == b"kept"
 

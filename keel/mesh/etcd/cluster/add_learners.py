@@ -8,8 +8,9 @@ Invariants:
 (G2) The lock is never held while etcd changes its list.
 (G3) A node's member ID is logged as retired before etcd is asked to remove that ID.
 (G4) A learner is promoted only after it has passed the check twice, a second apart.
-(G5) A voter is replaced only if its etcd is not serving, the other healthy voters are a quorum, and
-     no difference is found in their data. The old ID is removed before the new ID is added.
+(G5) A member is replaced only after keel.mesh.etcd.cluster.replacement_checks has passed.
+(G6) A replacement removes the old ID before it waits for anything. A voter without data blocks
+     promotions, additions and restarts, so the replacement would otherwise wait for itself.
 """
 
 import contextlib
@@ -29,7 +30,9 @@ from keel.mesh.etcd.cluster import (
     learner_promotion,
     member_list,
     newcomer,
+    replacement_checks,
 )
+from keel.mesh.etcd.cluster.bootstrap_plan import Candidate
 from keel.mesh.etcd.cluster.learner_plan import (
     AddLearner,
     Change,
@@ -37,26 +40,19 @@ from keel.mesh.etcd.cluster.learner_plan import (
     RemoveLearner,
     ScaleView,
 )
-from keel.mesh.etcd.cluster.quorum_policy import (
-    ClusterMember,
-    QuorumImpact,
-    impact_of,
-    removal_of,
-    unhealthy_voters,
-)
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, removal_of, unhealthy_voters
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.ids import id_text
-from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
-from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer
+from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import Wanted, files
+from keel.mesh.etcdstate.bootstraps import BootstrapMember
 from keel.mesh.etcdstate.learnerlog import LearnerLog
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.record_types import replace
@@ -88,11 +84,29 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     listed = member_list.addresses(etcd.members)
     queued = []
     if any(m.capable and m.address not in listed for m in node.view.members):
-        ready = bootstrap.candidates(State(host, node), answers)  # A grant may have been revoked.
+        ready = _candidates(State(host, node), answers)  # A grant may have been revoked.
         queued = [candidate for candidate in ready if candidate.member.address not in listed]
     log = _update_log(host, members)
     view = ScaleView(members=members, line=learner_plan.in_order(queued, log), log=log)
     return ClusterSnapshot(etcd=etcd, answers=answers, view=view)
+
+
+def _candidates(state: State, answers: Answers) -> list[Candidate]:
+    """Return the nodes that may become learners, and the members that await a replacement."""
+    replacing = {member.key for member, answer in answers.items() if answer.replacing}
+    if savereceived.wants_replacement(state.host, state.node.key):
+        replacing.add(state.node.key)
+    ready = bootstrap.candidates(state, answers)
+    replacing -= {candidate.member.key for candidate in ready}
+    return ready + [
+        Candidate(
+            name=member.display,
+            member=BootstrapMember(address=member.address, key=member.key),
+            answers=True,
+        )
+        for member in state.node.view.members
+        if member.key in replacing and live_grant(state.ledger, member.key) is not None
+    ]
 
 
 def _update_log(host: Host, members: Sequence[ClusterMember]) -> LearnerLog:
@@ -181,10 +195,16 @@ def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
             "learner-silent",
             f"the learner {silent.name} has not responded for a day, and blocks the addition of"
             f" {', '.join(node.name for node in snapshot.view.line)}",
-            f"start {silent.name} and its etcd. If {silent.name} is permanently lost, run"
-            f" `keel mesh etcd form --replace-learner {silent.name}` on {state.node.name}",
+            f"start {silent.name} and its etcd. {_if_learner_is_lost(silent, state.node)}",
         )
     return notes
+
+
+def _if_learner_is_lost(learner: ClusterMember, signer: Node) -> str:
+    return (
+        f"If {learner.name} is permanently lost, run"
+        f" `keel mesh etcd form --replace-learner {learner.name}` on {signer.name}"
+    )
 
 
 def _execute(
@@ -221,25 +241,13 @@ def queue_position(host: Host, key: SigningKey) -> PlaceAnswer:
     return PlaceAnswer(cluster=True, of=len(queue), why=NEXT_TEND)
 
 
-def refuse_replacing(host: Host, *, serves: bool) -> None:
-    """Make the checks that both the member and the signer need before a replacement."""
-    if serves:
-        raise Refused(
-            "replace-serves",
-            "the member does not need to be replaced: its etcd is serving",
-            "no action is needed if `keel mesh etcd status` shows the member as healthy",
-        )
-    commit_confirm.refuse_pending(host, "replace-window")
-
-
 def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> ReplaceAnswer:
     """Remove the asker's old ID, add it as a learner, and sign its record. Safe to repeat."""
     signing.require_authority(host)
     clock_check.refuse_wrong_clock(host)
-    refuse_replacing(host, serves=False)
+    replacement_checks.refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
-    old = _check_replacement(host, snapshot, asker)
-    _refuse_disagreement(host, snapshot, asker)
+    old = replacement_checks.check(host, snapshot.view.members, asker)  # (G5)
     with contextlib.suppress(PeerError, EtcdError):  # An unknown version must not block a repair.
         newcomer.refuse_version(host, node, asker, snapshot.etcd)
     name = asker.display
@@ -251,7 +259,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     answer = ReplaceAnswer(steps=plan.steps, newest_of_you=self_record.newest_of(node, asker.key))
     if dry_run:
         return answer
-    members = _readd(host, snapshot, asker, old)
+    members = _readd(host, node, snapshot, asker, old)
     if isinstance(members, Waiting):
         return replace(answer, waiting_for=members.waiting_for, why=members.why)
     with store.locked(host):
@@ -267,9 +275,9 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
 
 
 def _readd(
-    host: Host, snapshot: ClusterSnapshot, asker: Member, old: ClusterMember | None
+    host: Host, node: Node, snapshot: ClusterSnapshot, asker: Member, old: ClusterMember | None
 ) -> member_list.Members | Waiting:
-    """Make the asker a learner that has not started, and return the new list."""
+    """Make the asker a learner that has not started, and return the new list (G6)."""
     is_fresh = old is not None and old.learner and not old.started
     if old is not None and not is_fresh:
         result = _remove_from_etcd(host, old, snapshot)
@@ -278,6 +286,16 @@ def _readd(
         if old.learner:
             # The new learner must not inherit the old learner's time, or it would be removed early.
             _update_log(host, [member for member in snapshot.view.members if member is not old])
+    what = learner_plan.addition_of(asker.display)
+    if files.load_restored(host) is not None:  # A learner cannot start without a signed record.
+        why = "the signer is new or was restored from a backup, and does not sign yet"
+        return Waiting(what=what, waiting_for=node.name, why=why)
+    learner = snapshot.view.learner
+    if learner is not None and learner.address != asker.address:
+        why = learner_plan.ONE_AT_A_TIME
+        if learner.health is None:
+            why += f". {_if_learner_is_lost(learner, node)}"
+        return Waiting(what=what, waiting_for=learner.name, why=why)
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
 
 
@@ -365,7 +383,8 @@ def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
                 f"there is no member to replace: {NO_CLUSTER}",
                 "fix what the cluster is waiting for. `keel mesh etcd status` shows what that is",
             )
-        raise _no_quorum(f"the signer cannot reach the leader of etcd ({snapshot.why})")
+        cause = f"the signer cannot reach the leader of etcd ({snapshot.why})"
+        raise replacement_checks.no_quorum(cause)
     return snapshot
 
 
@@ -388,62 +407,3 @@ def _save_queue(state: State, view: ScaleView, blocker: Waiting | None) -> tuple
         if (what := learner_plan.addition_of(node.name)) != blocker.what
     )
     return (blocker, *behind, *(wait for wait in view.held_back.values() if wait != blocker))
-
-
-def _check_replacement(
-    host: Host, snapshot: ClusterSnapshot, asker: Member
-) -> ClusterMember | None:
-    """Refuse an unsafe replacement (G5). Return the asker's entry in etcd's list, if any."""
-    view = snapshot.view
-    old = next((m for m in view.members if m.address == asker.address), None)
-    other = next((m for m in view.members if m.learner and m is not old), None)
-    if other is not None:
-        raise Refused(
-            "replace-learner-in-the-way",
-            f"cannot replace {asker.display}: {other.name} is a learner, and"
-            f" {learner_plan.ONE_AT_A_TIME}",
-            f"run this command again once `keel mesh etcd status` shows {other.name} as a voter",
-        )
-    if old is None:
-        if live_grant(files.load_ledger(host), asker.key) is None:
-            raise Refused(
-                "replace-not-listed",
-                f"there is nothing to replace: {asker.display} is not a member of etcd, and has no"
-                " valid certificate",
-                f"run `keel mesh etcd status` on {asker.display}, and fix what it is waiting for",
-            )
-        return None
-    if old.healthy:
-        refuse_replacing(host, serves=True)
-    if impact_of(view.members, old.address) is not QuorumImpact.OPEN:
-        down = unhealthy_voters(view.members, but=old.address)
-        cause = f"the other voters are not a quorum without {old.name}"
-        raise _no_quorum(f"{cause} (down: {down})" if down else cause)
-    return old
-
-
-def _refuse_disagreement(host: Host, snapshot: ClusterSnapshot, asker: Member) -> None:
-    """Refuse a replacement while the other voters have different data.
-
-    The asker would copy the leader's data, which may be the corrupt copy. The asker's own data may
-    be needed to decide which voter is right.
-    """
-    voters = (m for m in snapshot.view.members if m.healthy and not m.learner)
-    names = {voter.address: voter.name for voter in voters if voter.address != asker.address}
-    if pair := data_hash.find_disagreement(host, names):
-        one, other = sorted(names[address] for address in pair)
-        raise Refused(
-            "replace-voters-differ",
-            f"{one} and {other} have different data, so {asker.display} might copy corrupt data",
-            f"run `keel mesh etcd compare {other}` on {one} to see which data is wrong. See"
-            " replace-voters-differ in docs/trouble.md for the next steps",
-        )
-
-
-def _no_quorum(cause: str) -> Refused:
-    return Refused(
-        "replace-no-quorum",
-        f"cannot replace the member: {cause}",
-        "start the voters that are down, then run this command again. `keel mesh etcd status` lists"
-        " the voters",
-    )

@@ -20,7 +20,7 @@ from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.cluster import add_learners, non_member
+from keel.mesh.etcd.cluster import add_learners, disk_age, non_member, replacement_checks
 from keel.mesh.etcd.local import machine_check, status as local_status
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
@@ -30,7 +30,6 @@ from keel.mesh.node import clock_check, removed, self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 from keel.unit_names import ETCD_UNIT
@@ -105,7 +104,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
             raise Refused("replace-on-copy", wait.why, wait.remedy)  # (M4)
-        add_learners.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
+        replacement_checks.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
             answer = _ask_signer(host, node, dry_run=True)  # (M2)
@@ -144,13 +143,7 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         why = answer.why or "the signer has not sent the list of etcd members yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with store.locked(host):
-        # Adopt the disk age that other members remember, or the guard would reject this disk.
-        age = files.load_disk_age(host)
-        remembered = max(self_record.disk_age_in(node, answer.newest_of_you), node.published_age)
-        if remembered > age.counter:
-            # A disk age without cluster.json would look as if that file had been lost.
-            host.save(host.paths.etcd_cluster, files.load_cluster(host))
-            files.save_disk_age(host, replace(age, counter=remembered))
+        disk_age.adopt(host, node, self_record.disk_age_in(node, answer.newest_of_you))
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
         files.save_queue(host, etcdstate.dequeue(queue, Wanted.REPLACE, node.key))

@@ -340,13 +340,13 @@ def test_a_replacement_is_refused_if_the_other_voters_are_no_quorum(world):
     assert not savereceived.wants_replacement(world.host("b"), world.loaded("b").key)
 
 
-def test_a_replacement_is_refused_while_another_node_is_a_learner(world):
+def test_a_replacement_gives_up_the_old_id_and_waits_for_another_learner(world):
     world.etcd.guards["d"] = lambda: False
     world.join("d", world.invite("a"))
     world.tend("a")
     lose(world, "b")
-    assert refused(lambda: recover(world, "b")) == "replace-learner-in-the-way"
-    assert len(the_cluster(world).voters()) == 3
+    assert recover(world, "b").waiting_for == "d"
+    assert (voters(world), learners(world)) == ("ac", ["d"])
 
 
 def test_a_node_without_a_certificate_is_refused(world):
