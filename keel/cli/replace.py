@@ -168,9 +168,10 @@ def _replaced(result: Replaced, token_notes: Sequence[str]) -> Report:
             " paste the token of that name"
         )
         notes += token_notes
+    has_repaired = result.found.signer_files is not None or result.found.needs_reset
     return report(
         "keel.replace/1",
-        "\n".join(lines) or "Nothing to do.",
+        "\n".join(lines) or ("No token is needed." if has_repaired else "Nothing to do."),
         tokens=[
             {
                 "name": name,

@@ -3,7 +3,7 @@
 The dry run and the real run use the same survey. It changes no member and stops no service.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -21,14 +21,14 @@ from keel.mesh.etcdstate.signer import signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import inviter
-from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, list_names, short_list
-from keel.mesh.membership.records import REPLACEMENT, SignerCopy, SigningRecord
+from keel.mesh.membership.records import REPLACEMENT, SignerCopy
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import consent, key as recovery_key, signer_copy
 from keel.mesh.recovery.key import Unlocked
-from keel.mesh.replace import other_ways, targets as replace_targets
+from keel.mesh.replace import lost_signer, other_ways, targets as replace_targets
 from keel.mesh.replace.targets import Target
 from keel.mesh.wireguard import commit_confirm
 from keel.ports import Host
@@ -60,6 +60,8 @@ class Survey(Struct, frozen=True, kw_only=True):
     needs_reset: bool = False
     credentials: tuple[tuple[str, str], ...] = ()
     """The programs' credentials that die with the members, as (member, program)."""
+    is_finished: bool = False
+    """Whether the new machines have joined, and nothing is left to repair."""
 
     @property
     def dead(self) -> list[Member]:
@@ -67,7 +69,7 @@ class Survey(Struct, frozen=True, kw_only=True):
         return [target.member for target in self.targets if target.member]
 
     @property
-    def is_finished(self) -> bool:
+    def have_joined(self) -> bool:
         """Whether each member is removed, and its new machine has joined."""
         return all(target.newcomer and not target.member for target in self.targets)
 
@@ -78,7 +80,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def begin(host: Host, names: Sequence[str]) -> Survey:
-    """The part of the survey that asks no other member."""
+    """The first part of the survey. It asks only the signer, and only if nothing is left to do."""
     node = store.require(host)
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
@@ -91,7 +93,23 @@ def begin(host: Host, names: Sequence[str]) -> Survey:
             f"this node is {node.name}, and cannot replace itself",
             "run this command on a surviving member. To retire this machine, run `keel mesh leave`",
         )
-    return Survey(node=replace(node, suspended=node.suspended | keys), targets=targets)
+    found = Survey(node=replace(node, suspended=node.suspended | keys), targets=targets)
+    state = State(host, node)
+    if not found.have_joined or _needs_repair(state, keys):
+        return found
+    lost_signer.refuse_silent(state)
+    return replace(found, is_finished=True)
+
+
+def _needs_repair(state: State, removed_keys: Collection[SigningKey]) -> bool:
+    """A machine can join under a dead member's name before the signer and etcd are repaired."""
+    addresses = set(map(state.node.roster.founding.address_of, removed_keys))
+    return (
+        lost_signer.is_dead(state)
+        or lost_signer.is_taking_over(state)
+        or not addresses.isdisjoint(member_removal.recorded(state))
+        or reset.is_in_progress(state.host, state.node)
+    )
 
 
 def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) -> Survey:
@@ -106,12 +124,17 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
         found = replace(found, keys=earlier.keys)
     elif order.key_file is not None:
         found = replace(found, keys=recovery_key.unlock(host, node, order.key_file))
-    found = replace(found, survivors=_ask_members(host, found))
+    try:
+        found = replace(found, survivors=_ask_members(host, found))
+    except Refused as refusal:
+        raise lost_signer.explain_namesake(refusal, State(host, node), order.names) from None
     if found.keys is not None:
         recovery_key.refuse_older_members(host, node, found.survivors)
     found = replace(found, needs_reset=_needs_reset(host, found, order))
     found = _find_signer_files(host, found, order)
     _refuse_without_right(found)
+    if found.have_joined and not found.needs_reset and found.signer_files is None:
+        lost_signer.refuse_silent(State(host, node))
     return replace(found, credentials=_lost_credentials(host, found))
 
 
@@ -195,10 +218,7 @@ def _refuse_outside_cluster(state: State) -> None:
 
 
 def _signer_is_dead(state: State, found: Survey) -> bool:
-    """A signer that was removed earlier counts too: the new machines need their certificates."""
-    newer = signer_record.find_newer(state)  # a dry run has not followed that record
-    signer = signer_of(state) if newer is None else dsse.reopen(SigningRecord, newer).ed25519
-    return signer in {*found.node.view.removed, *(target.key for target in found.targets)}
+    return lost_signer.is_dead(state, [target.key for target in found.targets])
 
 
 def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
@@ -207,12 +227,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     if not _signer_is_dead(state, found):
         return found
     if verified_signer(state) is None or not state.roots:
-        if capable := [member for member in found.survivors if member.capable]:
-            raise Refused(
-                "replace-not-in-cluster",
-                "the signer is among the dead members, and this node cannot run etcd",
-                f"run the same command on {capable[0].display}",
-            )
+        lost_signer.refuse_without_root(state, found.survivors, is_futile=found.have_joined)
         return found  # etcd has died altogether, and only the mesh is left
     if order.read_export is not None:
         found = replace(found, signer_files=order.read_export())
