@@ -1,13 +1,9 @@
 """`keel mesh etcd reset`: creates a new cluster from one survivor after the quorum is lost.
 
-The parts of the signer and of the other members are in keel.mesh.etcd.cluster.reset_record.
+The checks before a reset are in keel.mesh.etcd.cluster.reset_checks. The parts of the signer and of
+the other members are in keel.mesh.etcd.cluster.reset_record.
 
 Invariants:
-(Z1) No reset begins while a reachable member has a leader, or while most voters have their data and
-     respond. The data on a restored disk does not count, because etcd may not start with it. Every
-     member that does not respond must have been declared dead by the operator.
-(Z2) Only the survivor with the newest log may reset. The new cluster then has every acknowledged
-     write that is on the disk of a responding member.
 (Z3) The old data is only read, and later moved aside. It is never deleted.
 (Z4) The new cluster has a new ID, so a returning member of the old cluster cannot join with its
      old data.
@@ -17,7 +13,7 @@ Invariants:
 (Z6) A reset that a later reset has superseded is never completed.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -36,8 +32,8 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
-from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
-from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_record
+from keel.mesh.etcd.ca.health_probe import probe_capable
+from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_checks, reset_record
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
@@ -45,9 +41,9 @@ from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
-from keel.mesh.etcdstate.signer import lost_refusal, signer_member, signer_of
+from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, find, list_names
+from keel.mesh.membership.members import Member, find
 from keel.mesh.membership.records import RESET
 from keel.mesh.node import clock_check, removed, store
 from keel.mesh.node.store import Node
@@ -92,7 +88,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
-    """Compare the members' logs, and plan the reset (Z1, Z2). Nothing is changed."""
+    """Compare the members' logs, and plan the reset. Nothing is changed."""
     removed.refuse_removed(host, node)
     if _in_progress(host, node) is not None:
         return Survey(plan=SWITCH)
@@ -111,11 +107,12 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
     try:
         reset_record.refuse_living(leaders)
-        _refuse_answers(me, listed, gone, answers, logs)
-        _refuse_logs(me, {m: log for m, log in logs.items() if log is not None}, _has_log(host))
+        reset_checks.refuse_answers(me, listed, gone, answers, logs)
+        with_data = {m: log for m, log in logs.items() if log is not None}
+        reset_checks.refuse_logs(me, with_data, has_log=_has_log(host))
         if logs.get(me) is not None:
             salvage.refuse_without_room(host)
-        _refuse_without_signer(State(host, node), answers, gone)
+        reset_checks.refuse_without_signer(State(host, node), answers, gone)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
     sign = (True, "sign-record", "the signer", "have the signer replace the old cluster")
@@ -133,79 +130,6 @@ def _no_cluster(host: Host) -> Refused:
         " members",
     )
     return Refused("reset-no-cluster", summary, remedy)
-
-
-def _refuse_answers(
-    me: Member,
-    listed: Iterable[Member],
-    gone: Collection[Member],
-    answers: Answers,
-    logs: Collection[Member],
-) -> None:
-    if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
-        raise Refused(
-            "reset-too-old",
-            f"cannot reset the cluster: keel on {old} is too old",
-            f"upgrade keel on {old}, then run this command again",
-        )
-    if alive := list_names(m for m in gone if m in (me, *answers)):
-        raise Refused(
-            "reset-not-dead",
-            f"a member that responds cannot be declared dead: {alive}",
-            f"run this command again without --dead for {alive}",
-        )
-    if unread := list_names(m for m in listed if m in answers and m not in logs):
-        raise Refused(
-            "reset-unread",
-            f"cannot read etcd's log on {unread}, which may have the newest data",
-            f"run `journalctl -u keel-passes` on {unread} to see why, then run this command again."
-            f" If the data is lost, switch {unread} off and use --dead",
-        )
-    if silent := [m for m in listed if m not in (me, *answers, *gone)]:
-        options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
-        raise Refused(
-            "reset-silent",
-            f"cannot reset the cluster: {list_names(silent)} did not respond, and may be"
-            " temporarily offline rather than lost",
-            "start as many members as you can. etcd recovers automatically once most voters are"
-            f" running. If the members are permanently lost, run `keel mesh etcd reset {options}`",
-        )
-
-
-def _refuse_logs(me: Member, logs: Mapping[Member, LogAnswer], has_log: bool) -> None:
-    """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
-    if not logs and not has_log:
-        raise Refused(
-            "reset-no-data",
-            "cannot reset the cluster: no member that responds has etcd's data",
-            "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
-            " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
-            " FILE is the snapshot. Then run this command on the same member",
-        )
-    if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
-        return
-    newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
-    voters = logs[newest].voters
-    alive = [m for m, log in logs.items() if log.member in voters]
-    if len(alive) * 2 > len(voters):
-        raise Refused(
-            "reset-has-quorum",
-            f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
-            f"run `keel mesh etcd tend` on {list_names(alive)} to start etcd, then check"
-            " `keel mesh etcd status`",
-        )
-    if not has_log:
-        raise Refused(
-            "reset-no-data",
-            f"cannot reset the cluster on {me.display}, which has lost etcd's data",
-            f"run this command on {newest.display}",
-        )
-    if newest != me:
-        raise Refused(
-            "reset-not-newest",
-            f"cannot reset the cluster on this member: {newest.display} has a newer log",
-            f"run this command on {newest.display}",
-        )
 
 
 def reset(
@@ -289,7 +213,7 @@ def inspect_own_data(host: Host) -> LogAnswer:
     if why := _why_foreign(host):
         raise Refused("reset-no-data", why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
-    # No voter has the ID 0. So the log of a restored disk is compared, but is no vote (Z1).
+    # No voter has the ID 0. So the log of a restored disk is compared, but is no vote.
     return replace(log, member=0) if disk_age.is_behind(host, store.require(host)) else log
 
 
@@ -427,35 +351,3 @@ def _read_logs(
         elif isinstance(reply, PeerError) and reply.reason == "reset-no-data":
             logs[member] = None
     return logs
-
-
-def _refuse_without_signer(state: State, answers: Answers, gone: Collection[Member]) -> None:
-    signer = signer_member(state)
-    if signer is not None and (signer in answers or signer.key == state.node.key):
-        return
-    start_over = (
-        "run `keel mesh etcd reset --only-snapshot` to save this member's data. Then create a new"
-        " mesh, and run `keel mesh etcd restore` in that mesh"
-    )
-    dead = {member.display for member in gone}
-    if (lost := lost_refusal(state)) is not None:
-        dead.add(state.node.name_of(signer_of(state) or state.node.key))
-        raise Refused("reset-no-signer", lost.summary(), _use_replace(state.node, dead))
-    if signer is None:
-        raise Refused(
-            "reset-no-signer",
-            "cannot reset the cluster: this node does not know which member is the signer",
-            f"run `keel mesh sync`, then run this command again. If that fails, {start_over}",
-        )
-    name = signer.display
-    raise Refused(
-        "reset-no-signer",
-        f"cannot reset the cluster: the signer {name} does not respond",
-        f"bring {name} online. If {name} is permanently lost,"
-        f" {_use_replace(state.node, {name, *dead})}",
-    )
-
-
-def _use_replace(node: Node, dead: Collection[str]) -> str:
-    option = "" if node.view.recovery_key is None else " --key FILE"
-    return f"run `keel mesh replace {' '.join(sorted(dead))}{option}` instead"

@@ -1,0 +1,125 @@
+"""Refuses a reset that is unnecessary or unsafe, from the members' answers and logs.
+
+Invariants:
+(Z1) No reset begins while a reachable member has a leader, or while most voters have their data and
+     respond. The data on a restored disk does not count, because etcd may not start with it. Every
+     member that does not respond must have been declared dead by the operator.
+(Z2) Only the survivor with the newest log may reset. The new cluster then has every acknowledged
+     write that is on the disk of a responding member.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+
+from keel.errors import Refused
+from keel.mesh.etcd.ca.health_probe import Answers
+from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdstate.signer import lost_refusal, signer_member, signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.records import RESET
+from keel.mesh.node.store import Node
+
+
+def refuse_answers(
+    me: Member,
+    listed: Iterable[Member],
+    gone: Collection[Member],
+    answers: Answers,
+    logs: Collection[Member],
+) -> None:
+    if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
+        raise Refused(
+            "reset-too-old",
+            f"cannot reset the cluster: keel on {old} is too old",
+            f"upgrade keel on {old}, then run this command again",
+        )
+    if alive := list_names(m for m in gone if m in (me, *answers)):
+        raise Refused(
+            "reset-not-dead",
+            f"a member that responds cannot be declared dead: {alive}",
+            f"run this command again without --dead for {alive}",
+        )
+    if unread := list_names(m for m in listed if m in answers and m not in logs):
+        raise Refused(
+            "reset-unread",
+            f"cannot read etcd's log on {unread}, which may have the newest data",
+            f"run `journalctl -u keel-passes` on {unread} to see why, then run this command again."
+            f" If the data is lost, switch {unread} off and use --dead",
+        )
+    if silent := [m for m in listed if m not in (me, *answers, *gone)]:
+        options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
+        raise Refused(
+            "reset-silent",
+            f"cannot reset the cluster: {list_names(silent)} did not respond, and may be"
+            " temporarily offline rather than lost",
+            "start as many members as you can. etcd recovers automatically once most voters are"
+            f" running. If the members are permanently lost, run `keel mesh etcd reset {options}`",
+        )
+
+
+def refuse_logs(me: Member, logs: Mapping[Member, LogAnswer], *, has_log: bool) -> None:
+    """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
+    if not logs and not has_log:
+        raise Refused(
+            "reset-no-data",
+            "cannot reset the cluster: no member that responds has etcd's data",
+            "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
+            " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
+            " FILE is the snapshot. Then run this command on the same member",
+        )
+    if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
+        return
+    newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
+    voters = logs[newest].voters
+    alive = [m for m, log in logs.items() if log.member in voters]
+    if len(alive) * 2 > len(voters):
+        raise Refused(
+            "reset-has-quorum",
+            f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
+            f"run `keel mesh etcd tend` on {list_names(alive)} to start etcd, then check"
+            " `keel mesh etcd status`",
+        )
+    if not has_log:
+        raise Refused(
+            "reset-no-data",
+            f"cannot reset the cluster on {me.display}, which has lost etcd's data",
+            f"run this command on {newest.display}",
+        )
+    if newest != me:
+        raise Refused(
+            "reset-not-newest",
+            f"cannot reset the cluster on this member: {newest.display} has a newer log",
+            f"run this command on {newest.display}",
+        )
+
+
+def refuse_without_signer(state: State, answers: Answers, gone: Collection[Member]) -> None:
+    signer = signer_member(state)
+    if signer is not None and (signer in answers or signer.key == state.node.key):
+        return
+    start_over = (
+        "run `keel mesh etcd reset --only-snapshot` to save this member's data. Then create a new"
+        " mesh, and run `keel mesh etcd restore` in that mesh"
+    )
+    dead = {member.display for member in gone}
+    if (lost := lost_refusal(state)) is not None:
+        dead.add(state.node.name_of(signer_of(state) or state.node.key))
+        raise Refused("reset-no-signer", lost.summary(), _use_replace(state.node, dead))
+    if signer is None:
+        raise Refused(
+            "reset-no-signer",
+            "cannot reset the cluster: this node does not know which member is the signer",
+            f"run `keel mesh sync`, then run this command again. If that fails, {start_over}",
+        )
+    name = signer.display
+    raise Refused(
+        "reset-no-signer",
+        f"cannot reset the cluster: the signer {name} does not respond",
+        f"bring {name} online. If {name} is permanently lost,"
+        f" {_use_replace(state.node, {name, *dead})}",
+    )
+
+
+def _use_replace(node: Node, dead: Collection[str]) -> str:
+    option = "" if node.view.recovery_key is None else " --key FILE"
+    return f"run `keel mesh replace {' '.join(sorted(dead))}{option}` instead"
