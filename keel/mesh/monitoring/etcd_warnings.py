@@ -217,13 +217,18 @@ def _no_quorum(mesh: MeshReport, etcd: EtcdReport) -> StatusWarning:
     if names:
         detail += f", and {problem} {names}"
     firewall = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
+    remaining = [voter for voter in blamed if not voter.removed]
     remedy = ""
     if mesh.cut_off:
         remedy = "run `keel mesh status` on another member. The other voters may still be serving"
     elif not blamed:
         remedy = f"run `journalctl -u etcd` to see the reason. {firewall}"
-    elif all(_why_silent(voter, mesh, etcd)[0] == "etcd-voter-silent" for voter in blamed):
-        remedy = f"run `keel mesh status` on {names} to see why etcd is not serving. {firewall}"
+    elif all(_why_silent(voter, mesh, etcd)[0] == "etcd-voter-silent" for voter in remaining):
+        where = ", ".join(voter.name for voter in remaining) or "this node"
+        remedy = (
+            f"run `keel mesh status` on {where} to see why etcd is not serving. {firewall}."
+            f" {local_plan.MOST_DATA_LOST}"
+        )
     return warn("etcd-no-quorum", detail=detail, remedy=remedy)
 
 

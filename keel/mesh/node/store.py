@@ -109,9 +109,16 @@ class Node(Struct, frozen=True, kw_only=True):
         return self.name_of(self.key)
 
     def name_of(self, key: SigningKey) -> str:
-        """Return the name to show for a member, even after its removal."""
-        member = self.view.by_key(key)
-        return member.display if member else members.name_of(self.roster, key)
+        """Return the name to show for a member, even after its removal.
+
+        A removed member's name gets digits of its key once a new member has that name. Otherwise a
+        hint about the removed member would name the new member.
+        """
+        if member := self.view.by_key(key):
+            return member.display
+        name = members.name_of(self.roster, key)
+        is_taken = key != self.key and any(name in other.names for other in self.view.members)
+        return f"{name}~{key[:4]}" if is_taken else name
 
     @property
     def is_removed(self) -> bool:

@@ -198,13 +198,17 @@ def _reopen_connections(host: Host, node: Node) -> Waiting | None:
 
 
 def _await_turn(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
-    """Wait briefly for the members that restart first: by their IDs, with the leader last."""
+    """Wait briefly for the voters that restart first: by their IDs, with the leader last.
+
+    A learner has no turn. It may be unable to start until a new signer has seen these restarts.
+    """
     own = local_status.ask_local(host, listing=True).status
     if own is None:
         return None
+    voters = [peer for peer in own.members or () if not peer.learner]
     names = {member.address: member.display for member in node.view.members}
     turn = Deadline.after(host.clock, restart.TURN_SECONDS)
-    ordered = sorted(own.members or (), key=lambda peer: (peer.id == own.leader, peer.id))
+    ordered = sorted(voters, key=lambda peer: (peer.id == own.leader, peer.id))
     for peer in itertools.takewhile(lambda peer: peer.id != own.member_id, ordered):
         while peer.address is not None and _root_mismatch(host, peer.address, record) is not None:
             name = names.get(peer.address, peer.name)
