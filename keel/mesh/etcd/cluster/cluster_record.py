@@ -8,6 +8,10 @@ Invariants:
      would make that member start etcd with an empty data directory.
 (D2) A member that has requested a replacement is not sent its learner's record. The member fetches
      the record, which also ends its request.
+(D3) A member that has missed a record gets the current one. That record is signed again if it has
+     expired, or if the signer or the roots have changed, because the member would reject it.
+(D4) No record is signed for a learner that lacks the trusted roots. The learner would reject each
+     record, and each record changes the signer's files, which the members then fetch again.
 """
 
 from keel.mesh.etcd.ca import signing
@@ -15,7 +19,7 @@ from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import bootstrap, learner_plan, member_list
 from keel.mesh.etcd.cluster.member_list import Members
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import RecordState, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
@@ -52,6 +56,7 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
             if has_started.get(member.address) is False
             and answer.epoch <= epoch
             and not answer.replacing  # (D2)
+            and answer.root in bundle.fingerprints(state.roots)  # (D4)
         }
     messages = {member: TakeRecord(record=raw) for member, raw in records.items()}
     return bootstrap.send(host, node, messages) if messages else ()
@@ -77,12 +82,7 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
     if record and raw and not _is_outdated(state, record, listed):
         expired = record.expires <= host.clock.now()
         lost = [member for member, answer in answers.items() if answer.epoch == 0]
-        lacking = [
-            member
-            for member, answer in answers.items()
-            if member in lost
-            or (answer.epoch < record.epoch and not (expired and answer.sees_leader))
-        ]
+        lacking = [member for member, answer in answers.items() if answer.epoch < record.epoch]
         # A member may have lost a later record, which it got as a learner. That member still knows
         # the later epoch, and would reject this record.
         stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
@@ -97,8 +97,9 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
 
 
 def _is_outdated(state: State, record: ClusterRecord, listed: Members) -> bool:
-    return (record.formation, record.members, record.root) != (
+    return (record.formation, record.members, record.root, record.holder) != (
         state.bootstrap_log.formed,
         member_list.addresses(listed),
         certs.fingerprint((state.authority or signing.require_authority(state.host)).certificate),
+        files.load_statement_envelope(state.host),
     )

@@ -13,10 +13,14 @@ Invariants:
      with a lower epoch.
 (Y5) A member stops its etcd before it records that it has abandoned the old cluster. Its data stays
      on its disk.
+(Y6) The signer signs the record again with each new root. So a member that has missed a reset and
+     a change of the root needs no replaced root to verify the record.
 """
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+from cryptography import x509
 
 from keel.errors import Refused
 from keel.mesh import etcdstate
@@ -36,6 +40,7 @@ from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
+from keel.record_types import replace
 from keel.types import FormationId
 
 
@@ -70,17 +75,52 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             host.save(host.paths.learner_log, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:
-            epoch = savereceived.parse_record(record).epoch
-            body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
-            root = signing.require_signer(host)
-            pair = node.identity.signing
-            store.merge_into(host, node, (seal_by_root(RESET, body, root, member=pair),))
+            _publish(host, node, formation, savereceived.parse_record(record).epoch)
     units.kick_sync(host)
     return record
 
 
+def _publish(host: Host, node: Node, formation: FormationId, epoch: int) -> None:
+    """Add the record of a reset to the roster. The caller holds the lock."""
+    body = ResetRecord(mesh=node.mesh, ed25519=node.key, formation=formation, epoch=epoch)
+    root = signing.require_signer(host)
+    store.merge_into(host, node, (seal_by_root(RESET, body, root, member=node.identity.signing),))
+
+
+def _needs_signing(state: State) -> bool:
+    """Whether a reset created the signer's cluster, and the signing root has not said so (Y6).
+
+    The old record is not verified, because the new record repeats only the signer's own log.
+    """
+    resets = state.node.roster.bodies(ResetRecord)
+    if not resets or state.authority is None or has_ended(state):
+        return False
+    formed = state.bootstrap_log.formed
+    signed = _verified(state.node, (state.authority.certificate,))
+    was_reset = any(reset.formation == formed for reset in resets)
+    return was_reset and not any(reset.formation == formed for reset in signed)
+
+
+def _sign_again(state: State) -> StepResult:
+    host = state.host
+    with state.locked() as current:
+        log = current.bootstrap_log
+        if log.formed is not None and _needs_signing(current):
+            signing.require_signer(host)
+            # The roster would take a record with the same epoch for the record that it has.
+            host.save(host.paths.bootstrap_log, replace(log, epoch=log.epoch + 1))
+            _publish(host, current.node, log.formed, log.epoch + 1)
+    units.kick_sync(host)
+    return done("signed the record of the last reset with the new root")
+
+
 def follow(state: State) -> StepResult:
-    """Stop etcd and abandon its cluster if a reset has replaced that cluster (Y5)."""
+    """Stop etcd and abandon its cluster if a reset has replaced that cluster (Y5).
+
+    On the signer, keep the record of the last reset verifiable (Y6).
+    """
+    if _needs_signing(state):
+        return _sign_again(state)
     unchanged = nothing("no reset is in progress")
     if not has_ended(state):
         return unchanged
@@ -144,11 +184,16 @@ def _refuse_older(
 
 def newest(state: State, formation: FormationId | None = None) -> ResetRecord | None:
     """Return the newest reset in the roster, or the reset that created `formation` if given."""
-    roots = state.roots
+    resets = _verified(state.node, state.roots)
+    matching = (reset for reset in resets if formation in (None, reset.formation))
+    return max(matching, key=lambda reset: reset.epoch, default=None)
+
+
+def _verified(node: Node, roots: Sequence[x509.Certificate]) -> list[ResetRecord]:
+    """Return the resets in the roster that one of these roots has signed."""
     resets = []
-    for entry in state.node.roster.entries.values():
+    for entry in node.roster.entries.values():
         if entry.kind == RESET:
             with contextlib.suppress(Refused):  # Any member can spread a forged record (Y4).
                 resets.append(verifygrants.read_reset(entry.raw, roots))
-    matching = (reset for reset in resets if formation in (None, reset.formation))
-    return max(matching, key=lambda reset: reset.epoch, default=None)
+    return resets
