@@ -10,6 +10,8 @@ Invariants:
 (W5) A formed member discards its member ID and its data only at the operator's request.
 (W6) A member promises to abandon a bootstrap only if its etcd never had a leader there. The member
      stops etcd and records the decision on disk before it signs the promise.
+(W7) The root that a token names restricts a first grant only if its sender is not trusted. The
+     root may have been replaced since the token was made.
 """
 
 from collections.abc import Iterable
@@ -47,7 +49,8 @@ def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes
 def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) -> CheckedGrant:
     """Verify and store a grant. The caller must hold the lock."""
     state = State(host)
-    pinned = files.load_pinned(host)
+    current = signer.current_statement(state)
+    pinned = frozenset() if trusted and current is None else files.load_pinned(host)  # (W7)
     number, key = files.request_key(host)
     checked = check_grant(
         grant,
@@ -58,7 +61,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
         key=etcdpki.check_request(etcdpki.new_request(key, node.address)).key,
         pinned=bundle.fingerprints(state.roots) or pinned,
         trusted=trusted,
-        current=signer.current_statement(state),
+        current=current,
     )
     if not state.roots:  # after the first grant, only the signing record changes the roots
         host.files.write(host.paths.etcd_trust, bundle.encode_bundle(checked.roots))

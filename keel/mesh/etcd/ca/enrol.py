@@ -183,17 +183,17 @@ def _ask_candidates(
 ) -> list[PeerError]:
     """Try each possible signer until a grant is delivered. Return the errors if all fail."""
     errors = []
-    signers = candidates(state)
-    for signer in signers:
+    refusals = []
+    for signer in candidates(state):
         try:
             deliver(signer, request_grant(state.host, state.node, signer, request, subject))
             return []
         except PeerError as error:
             errors.append(error)
-        except Refused as error:
-            if len(signers) == 1:  # With several, an impostor must not block the real signer.
-                raise
-            errors.append(PeerError(signer.display, error.rule, error.summary()))
+        except Refused as error:  # An impostor must not block the real signer.
+            refusals.append(error)
+    if refusals:
+        raise refusals[0]  # Its hint names the way out.
     return errors
 
 
