@@ -6,8 +6,9 @@ Invariants:
 (U1) Signing resumes only after more than half of the other members that can run etcd have answered,
      or after the signer that handed over has answered. Answers from earlier passes count. A
      replaced signer counts as if it had answered.
-(U2) Only what a trusted root signed is accepted as evidence.
-(U3) Signing resumes only when every etcd that responds has loaded the signing root.
+(U2) From another member, only what a trusted root signed is accepted as evidence.
+(U3) Signing resumes only when every etcd that responds has loaded the signing root. The
+     exception is a root that replaces the others at once: etcd loads it with its new certificates.
 (U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
      removed last, so the next pass repeats an interrupted catch-up.
 """
@@ -20,12 +21,13 @@ from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe_capable
 from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
-from keel.mesh.etcdmsg import Tell, TellAnswer, verifygrants
+from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.records import Direction
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -37,6 +39,9 @@ NEEDS_MAJORITY = (
     "the signer is new or was restored from a backup, and must learn from more than half of the"
     " other members what was signed"
 )
+SKIPPED_EPOCHS = 1000
+"""A member may have a later cluster record than the evidence shows. That member may be offline, or
+its record may be from a root that is no longer trusted."""
 
 
 def own_evidence(host: Host) -> TellAnswer:
@@ -107,6 +112,9 @@ def before_reset(host: Host, node: Node) -> None:
 
 def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
     """Wait for a running etcd that has not loaded the signing root (U3)."""
+    record = files.load_signing_record(host)
+    if record is not None and record.direction is Direction.NOW:
+        return None
     name = signing.require_authority(host).certificate.subject.public_bytes()
     for member in members:
         try:
@@ -165,10 +173,11 @@ def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer
     for member, answer in evidence.items():
         _merge_grant(host, node, member, answer.intermediate)
         number = _merge_crl(host, answer.crl)
+        record: ClusterRecord | None
         try:
             record = verifygrants.read_record(answer.record or b"", files.load_roots(host))
-        except Refused:
-            record = None
+        except Refused:  # This node verified its own record before the root was replaced.
+            record = savereceived.current_record(State(host)) if member.key == node.key else None
         if record is not None and answer.formed:
             bootstrap.note_formed(host, node, record)
         note = replace(
@@ -220,7 +229,8 @@ def _merge_crl(host: Host, raw: bytes | None) -> int:
 def _resume_signing(host: Host, node: Node, note: Restored) -> int:
     """Raise the epoch and the CRL's number above all evidence, then remove the note (U4)."""
     log = files.load_bootstrap_log(host)
-    host.save(host.paths.bootstrap_log, replace(log, epoch=max(log.epoch, note.epoch) + 1))
+    epoch = max(log.epoch, note.epoch) + SKIPPED_EPOCHS
+    host.save(host.paths.bootstrap_log, replace(log, epoch=epoch))
     revocation.recover_revocations(host, node)
     number = revocation.issue(host, node, above=note.crl_number, restored=True)
     host.files.remove(host.paths.signer_restored)

@@ -8,8 +8,9 @@ Invariants:
 (X2) A signer that responds is not replaced. The check is repeated after the passphrase was entered.
 (X3) Signing is suspended before the new signing record is written. So the new signer grants nothing
      before it has caught up (keel.mesh.etcd.signer.catch_up).
-(X4) A new root is created only if every other member that can run etcd would accept that root: the
-     old signer is removed, and each of those members responds and has this node as a trust root.
+(X4) `signer replace` creates a new root only if every other member that can run etcd would accept
+     that root: the old signer is removed, and each of those members responds and has this node as
+     a trust root. With the recovery key, keel.mesh.recovery.takeover needs no trust roots.
 """
 
 import errno
@@ -24,12 +25,13 @@ from msgspec import Struct, structs
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcd.ca import health_probe, signing, stale_signer
+from keel.mesh.etcd.ca import health_probe, revocation, signing, stale_signer
 from keel.mesh.etcd.signer import passphrase, record as signer_record, state as signer_state
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
+from keel.mesh.membership.records import Direction
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -117,7 +119,8 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
 def take_over(host: Host, state: signer_state.SignerState) -> None:
     """Become the signer with these files. The caller has checked that the old signer is gone."""
     with State(host).locked() as current:
-        raw = signer_record.draft_takeover(host, current.node, state)
+        skip = signer_record.SKIPPED_EPOCHS
+        raw = signer_record.draft_takeover(host, current.node, state, skip=skip)
         now = host.clock.now()
         previous = signer.verified_signer(current) or state.signer
         restored = Restored(since=now, heard=(previous,))  # Do not wait for the old signer.
@@ -164,7 +167,7 @@ def _require_signer_gone(host: Host, node: Node) -> str:
 def begin_new_root(host: Host, node: Node) -> None:
     """Become the signer with a new root, because the old root's key is lost."""
     previous_name = _require_signer_gone(host, node)
-    root = f"g{_next_generation(host, node)}"
+    root = f"g{next_generation(host, node)}"
     _refuse_unwanted(host, node, previous_name)
     restart = "restart etcd on one member at a time, so that it trusts both roots"
     wait = "wait for you to retire the old root with `keel mesh etcd rotate-ca drop-old`"
@@ -177,16 +180,40 @@ def begin_new_root(host: Host, node: Node) -> None:
     with State(host).locked() as current:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]
-        number = _next_generation(host, node)
+        number = next_generation(host, node)
         stale_signer.suspend_signing(host)  # until every running etcd has loaded the new root (X3)
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signer_record.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)
 
 
-def _next_generation(host: Host, node: Node) -> int:
-    """Return the next epoch, which is above the number of every earlier root."""
-    return signer_record.next_epoch(host, node, limit=certs.MAX_GENERATION)
+def replace_root_now(host: Host) -> None:
+    """Become the signer with a new root, and stop trusting the other roots at once.
+
+    The caller has checked that the old signer is gone, and that the members will accept this node.
+    """
+    with State(host).locked() as current:
+        node = current.node
+        old = signer.signing_root(current) or current.roots[0]
+        # An offline member may know a later root of the old signer. No two roots share a number.
+        skip = signer_record.SKIPPED_EPOCHS
+        number = next_generation(host, node, skip)
+        new = signing.make_generation(host, node, number, certs.algorithm_of(old))
+        roots = (new.certificate,)
+        raw = signer_record.draft(host, node, new, roots=roots, direction=Direction.NOW, skip=skip)
+        stale_signer.suspend_signing(host)  # (X3)
+        # The old CRL can only be verified until the record is written, and its entries must stay.
+        revocation.issue(host, node, root=new)
+        host.files.write(host.paths.signing, raw)
+    _announce(host)
+
+
+def next_generation(host: Host, node: Node, skip: int = 0) -> int:
+    """Return a number above that of every earlier root: normally the next epoch plus `skip`."""
+    epoch = signer_record.next_epoch(host, node, limit=certs.MAX_GENERATION - skip)
+    # An interrupted command uses up the number of a root, but no epoch.
+    trusted = (certs.generation_of(root) + 1 for root in files.load_roots(host))
+    return max((epoch + skip, *trusted))
 
 
 def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
@@ -226,8 +253,8 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     steps.append("If you have a copy of the keys, use `--from PATH` instead")
     if node.view.recovery_key is not None:
         steps = [
-            f"Run `keel mesh replace {name} --key FILE`, which needs no new root",
-            "If that finds no copy of the keys, continue as follows",
+            f"Run `keel mesh replace {name} --key FILE`, which needs no other command",
+            "Without the recovery key, continue as follows",
             *steps,
         ]
     remedy = ". ".join(steps)

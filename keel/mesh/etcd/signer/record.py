@@ -1,29 +1,31 @@
 """The signing record says which node signs, with which root, and which roots are trusted.
 
 A mesh has no signing record until its root is replaced or its signer moves.
+keel.mesh.etcd.signer.succession decides which record a node follows.
 
 Invariants:
 (R1) A record is signed by the node that it names, and by the root that it names as signing.
 (R2) A record is in force once it is on the signer's disk. Only then is it published in the roster,
      so a signer never publishes a decision that a crash could make it forget.
-(R3) A node ignores a record with a lower epoch than the record that it follows.
-(R4) A node accepts a newer record only from a member, and only in three cases: the current signer
-     signed the record; a trusted root signed the record; or the signer was removed and the record
-     is from a trust root of this node.
-(R5) A record that no member could accept has no effect on the epoch of the next record.
-(R6) After a node's first grant, only a signing record changes the roots that the node trusts.
+(R3) A record that no member could accept has no effect on the epoch of the next record.
+(R4) A node that replaces a lost signer skips epochs. So its record outranks the records that the
+     lost signer sent only to members that are offline now.
+(R5) After a node's first grant, only a signing record changes the roots that the node trusts.
 """
+
+from collections.abc import Iterable
 
 from cryptography import x509
 
-from keel.errors import Internal, PkiRejected, Refused
+from keel.errors import Internal, Refused
 from keel.mesh.etcd.ca import signing
-from keel.mesh.etcd.signer import state as signer_state
-from keel.mesh.etcdmsg import seal_by_root, verifygrants
+from keel.mesh.etcd.signer import state as signer_state, succession
+from keel.mesh.etcd.signer.succession import find_newer as find_newer
+from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse, trust_store
+from keel.mesh.membership import dsse
 from keel.mesh.membership.records import (
     MAX_COUNTER,
     SIGNING,
@@ -35,9 +37,9 @@ from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
-from keel.types import Fingerprint
 
 MAX_SUCCESSOR_LEAD = 1000  # epochs; a rotation uses at most four
+SKIPPED_EPOCHS = 16  # more than a signer uses while it reaches only a few members (R4)
 
 
 def decide(
@@ -68,12 +70,13 @@ def draft(
     roots: tuple[x509.Certificate, ...],
     direction: Direction = Direction.FORWARD,
     programs: int | None = None,
+    skip: int = 0,
 ) -> bytes:
-    """Sign a record that names this node, without putting it in force."""
+    """Sign a record that names this node, without putting it in force. It skips `skip` epochs."""
     record = SigningRecord(
         mesh=node.mesh,
         ed25519=node.key,
-        epoch=next_epoch(host, node),
+        epoch=next_epoch(host, node, limit=MAX_COUNTER - skip) + skip,
         roots=tuple(map(certs.der, roots)),
         signs=certs.generation_of(authority.certificate),
         direction=direction,
@@ -86,7 +89,7 @@ def draft(
 def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
     """Return an epoch above that of every record that a member could accept.
 
-    Any member can publish a record with any epoch, so other records do not count (R5). Raises
+    Any member can publish a record with any epoch, so other records do not count (R3). Raises
     Refused if the epoch would exceed `limit`.
     """
     state = State(host, node)
@@ -106,47 +109,56 @@ def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
 
 
 def _successor_epochs(node: Node, accepted: int) -> list[int]:
-    """Return the epochs of members that claim to succeed a removed signer with a new root.
+    """Return the epochs of the records that claim to follow the record of a removed signer.
 
     This node may reject such a claim while other members accept it, because each member has its own
     trust roots. A real successor continues from the `accepted` epoch, so a claim far above that
     epoch is ignored.
     """
     return [
-        body.epoch
-        for body, raw in _published(node)
-        if body.epoch <= accepted + MAX_SUCCESSOR_LEAD and _verified_root(body, raw) is not None
+        record.body.epoch
+        for record in succession.published(node)
+        if record.body.epoch <= accepted + MAX_SUCCESSOR_LEAD and succession.verified_root(record)
     ]
 
 
-def draft_takeover(host: Host, node: Node, state: signer_state.SignerState) -> bytes:
-    """Draft the record by which this node takes over with another signer's files.
-
-    An open rotation continues. If the files lack the new root's key, the rotation is rolled back.
-    """
+def root_for_takeover(host: Host, node: Node, state: signer_state.SignerState) -> certs.Authority:
+    """Return the root with which this node would sign, given another signer's files."""
     record = files.load_signing_record(host)
-    roots = files.load_roots(host) if record is None else signer.roots(record)
-    for root in roots:
+    for root in files.load_roots(host) if record is None else signer.roots(record):
         number = certs.generation_of(root)
         if number > (record.signs if record else 1):
             continue  # Some etcd members may not trust this root yet.
         authority = signer_state.authority_of(state, number)
         if authority is not None and authority.certificate == root:
-            break
-    else:
-        raise Refused(
-            "signer-state",
-            f"the signer's files contain no key of a root that {node.name} can sign with. They are"
-            " from another mesh, or from before the root was replaced",
-            "use a newer export, or a copy of /var/lib/keel/etcd from the signer's disk",
-        )
+            return authority
+    raise Refused(
+        "signer-state",
+        f"the signer's files contain no key of a root that {node.name} can sign with. They are"
+        " from another mesh, or from before the root was replaced",
+        "use a newer export, or a copy of /var/lib/keel/etcd from the signer's disk",
+    )
+
+
+def draft_takeover(
+    host: Host, node: Node, state: signer_state.SignerState, *, skip: int = 0
+) -> bytes:
+    """Draft the record by which this node takes over with another signer's files.
+
+    An open rotation continues. If the files lack the new root's key, the rotation is rolled back.
+    """
+    authority = root_for_takeover(host, node, state)
+    record = files.load_signing_record(host)
+    roots = files.load_roots(host) if record is None else signer.roots(record)
     direction = Direction.FORWARD
     programs = None
     if signer_state.authority_of(state, certs.generation_of(roots[0])) is None:
         direction = Direction.BACK
     elif record is not None:
         direction, programs = record.direction, record.programs
-    return draft(host, node, authority, roots=roots, direction=direction, programs=programs)
+    return draft(
+        host, node, authority, roots=roots, direction=direction, programs=programs, skip=skip
+    )
 
 
 def check(state: State) -> StepResult:
@@ -158,6 +170,12 @@ def check(state: State) -> StepResult:
     record = state.signing_record
     if find_newer(state) is not None or host.files.exists(host.paths.signer_state):
         return follow(host)
+    if succession.claimant(state) is not None:
+        confirmed = succession.ask_guarantors(state)
+        if find_newer(state, confirmed) is not None:
+            return follow(host, confirmed)
+        if refusal := succession.unconfirmed(state):
+            raise refusal
     if record is None:
         signing.check_first_key(state)
         return _unchanged(record)
@@ -177,10 +195,13 @@ def _unchanged(record: SigningRecord | None) -> StepResult:
     return nothing(f"root g{record.signs} signs (signing record {record.epoch})")
 
 
-def follow(host: Host) -> StepResult:
-    """Adopt the newest acceptable record, publish it, and update the trusted roots."""
+def follow(host: Host, confirmed: Iterable[SignerRecord] = ()) -> StepResult:
+    """Adopt the newest acceptable record, publish it, and update the trusted roots.
+
+    For `confirmed`, see `find_newer`.
+    """
     with store.locked_node(host) as node:
-        newer = find_newer(State(host, node))
+        newer = find_newer(State(host, node), confirmed)
         if newer is not None:
             host.files.write(host.paths.signing, newer)
         record = files.load_signing_record(host)
@@ -209,60 +230,12 @@ def follow(host: Host) -> StepResult:
 def newest_published(host: Host, node: Node) -> bytes | None:
     """Return the roster's newest record that a trusted root signed, to replace a damaged file."""
     trusted = bundle.fingerprints(files.load_roots(host))
-    signed = [raw for body, raw in _published(node) if _verified_root(body, raw) in trusted]
-    return signed[-1] if signed else None
-
-
-def _published(node: Node) -> list[tuple[SigningRecord, bytes]]:
-    """Return the signing records of current members, the newest last."""
-    records = [
-        (entry.body, entry.raw)
-        for entry in node.roster.entries.values()
-        if isinstance(entry.body, SigningRecord) and node.view.by_key(entry.signer) is not None
+    signed = [
+        record.raw
+        for record in succession.published(node)
+        if record.of_member and succession.verified_root(record) in trusted
     ]
-    return sorted(records, key=lambda pair: (pair[0].epoch, pair[0].ed25519))
-
-
-def find_newer(state: State) -> bytes | None:
-    """Return the newest acceptable record in the roster, unless this node already follows it.
-
-    The records are taken in the order of their epochs. Each record is judged by the signer and the
-    roots of the last accepted record (R3, R4).
-    """
-    node = state.node
-    record = state.signing_record
-    epoch = signer.signer_epoch(state)
-    signer_key = signer.verified_signer(state)
-    trusted = bundle.fingerprints(state.roots)
-    newest = None
-    for body, raw in _published(node):
-        # A grant or a cluster record may have brought this epoch's statement ahead of its record.
-        lagging = record is None or record.epoch < epoch
-        catches_up = lagging and (body.epoch, body.ed25519) == (epoch, signer_key)
-        if not catches_up and body.epoch <= epoch:
-            continue
-        root = _verified_root(body, raw)
-        signer_removed = signer_key in node.view.removed
-        successor = signer_removed and trust_store.may_ask(node.trust, body.ed25519)
-        if root is not None and (body.ed25519 == signer_key or root in trusted or successor):
-            newest, record = raw, body
-            epoch, signer_key = body.epoch, body.ed25519
-            trusted = bundle.fingerprints(signer.roots(body))
-    return newest
-
-
-def _verified_root(body: SigningRecord, raw: bytes) -> Fingerprint | None:
-    """Return the root that the record names as signing, if that root signed the record (R1)."""
-    try:
-        roots = signer.roots(body)
-    except PkiRejected:
-        return None
-    envelope = dsse.decode(raw, max_bytes=len(raw))
-    for root in roots:
-        named = certs.parse_root_name(root.subject) == (body.mesh, body.signs)
-        if named and verifygrants.is_signed_by(envelope, root):
-            return certs.fingerprint(root)
-    return None
+    return signed[-1] if signed else None
 
 
 def _update_statement(host: Host, node: Node, record: SigningRecord) -> bytes:
