@@ -1,19 +1,21 @@
 """`keel mesh etcd rotate-ca` and `replace-ca-now` replace the root of etcd's certificates."""
 
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import LockHeld, Refused, UsageError
-from keel.mesh.etcd.rotation import fixed_progress, progress, refused_clients, signer
+from keel.mesh.etcd.rotation import fixed_progress, progress, refused_clients, root_copy, signer
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import Direction
 from keel.mesh.node import store
 from keel.mesh.reconcile import tend
+from keel.mesh.recovery import rollout
 from keel.outcome import Plan, Planned
 from keel.ports import Host
 from keel.record_types import fields_of, replace
@@ -108,9 +110,13 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     that were created with `keel mesh etcd credentials NAME --out DIR` stop working, and you must
     create them again. There is no rollback. If the command is interrupted, run it again.
 
+    In a mesh with a recovery key, the command first waits up to ten seconds for another member to
+    store the new root's encrypted key. If no member does, the command continues with a warning.
+
     This command does not lock out a stolen member. Use `keel mesh remove` for that.
     """
-    signer.replace_now(host, store.require(host), typed=confirm)
+    copy_key = partial(rollout.copy_new_root, host)
+    signer.replace_now(host, store.require(host), typed=confirm, copy_key=copy_key)
     return _report(host, _status(host, follow=follow))
 
 
@@ -157,6 +163,8 @@ def _report(
         text += f"\n{render.plan_text(plan) if dry_run else preview}"
         fields["steps"] = render.plan_fields(plan)["steps"]
     notes = [f"hint: {hint}"] if hint else []
+    if record is not None and record.direction is Direction.NOW:
+        notes[:0] = (f"warning: {wait.why}" for wait in root_copy.until_copied(State(host)))
     return report("keel.rotation/1", text, phase=rotation.phase, **fields, notes=notes)
 
 

@@ -16,6 +16,7 @@ from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import members
 from keel.mesh.monitoring import signer_view
 from keel.mesh.node import store
+from keel.mesh.recovery import signer_copy
 from keel.ports import Host
 from keel.record_types import fields_of
 
@@ -142,7 +143,7 @@ def _export(host: Host, file: Path, passphrase: str | None) -> Report:
 def _move(host: Host, name: str) -> Report:
     node = store.require(host)
     to = members.find(node.view, name)
-    waiting = signer_move.move(host, node, to)
+    waiting = signer_move.move(host, node, to, signer_copy.publish)
     if waiting is not None:
         return report(
             "keel.signer-moved/1",

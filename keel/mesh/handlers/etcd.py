@@ -34,6 +34,7 @@ from keel.mesh.membership.records import (
     PACKAGE,
     REACH,
     RECOVERY_FILE,
+    RECOVERY_SEED,
     REFUSED_CLIENTS,
     REPLACEMENT,
     RESET,
@@ -48,7 +49,7 @@ from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.messages import AskReach
-from keel.mesh.recovery import consent, files as recovery_files
+from keel.mesh.recovery import consent, files as recovery_files, seed_offer
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.types import SigningKey
@@ -90,6 +91,7 @@ def kinds() -> Mapping[str, Handler]:
         PACKAGE: Handler(Ask, etcd_package.answer),
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
+        RECOVERY_SEED: Handler(seed_offer.Offer, seed_offer.answer),
         REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
         REACH: Handler(AskReach, reach_exchange.answer),
     }

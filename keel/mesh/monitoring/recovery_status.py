@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcdpki import bundle
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
@@ -14,6 +15,7 @@ from keel.mesh.membership.records import (
     COPIES_SNAPSHOTS,
     RECOVERY_KEY,
     SENDS_ALERTS,
+    Direction,
     KeyRemoval,
     Removal,
     SelfRecord,
@@ -72,11 +74,22 @@ def warnings(state: State, summary: RecoverySummary) -> Iterator[StatusWarning]:
     now = state.host.clock.now()
     if state.node.is_removed:
         return
-    if summary.recipient and summary.why and now - _last_change(state) > GRACE:
+    if summary.recipient and summary.why and (_is_exposed(state) or _is_overdue(state)):
         yield warn("recovery-outdated", detail=summary.why, remedy=summary.remedy or "")
     for duty, code in DUTIES.items():
         if former := _ended_with(state.node, duty, now):
             yield warn(code, detail=join_names(former))
+
+
+def _is_overdue(state: State) -> bool:
+    return state.host.clock.now() - _last_change(state) > GRACE
+
+
+def _is_exposed(state: State) -> bool:
+    """Whether this signer has put a root in force without a copy of its key on another member."""
+    record = state.signing_record
+    at_once = record is not None and record.direction is Direction.NOW
+    return at_once and root_copy.uncopied(state) is not None
 
 
 def _problem(state: State) -> tuple[str, str] | None:
@@ -86,6 +99,9 @@ def _problem(state: State) -> tuple[str, str] | None:
     if older:
         names = join_names(older)
         return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
+    if _is_exposed(state):
+        (waiting,) = root_copy.until_copied(state)
+        return waiting.why, "bring another member online, then run `keel mesh etcd tend`"
     if signer is not None:
         name = node.name_of(signer)
         on_signer = f"run `keel mesh etcd tend` on {name}"

@@ -4,19 +4,21 @@ After each change the signer encrypts its root keys and its ledger to the recove
 announces the file in the roster. The other members then fetch the file.
 
 Invariants:
-(C1) Only the copies that the current signer announced are fetched. The highest counter counts.
+(C1) The tend fetches only the copies that the current signer announced. The highest counter counts.
 (C2) A member deletes an older file only when it has the newest one.
 (C3) A signer that may be behind, as after its disk was restored, publishes no copy.
 """
 
 import hashlib
 from collections.abc import Iterator
+from datetime import timedelta
 
 from msgspec import Struct
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.etcd.ca.health_probe import capable_others
+from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer import state as signer_state
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files as etcd_files
@@ -31,6 +33,8 @@ from keel.mesh.recovery.key import Unlocked
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.types import RecordHash
+
+FAST_RETRY_FOR = timedelta(minutes=10)  # after that, the signer asks every five minutes
 
 
 class Opened(Struct, frozen=True, kw_only=True):
@@ -47,7 +51,7 @@ def maintain(state: State) -> StepResult:
     if _may_be_restored(state):
         why = "the signer lacks its newest copy, and must first compare its records with theirs"
         return waits(Waiting(what="the recovery copy", waiting_for="the other members", why=why))
-    published = _publish(state)
+    published = publish(state)
     state = State(host) if published else state
     node = state.node
     missing = _missing(state)
@@ -57,10 +61,37 @@ def maintain(state: State) -> StepResult:
             return waits(Waiting(what="the recovery copy", waiting_for="another member", why=why))
     _prune(state)
     if published:
-        return done("encrypted the signer's files to the recovery key")
+        awaits_member = root_copy.uncopied(state) is not None
+        return done("encrypted the signer's files to the recovery key", is_open=awaits_member)
     if missing:
         return done("fetched the newest recovery files")
-    return nothing("this node has the newest recovery files")
+    return _confirm(state) or nothing("this node has the newest recovery files")
+
+
+def _confirm(state: State) -> StepResult | None:
+    """On the signer, ask the members for the copy until one of them has the newest root's key."""
+    number, copy = root_copy.uncopied(state), newest(state)
+    if number is None or copy is None or _may_be_behind(state.host):
+        return None
+    if is_stored_elsewhere(state, number):
+        return done(f"another member has stored the encrypted key of root g{number}", is_open=True)
+    is_recent = state.host.clock.now() - copy.time < FAST_RETRY_FOR
+    return waits(*root_copy.until_copied(state), is_open=is_recent)
+
+
+def is_stored_elsewhere(state: State, number: int, seconds: float = files.ASK_SECONDS) -> bool:
+    """Ask whether another member has the signer's present files, which contain the root `number`.
+
+    A positive answer is noted on disk.
+    """
+    host, node, copy = state.host, state.node, newest(state)
+    key = node.view.recovery_key
+    if key is None or copy is None or copy.content != _digest(signer_state.collect(host, node)):
+        return False
+    if not files.holders(host, node, copy.file, root_copy.keepers(node), seconds):
+        return False
+    root_copy.note_copied(host, number, key)
+    return True
 
 
 def is_due(state: State) -> bool:
@@ -87,14 +118,20 @@ def newest(state: State) -> SignerCopy | None:
     return next((copy for copy in _copies(state.node) if copy.ed25519 == signer), None)
 
 
-def open_newest(state: State, keys: Unlocked) -> Opened:
-    """Decrypt the newest copy that this node has or can fetch."""
+def open_all(state: State, keys: Unlocked) -> Iterator[Opened]:
+    """Decrypt the copies that this node has or can fetch, the newest first."""
     for record, sealed in _available(state):
         try:
             content = signer_state.parse(unseal(keys.sealing.private, sealed))
         except (BadSignature, BadValue):
             continue
-        return Opened(record=record, state=content, is_newest=record == newest(state))
+        yield Opened(record=record, state=content, is_newest=record == newest(state))
+
+
+def open_newest(state: State, keys: Unlocked) -> Opened:
+    """Decrypt the newest copy that this node has or can fetch."""
+    for opened in open_all(state, keys):
+        return opened
     raise Refused(
         "recovery-copy-missing",
         "neither this node nor a reachable member has a copy of the signer's keys",
@@ -104,11 +141,13 @@ def open_newest(state: State, keys: Unlocked) -> Opened:
 
 
 def _available(state: State) -> Iterator[tuple[SignerCopy, bytes]]:
-    """The signer's copies, newest first. Then those of earlier signers that this node still has."""
+    """The signer's copies, newest first. Then those of earlier signers, newest first."""
     host, node, signer = state.host, state.node, signer_of(state)
-    for copy in sorted(_copies(node), key=lambda copy: copy.ed25519 != signer):
-        members = store.others(node) if copy.ed25519 == signer else ()
-        if (sealed := files.obtain(host, node, copy.file, members)) is not None:
+    copies = _copies(node)
+    earlier = [copy for copy in copies if copy.ed25519 != signer]
+    earlier.sort(key=lambda copy: copy.time, reverse=True)  # Each signer has its own counter.
+    for copy in (*(copy for copy in copies if copy.ed25519 == signer), *earlier):
+        if (sealed := files.obtain(host, node, copy.file, store.others(node))) is not None:
             yield copy, sealed
 
 
@@ -119,7 +158,7 @@ def _copies(node: Node) -> list[SignerCopy]:
     return sorted(copies, key=lambda copy: (copy.counter, copy.file.digest), reverse=True)
 
 
-def _publish(state: State) -> bool:
+def publish(state: State) -> bool:
     """On the signer, encrypt and announce the files if they differ from the newest copy."""
     host = state.host
     if not _needs_new_copy(state):

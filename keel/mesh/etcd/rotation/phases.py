@@ -1,7 +1,7 @@
 """Derives a rotation's phase and next step from the signing record and the members' answers.
 
-`replace-ca-now` and `signer replace` can write a record by which a new root signs at once. W1 and
-W2 do not apply to such a record.
+`replace-ca-now` and the replacement of a lost signer can write a record by which a new root signs
+at once. W1, W2 and W6 do not apply to such a record.
 
 Invariants:
 (W1) The new root signs only after every member of etcd trusts it.
@@ -10,6 +10,7 @@ Invariants:
 (W3) No automatic step drops the old root. That is the operator's decision.
 (W4) A rollback stops trusting the new root only when no member and no program needs that root.
 (W5) A root's key is removed only after the signing record has stopped naming that root.
+(W6) The new root signs only after another member has a copy of its key, if the mesh keeps copies.
 """
 
 from datetime import datetime
@@ -19,6 +20,8 @@ from msgspec import Struct
 
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.outcome import Waiting
+
+COPY = "the recovery copy"  # the subject of the wait for W6
 
 
 class RotationPhase(StrEnum):
@@ -79,11 +82,12 @@ def assess(
     switched: bool,
     members: MemberProgress,
     programs: tuple[Waiting, ...],
+    copy: tuple[Waiting, ...] = (),
 ) -> RotationStatus:
     """Return the status of an open rotation.
 
     `switched` says whether the newest root signs. `programs` are the programs that may still use a
-    certificate of the root that is being retired.
+    certificate of the root that is being retired. `copy` is the wait for a copy of the new key.
     """
 
     def step(
@@ -105,5 +109,6 @@ def assess(
         phase = RotationPhase.SWITCHING if lagging else RotationPhase.SWITCHED
         return step(phase, None, lagging + programs)
     if record.programs is not None:
-        return step(RotationPhase.AWAITING_CREDENTIALS, Action.SWITCH, lagging + programs)
-    return step(RotationPhase.DISTRIBUTING, Action.OPEN if programs else Action.SWITCH, lagging)
+        return step(RotationPhase.AWAITING_CREDENTIALS, Action.SWITCH, lagging + programs + copy)
+    action = Action.OPEN if programs else Action.SWITCH
+    return step(RotationPhase.DISTRIBUTING, action, lagging + copy)

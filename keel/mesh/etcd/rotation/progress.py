@@ -1,6 +1,6 @@
 """Describes an open rotation in one line that fits a terminal of 80 columns."""
 
-from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
+from keel.mesh.etcd.rotation.phases import COPY, RotationPhase, RotationStatus
 
 MAX_WIDTH = 79  # a character in the last column would wrap the line
 
@@ -28,6 +28,8 @@ def _awaited(status: RotationStatus) -> list[str]:
     if not status.waiting:
         return ["starting the next step"]
     members = status.members
+    if not members.lagging and status.waiting[-1].what == COPY:
+        return ["waiting for a copy of the key"]
     if not members.lagging:
         count = len(status.waiting)
         programs = "1 program" if count == 1 else f"{count} programs"

@@ -15,9 +15,11 @@ Invariants:
 (O6) A rollback revokes all certificates of the new root before the record stops naming that root.
 (O7) `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can
      only be verified until then, and its entries must not be lost.
+(O8) In a mesh with a recovery key, a new root signs only after another member has stored the root's
+     key (keel.mesh.etcd.rotation.root_copy). `replace-ca-now` waits for that only briefly.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -29,7 +31,7 @@ from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.credentials import gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcd.rotation import member, phases
+from keel.mesh.etcd.rotation import member, phases, root_copy
 from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.record import decide
@@ -49,6 +51,8 @@ from keel.ports import Host
 from keel.record_types import replace
 
 FAST_RETRY_FOR = timedelta(days=1)  # after that, retries come every five minutes, not seconds
+RESUMES_FOR = timedelta(minutes=10)
+"""Later, `replace-ca-now` creates another root, although an offline member has not followed."""
 ROLLBACK = Plan.of(
     (True, "renew", "every member", "sign all certificates with the old root, without restarts"),
     (True, "destroy", "the new root's key", "remove the new root's key when nothing needs it"),
@@ -68,6 +72,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
         switched=record.signs == generation_of(roots(record)[0]),
         members=_member_progress(host, node, record),
         programs=credential_gate.pending_programs(host, node, record),
+        copy=root_copy.until_copied(State(host, node)),
     )
 
 
@@ -224,16 +229,18 @@ def can_roll_back(host: Host, node: Node) -> bool:
     return True
 
 
-def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
+def replace_now(
+    host: Host, node: Node, *, typed: str | None, copy_key: Callable[[int], None] | None = None
+) -> None:
     """Replace the root at once, after a theft or when all certificates have expired.
 
-    This needs no leader, and waits for no member. If the command is repeated before all members
-    have followed, it creates no further root. `typed` is the name that the operator gave as
-    confirmation.
+    This needs no leader and no answer from a member. If the command is repeated soon, and before
+    all members have followed, it creates no further root. `typed` is the name that the operator
+    gave as confirmation. `copy_key` gets the new root's number before the root is published (O8).
     """
     require_ready(State(host, node))
     record = files.load_signing_record(host)
-    resumes = record and record.direction is Direction.NOW and _retired_keys(host, record)
+    resumes = record is not None and _was_just_replaced(host, record)
     names = list_names(peer for peer in node.view.members if peer.capable)
     name = f"g{_next_generation(host, node)}"
     restart = f"restart etcd on {names} at the same time, which blocks writes for some seconds"
@@ -251,12 +258,22 @@ def replace_now(host: Host, node: Node, *, typed: str | None) -> None:
         )
     if resumes:
         units.kick_tend(host)
-    else:
-        with _deciding(host, record) as node:
-            root = _make_root(host, node, None)
-            revocation.issue(host, node, root=root)  # (O7)
-            new = root.certificate
-            decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
+        return
+    with store.locked_node(host) as node:
+        root = _make_root(host, node, None)
+    new = root.certificate
+    if copy_key is not None:
+        copy_key(generation_of(new))
+    # A step of a rotation may have been taken meanwhile. That must not stop this command.
+    with _deciding(host, files.load_signing_record(host)) as node:
+        signing.require_signer(host)
+        revocation.issue(host, node, root=root)  # (O7)
+        decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
+
+
+def _was_just_replaced(host: Host, record: SigningRecord) -> bool:
+    is_recent = abs(host.clock.now() - record.time) < RESUMES_FOR
+    return record.direction is Direction.NOW and is_recent and bool(_retired_keys(host, record))
 
 
 def _require_open(host: Host, node: Node) -> RotationStatus:
@@ -397,9 +414,13 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
 
 def _next_generation(host: Host, node: Node) -> int:
     """Return a number above that of every root on this disk or in this node's records (O5)."""
+    return 1 + max(1, *_published_generations(node), *_generations_on_disk(host))
+
+
+def _published_generations(node: Node) -> set[int]:
+    """Return the numbers of the roots in this node's own signing records."""
     own = [record for record in node.roster.bodies(SigningRecord) if record.ed25519 == node.key]
-    published = [generation_of(root) for record in own for root in roots(record)]
-    return 1 + max(1, *published, *_generations_on_disk(host))
+    return {generation_of(root) for record in own for root in roots(record)}
 
 
 def _make_root(host: Host, node: Node, algorithm: Algorithm | None) -> Authority:
@@ -410,8 +431,14 @@ def _make_root(host: Host, node: Node, algorithm: Algorithm | None) -> Authority
 
 
 def _retired_keys(host: Host, record: SigningRecord) -> list[Path]:
-    """Return the key files of the roots that the record does not name."""
-    retired = _generations_on_disk(host) - set(map(certs.generation_of, roots(record)))
+    """Return the key files of the roots that the record does not name.
+
+    A root that is newer than all published roots is left out. `replace-ca-now` may be copying it.
+    """
+    named = set(map(generation_of, roots(record)))
+    unnamed = _generations_on_disk(host) - named
+    newest = max(named | _published_generations(store.require(host))) if unnamed else 0
+    retired = {number for number in unnamed if number <= newest}
     paths = [host.paths.generation(number) / "root.key" for number in sorted(retired)]
     return [path for path in paths if host.files.exists(path)]
 

@@ -17,7 +17,11 @@ Invariants:
 (H4) The draft changes nothing but the signer, and is a record that the members will accept.
 (H5) The files are encrypted to the receiver's WireGuard key. No message makes a signer send them
      in a form that a member can decrypt.
+(H6) In a mesh with a recovery key, the old signer keeps an encrypted copy of its files. So the keys
+     can be recovered if the new signer dies before it has made a copy.
 """
+
+from collections.abc import Callable
 
 from msgspec import Struct
 
@@ -67,8 +71,13 @@ class SignOn(Struct, frozen=True, kw_only=True):
     record: bytes
 
 
-def move(host: Host, node: Node, to: Member) -> Waiting | None:
-    """Move the signer to the member `to`, or resume an interrupted move."""
+def move(
+    host: Host, node: Node, to: Member, copy_files: Callable[[State], object] | None = None
+) -> Waiting | None:
+    """Move the signer to the member `to`, or resume an interrupted move.
+
+    `copy_files` makes the encrypted copy (H6).
+    """
     record = files.load_signing_envelope(host)
     resumes = to.key == signer.verified_signer(State(host)) != node.key
     if not resumes:
@@ -82,6 +91,8 @@ def move(host: Host, node: Node, to: Member) -> Waiting | None:
         (has_keys, "destroy", str(host.paths.roots), remove),
     )
     if not resumes:
+        if copy_files is not None:
+            copy_files(State(host))
         record = _hand_over(host, node, to)
     if record is None or not has_keys:
         return None

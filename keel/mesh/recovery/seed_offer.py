@@ -1,0 +1,50 @@
+"""Gives the members the encrypted seed of a new recovery key, before a record names that key.
+
+The record ends the power of votes and of the previous key. If its author died with the only copy of
+the seed, the new key would be useless too.
+
+Invariants:
+(D1) An offered file has no effect until a record in the roster names its hash.
+(D2) Offers are small, and a member accepts none once it has MAX_FILES recovery files.
+"""
+
+from msgspec import Struct
+
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.membership.records import RECOVERY_SEED
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import files
+from keel.ports import Host
+
+MAX_SEED_BYTES = 16 << 10  # encrypted to the largest SSH key, the seed has 3 KiB
+MAX_FILES = 32  # a member normally has two
+
+
+class Offer(Struct, frozen=True, kw_only=True):
+    seed: bytes
+
+    def __post_init__(self) -> None:
+        if not 0 < len(self.seed) <= MAX_SEED_BYTES:
+            raise ValueError("the size of the encrypted seed is out of range")
+
+
+class Received(Struct, frozen=True):
+    """The answer to an offer."""
+
+
+def send(host: Host, node: Node, seed: bytes) -> None:
+    """Offer the encrypted seed to the other members. An offline member fetches the file later."""
+    members = [member for member in store.others(node) if member.speaks(RECOVERY_SEED)]
+    offer = Offer(seed=seed)
+    rpc.poll(host, node, members, offer, RECOVERY_SEED, Received, timeout_seconds=files.ASK_SECONDS)
+
+
+def answer(request: Request) -> Received:
+    """Handle `recovery-seed`."""
+    host = request.host
+    with store.locked(host):
+        if len(host.files.names(host.paths.recovery)) < MAX_FILES:  # (D2)
+            files.save(host, request.body.seed)
+    return Received()

@@ -1,0 +1,81 @@
+"""How `keel mesh replace` makes this node the signer: with a copy of the keys, or with a new root.
+
+Invariants:
+(T1) A node that is behind another survivor does not take over. It would bring back a replaced root.
+(T2) A new root is created only if no reachable copy has the key of a root that this node can sign
+     with. The new root replaces the other roots at once, because etcd may have no quorum.
+(T3) This node removes the old signer with the recovery key before it publishes a new root. The
+     members accept the root because of that removal (keel.mesh.etcd.signer.succession).
+"""
+
+from contextlib import suppress
+
+from keel.errors import Refused
+from keel.mesh.channel import broadcast
+from keel.mesh.etcd.ca import health_probe
+from keel.mesh.etcd.signer import export, record as signer_record, succession
+from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership.members import list_names
+from keel.mesh.membership.records import RECOVERY_SEED, SigningRecord
+from keel.mesh.node import store
+from keel.mesh.recovery import signer_copy
+from keel.mesh.recovery.key import Unlocked
+from keel.ports import Host
+
+
+def refuse_behind(state: State) -> None:
+    """Refuse if a member that responds follows a newer signing record than this node (T1)."""
+    newer = signer_record.find_newer(state)  # a dry run has not followed that record
+    epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
+    answers = health_probe.probe_capable(state)
+    ahead = [member.display for member in answers if answers[member].holder_epoch > epoch]
+    if ahead:
+        raise succession.unconfirmed(state) or Refused(
+            "signer-newer",
+            f"{ahead[0]} knows of a change of the signer or of the root certificate that this node"
+            " has not accepted",
+            f"run the same command on {ahead[0]}",
+        )
+
+
+def find_copy(state: State, keys: Unlocked) -> signer_copy.Opened | None:
+    """Return the newest copy with which this node can sign, or None if it needs a new root (T2)."""
+    for opened in signer_copy.open_all(state, keys):
+        with suppress(Refused):
+            signer_record.root_for_takeover(state.host, state.node, opened.state)
+            return opened
+    return None
+
+
+def refuse_older_members(state: State) -> None:
+    """Refuse a new root that a responding member would reject (T3).
+
+    A member that does not know the message `recovery-seed` accepts only a trust root's new root.
+    """
+    node = state.node
+    older = [peer for peer in health_probe.capable_others(node) if not peer.speaks(RECOVERY_SEED)]
+    answers = health_probe.probe(state, older)
+    if names := list_names(member for member in answers if not answers[member].trusts_you):
+        raise Refused(
+            "signer-not-wanted",
+            "no reachable member has a copy of the signer's keys, so a new root is needed. The"
+            f" version of keel on {names} accepts a new root only from a trust root",
+            f"run `keel mesh trust add --root {node.name}` on {names}, then run this command again",
+        )
+
+
+def take_over_with_new_root(host: Host, keys: Unlocked) -> None:
+    """Become the signer with a new root. The caller has checked that the old signer is gone."""
+    with State(host).locked() as state:
+        node, previous = state.node, signer.verified_signer(state)
+        records: tuple[bytes, ...] = ()
+        if previous is not None and not succession.removed_with_key(node, previous, by=node.key):
+            pairs, now = (node.identity.signing, keys.signing), host.clock.now()
+            removal = record_builder.new_key_removal(node.roster, *pairs, previous, now=now)
+            records = (dsse.encode(removal),)
+            node, _ = store.merge_locked(host, node, records)  # (T3)
+    if records:
+        broadcast.push_records(host, node, store.others(node), records)
+    export.replace_root_now(host)
