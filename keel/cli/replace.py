@@ -140,6 +140,12 @@ def _cautions(found: Survey) -> Iterator[str]:
             f"The copy of the signer's files is from {codec.time_text(found.outdated_copy.time)},"
             " and is not the newest.\nLater certificates of the dead members cannot be revoked."
         )
+    if found.needs_new_root:
+        yield (
+            "No reachable member has a copy of the root's key, so a new root replaces it.\n"
+            "etcd restarts on all members, and credentials created with --out stop working.\n"
+            "If an offline member or an export has the key, start that member or use --from."
+        )
     if found.signer_files is not None:
         yield (
             "The old signer's disk has the key of etcd's root certificate. If that disk is\n"
@@ -183,7 +189,7 @@ def _replaced(result: Replaced, token_notes: Sequence[str]) -> Report:
         ],
         joined=[one.name for one in result.found.targets if one.newcomer],
         removed=[member.display for member in result.found.dead],
-        took_over_signing=result.found.signer_files is not None,
+        took_over_signing=result.found.takes_over,
         reset=result.found.needs_reset,
         not_yet=render.waiting_rows(result.waiting),
         notes=notes,

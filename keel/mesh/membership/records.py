@@ -49,6 +49,7 @@ REFUSED_CLIENTS = "refused-clients"  # asks which clients a member's etcd has re
 TYPED = "typed"  # asks for a member's log of commands
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
+RECOVERY_SEED = "recovery-seed"  # delivers the encrypted seed of a new recovery key
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
@@ -403,6 +404,7 @@ _MESSAGES = (
     TYPED,
     PACKAGE,
     RECOVERY_FILE,
+    RECOVERY_SEED,
     REPLACEMENT,
     REACH,
     DOMAIN_NAME,

@@ -30,7 +30,7 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import KINDS, RECOVERY_KEY, RecoveryKey
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
-from keel.mesh.recovery import files
+from keel.mesh.recovery import files, seed_offer
 from keel.ports import Host
 from keel.types import Secret
 
@@ -205,6 +205,7 @@ def _publish(
     seed = Secret(host.random.bytes(KEY_BYTES))
     keys = _derive(seed)
     encrypted = encryption.encrypt_secret(host, seed, recipient)
+    seed_offer.send(host, store.require(host), encrypted)
     with store.locked_node(host) as node:  # the lock keeps the tend from pruning the new file
         if node.view.recovery_key != replaces:
             raise Refused(

@@ -18,6 +18,7 @@ from msgspec import Struct
 from keel.errors import DeadlinePassed, KeelError, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast
+from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.signer import catch_up, export, record as signer_record
 from keel.mesh.etcdstate import files as etcd_files
@@ -29,7 +30,7 @@ from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import REPLACEMENT
 from keel.mesh.node import store, units
 from keel.mesh.reconcile import sync
-from keel.mesh.recovery import consent, signer_copy
+from keel.mesh.recovery import consent, signer_copy, takeover
 from keel.mesh.replace import survey as replace_survey
 from keel.mesh.replace.survey import Order, Survey
 from keel.mesh.replace.targets import Target
@@ -70,10 +71,12 @@ def replace(host: Host, spec: Spec, order: Order, confirm: Callable[[Survey], No
 def plan(found: Survey) -> Plan:
     capable = [member for member in found.dead if member.capable]
     take_over = "make this node the signer, with the same root certificate"
+    new_root = "make this node the signer, with a new root certificate"
     restart = "start a new etcd cluster from this node's data, because the quorum is lost"
     return Plan.of(
         *_steps("sign-removal", found.dead, "remove {} from the mesh, permanently"),
         (found.signer_files is not None, "sign", "this node", take_over),
+        (found.needs_new_root, "make-root", "this node", new_root),
         (found.needs_reset, "reset", "etcd", restart),
         *_steps("etcd-member", capable, "remove {} from etcd, and revoke its certificates"),
         *(
@@ -101,7 +104,7 @@ def _confirmed_survey(
 ) -> Survey:
     """A run that only prints the tokens again asks nothing."""
     found = replace_survey.survey(host, spec, order)
-    while found.dead or found.needs_reset or found.signer_files is not None:
+    while found.dead or found.needs_reset or found.takes_over:
         expiry = Deadline.after(host.clock, SURVEY_SECONDS)
         confirm(found)
         if not expiry.passed(host.clock):
@@ -124,10 +127,15 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     if found.signer_files is not None:
         export.take_over(host, found.signer_files)
         host.console.say("This node is now the signer.")
+    elif found.needs_new_root and found.keys is not None:
+        takeover.take_over_with_new_root(host, found.keys)
+        host.console.say("This node is now the signer, with a new root certificate.")
     signer_record.follow(host)  # completes a takeover that was interrupted
     sync.sync(host, spec)  # a node that reached no member refuses requests until its next sync
     _catch_up(host)
     if found.needs_reset:
+        with store.between_passes(host):
+            renew.renew(State(host))  # etcd cannot start with certificates of a replaced root
         reset.reset(host, store.require(host), ())
         host.console.say("etcd is running again, with this node's data.")
     waiting: list[Waiting] = []

@@ -13,7 +13,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.credentials import commands as credentials
-from keel.mesh.etcd.signer import catch_up, record as signer_record, state as signer_state
+from keel.mesh.etcd.signer import catch_up, export, record as signer_record, state as signer_state
 from keel.mesh.etcd.signer.state import SignerState
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import Stage
@@ -26,7 +26,7 @@ from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
-from keel.mesh.recovery import consent, key as recovery_key, signer_copy
+from keel.mesh.recovery import consent, key as recovery_key, takeover
 from keel.mesh.recovery.key import Unlocked
 from keel.mesh.replace import lost_signer, other_ways, targets as replace_targets
 from keel.mesh.replace.targets import Target
@@ -54,7 +54,9 @@ class Survey(Struct, frozen=True, kw_only=True):
     """The other members that respond."""
     keys: Unlocked | None = None
     signer_files: SignerState | None = None
-    """Set if this node has to become the signer."""
+    """Set if this node has to become the signer, and has the old signer's files."""
+    needs_new_root: bool = False
+    """Whether this node has to become the signer without those files."""
     outdated_copy: SignerCopy | None = None
     """Set if `signer_files` come from a copy that was not the signer's newest."""
     needs_reset: bool = False
@@ -67,6 +69,10 @@ class Survey(Struct, frozen=True, kw_only=True):
     def dead(self) -> list[Member]:
         """The members that are still to be removed."""
         return [target.member for target in self.targets if target.member]
+
+    @property
+    def takes_over(self) -> bool:
+        return self.signer_files is not None or self.needs_new_root
 
     @property
     def have_joined(self) -> bool:
@@ -229,17 +235,24 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     if verified_signer(state) is None or not state.roots:
         lost_signer.refuse_without_root(state, found.survivors, is_futile=found.have_joined)
         return found  # etcd has died altogether, and only the mesh is left
+    takeover.refuse_behind(state)
     if order.read_export is not None:
         found = replace(found, signer_files=order.read_export())
     elif found.keys is not None:
-        opened = signer_copy.open_newest(state, found.keys)
-        outdated = None if opened.is_newest else opened.record
-        found = replace(found, signer_files=opened.state, outdated_copy=outdated)
+        if (opened := takeover.find_copy(state, found.keys)) is None:
+            takeover.refuse_older_members(state)
+            found = replace(found, needs_new_root=True)
+        else:
+            outdated = None if opened.is_newest else opened.record
+            found = replace(found, signer_files=opened.state, outdated_copy=outdated)
     else:
         signer = found.node.name_of(signer_of(state) or found.node.key)
         raise other_ways.without_signer_files(found.node, signer, needs_reset=found.needs_reset)
-    assert found.signer_files is not None  # noqa: S101  # both branches have set it
-    signer_record.draft_takeover(host, found.node, found.signer_files)
+    skip = signer_record.SKIPPED_EPOCHS
+    if found.signer_files is None:
+        export.next_generation(host, found.node, skip)  # refuses if no number is left
+    else:
+        signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
     offline = _offline(found)
     if not catch_up.is_enough(offline, health_probe.capable_others(found.node)):
         raise Refused(

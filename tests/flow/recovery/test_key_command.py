@@ -128,7 +128,7 @@ def test_killed_before_any_effect_the_command_completes_when_it_is_run_again(tmp
 def test_the_operator_s_own_key_is_used_with_recipient(plain):
     status, output, notes = typed(plain, "a", f"{COMMAND} --recipient {OWN}")
     assert (status, output) == (Exit.DONE, "Made your key the recovery key of the mesh.")
-    assert "the recovery files have not reached b and c yet" in notes[0]
+    assert stored(plain, "b") == stored(plain, "a")
     file = own_key(plain)
     output = type_first(plain, "c", notes[-1], COMMAND, file)
     assert output == f"{file} is the recovery key of this mesh."

@@ -233,8 +233,10 @@ def _in_progress(host: Host, node: Node) -> Reset | None:
     """Return the reset that was signed for this member, unless it is finished or superseded."""
     begun = load_begun(host, host.paths.etcd_reset)
     newest = reset_record.newest(State(host, node)) if begun else None
-    if begun and newest and newest.epoch > savereceived.parse_record(begun.record).epoch:
-        return None
+    if begun and newest:
+        record = savereceived.parse_record(begun.record)
+        if newest.formation != record.formation and newest.epoch > record.epoch:
+            return None
     return begun
 
 
