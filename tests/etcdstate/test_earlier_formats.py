@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from keel import codec
-from keel.mesh.etcd.backup import copies, daily, snapshots
+from keel.mesh.etcd.backup import copies, daily, restore_record, snapshots
 from keel.mesh.etcd.ca import stale_signer
+from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
 from keel.mesh.etcd.local.start_guard import Loaded
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -24,10 +25,21 @@ from keel.mesh.etcdpki.ledger import GrantLine
 from keel.mesh.etcdstate import bootstraps, clusterstage, files, learnerlog, pending
 from keel.mesh.invite.files import PendingJoin
 from keel.mesh.invite.invite_state import InviteState
+from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.monitoring.alert_state import Alerts
 from keel.mesh.monitoring.liveness import Samples
-from keel.mesh.node import clock_skew, last_pass, pending_change, spec_file
+from keel.mesh.node import (
+    clock_skew,
+    clone_watch,
+    hosts_file,
+    last_pass,
+    pending_change,
+    resolved_names,
+    spec_file,
+)
+from keel.mesh.reach import current_paths, hints
+from keel.mesh.recovery.consent import Consent
 from tests.fakes.net import FakeNet
 
 STATE = Path(__file__).parents[1] / "state"
@@ -39,8 +51,10 @@ RECORDS = {
     "clocks.json": clock_skew.Offsets,
     "cluster.json": clusterstage.Cluster,
     "copies.json": copies.Copies,
+    "daily.json": copies.Daily,
     "doubted.json": stale_signer.UnprovenClaims,
     "etcd-loaded.json": Loaded,
+    "etcd-package.json": PackageRecord,
     "exported.json": Exported,
     "failure.json": daily.Failure,
     "failures.json": pending.Failures,
@@ -48,6 +62,8 @@ RECORDS = {
     "forming.json": pending.Reservation,
     "grants.jsonl": GrantLine,
     "growth.json": learnerlog.LearnerLog,
+    "host-names.json": resolved_names.Lookups,
+    "hosts-problem.json": hosts_file.Problem,
     "invites/ID.json": InviteState,
     "join.json": PendingJoin,
     "lived": clusterstage.Lived,
@@ -55,21 +71,27 @@ RECORDS = {
     "marker.json": clusterstage.Marker,
     "network.json": pending_change.Settings,
     "note.json": files.CredentialNote,
+    "paths.json": current_paths.Findings,
     "queue.json": pending.Queue,
+    "reach.json": hints.Hints,
+    "rekey.json": rekey.Progress,
+    "replace.json": Consent,
     "reset.json": pending.Reset,
     "restart.json": RestartRequest,
     "restored.json": pending.Restored,
     "rotation-seen.json": RotationSummary,
     "rotation.json": RotationAnswer,
+    "self-signed.json": clone_watch.Signed,
     "signer-state.json": SignerState,
     "snapshots/TIME.json": snapshots.SnapshotNote,
     "tended.json": last_pass.Stamp,
     "trust.json": TrustStore,
+    "unfinished-restore.json": restore_record.UnfinishedRestore,
     "window.json": pending_change.PendingChange,
 }
 SAMPLES = {
     (commit, name): samples
-    for commit in (FIRST_RELEASE, "324e4f8")
+    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68")
     for name, samples in json.loads((STATE / f"records-{commit}.json").read_text()).items()
 }
 OLD_CLAIMS = (FIRST_RELEASE, "doubted.json")

@@ -25,6 +25,7 @@ from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
 from keel.mesh.monitoring import alert_state
 from keel.mesh.node import last_pass, net_settings, store
+from keel.mesh.reach import hints
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
 from keel.types import Secret
@@ -37,16 +38,18 @@ from tests.flow.world import World
 SAVED = {
     "d75afd2": datetime(2026, 12, 24, 2, 21, tzinfo=UTC),
     "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
+    "3da32d68": datetime(2026, 12, 26, 18, 50, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
     "d75afd2": r"/(pinned|nonces)$",
     "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
+    "3da32d68": r"/(pinned|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of an old root, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody"}
 MEMBERS = "abc"
-SIGNER = "a"
+SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b"}
 
 
 def warned(found):
@@ -161,7 +164,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     add_a_field(node.paths.disk_age)
     before = state(node)
     status.collect_status(node.host)
-    assert (State(node.host).authority is not None) == (name == SIGNER)
+    assert (State(node.host).authority is not None) == (name == SIGNER[release])
     write_again(node.host)
     store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
     for program in files.load_credentials(node.host):
@@ -191,6 +194,7 @@ def write_again(host):
         save_invite(host, invite)
     host.save(host.paths.etcd_cluster, files.load_cluster(host))
     host.save(host.paths.disk_age, files.load_disk_age(host))
+    host.save(host.paths.reach_hints, hints.load(host))
     files.save_queue(host, files.load_queue(host))
     host.save(host.paths.learner_log, files.load_learner_log(host))
     host.save(host.paths.bootstrap_log, files.load_bootstrap_log(host))
@@ -205,7 +209,7 @@ def write_again(host):
 
 
 @pytest.mark.lives
-@pytest.mark.parametrize("release", ["d75afd2"])  # the other one has no open invite
+@pytest.mark.parametrize("release", ["d75afd2"])  # the others have no open invite
 def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
     resume(world)
     inviter = world.loaded("a")
