@@ -86,7 +86,17 @@ def put(lab: Lab, name: Name, key: str, value: str) -> bool:
 def get(lab: Lab, name: Name, key: str) -> str | None:
     """Read a key linearizably, waiting for a leader. Return None if the key does not exist."""
     found = query(lab, name, "get", key).get("kvs", [])
-    return base64.b64decode(found[0]["value"]).decode() if found else None
+    return _text(found[0]["value"]) if found else None
+
+
+def get_all(lab: Lab, name: Name, prefix: str = "") -> dict[str, str]:
+    """Read all keys with this prefix linearizably, waiting for a leader."""
+    found = query(lab, name, "get", prefix, "--prefix").get("kvs", [])
+    return {_text(one["key"]): _text(one.get("value", "")) for one in found}
+
+
+def _text(encoded: str) -> str:
+    return base64.b64decode(encoded).decode()
 
 
 def wait_for_write(lab: Lab, name: Name, key: str, value: str, seconds: float) -> float:

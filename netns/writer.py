@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import count, pairwise
 
 from netns import etcdcluster
 from netns.lab import Lab
@@ -14,27 +13,32 @@ from netns.topology import Name
 
 ACKED = "/run/writer-acked"
 STOP = "/run/writer-stop"
-PREFIX = "life-"
 LOOP = f"""\
+prefix=$1
 number=0
 until [ -e {STOP} ]; do
   number=$((number + 1))
-  set -- --dial-timeout=2s --command-timeout=15s put {PREFIX}$number $number
+  set -- --dial-timeout=2s --command-timeout=15s put $prefix$number $number
   reply=$(exec 2>/dev/null; {etcdcluster.ETCDCTL})
   if [ "$reply" = OK ]; then echo "$number $(date +%s.%N)" >>{ACKED}; fi
   sleep 0.5
 done
 """
+_WRITERS = count(1)
 
 
 class Writer:
-    """Writes numbered keys through one member, until `judge` is called."""
+    """Writes numbered keys through one member, until `judge` is called.
+
+    Each writer has its own prefix, because an earlier writer's key would hide a lost write.
+    """
 
     def __init__(self, lab: Lab, name: Name) -> None:
         self.lab = lab
         self.name = name
+        self.prefix = f"life-{next(_WRITERS)}-"
         lab.exec(name, ["rm", "-f", ACKED, STOP])
-        self.process = lab.popen(name, ["sh", "-c", LOOP])
+        self.process = lab.popen(name, ["sh", "-c", LOOP, "writer", self.prefix])
 
     def acked(self) -> set[int]:
         """Return the numbers of the writes that have been acknowledged."""
@@ -57,15 +61,10 @@ class Writer:
         self.process.communicate(timeout=PATIENCE_SECONDS)
         wanted = self.acked()
         for name in members:
-            found = etcdcluster.query(self.lab, name, "get", PREFIX, "--prefix").get("kvs", [])
-            read = {_text(one["key"]): _text(one["value"]) for one in found}
-            lost = [number for number in wanted if read.get(f"{PREFIX}{number}") != str(number)]
+            read = etcdcluster.get_all(self.lab, name, self.prefix)
+            lost = [one for one in wanted if read.get(f"{self.prefix}{one}") != str(one)]
             report.expect(
                 bool(wanted) and not lost,
                 f"{len(wanted)} acknowledged writes read back through {name}"
                 f"{f', lost {lost}' if lost else ''}",
             )
-
-
-def _text(raw: str) -> str:
-    return base64.b64decode(raw).decode()
