@@ -77,7 +77,7 @@ parts:
   short      duration of `keel --version` and `keel mesh status`
   join       duration of a join without etcd
   learner    time from a learner's start to its promotion
-  weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS_VERSION}
+  weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
   writes     latency of writes in a healthy cluster
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
@@ -87,7 +87,7 @@ parts:
   keys       duration of `compare` and of a restore's dry run with many keys
   paths      time until members find a path after a join, a cut and a move
   relay      throughput and CPU time, direct and relayed, compared with Nebula
-  idle       CPU time of a mesh with direct paths, compared with keel {sources.PREVIOUS_VERSION}
+  idle       CPU time of a mesh with direct paths, compared with keel {sources.RELEASE_0_2.version}
 """
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
 PAIRED = (Part.WRITES, Part.REJOIN, Part.ROTATION)
@@ -260,14 +260,14 @@ def paired(asked: Wanted) -> list[Row]:
 def weighed() -> list[Row]:
     """Compare a mesh of this checkout with a mesh of the previous release."""
     try:
-        sources.require_commit()
+        sources.require_commit(sources.PREVIOUS.commit)
     except sources.NoHistory as error:
         out(f"weight: left out: the part {error}")
         return []
     current = BenchLab(f"{_instance()}-current")
     previous = BenchLab(f"{_instance()}-previous")
     with current, previous:
-        for lab, base in ((current, "appliance"), (previous, "released")):
+        for lab, base in ((current, "appliance"), (previous, sources.PREVIOUS.image)):
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
         return weight.measure(current, previous)
@@ -285,20 +285,20 @@ def on_any_network(asked: Wanted) -> Iterator[Row]:
 
 
 def idling() -> list[Row]:
-    """Compare an idle mesh of this checkout with one of the previous release."""
+    """Compare an idle mesh of this checkout with one of the last release without relays."""
     try:
-        sources.require_commit()
+        sources.require_commit(sources.RELEASE_0_2.commit)
     except sources.NoHistory as error:
         out(f"idle: left out: the part {error}")
         return []
     current = BenchLab(f"{_instance()}-current")
-    previous = BenchLab(f"{_instance()}-previous")
-    with current, previous:
-        for lab, base in ((current, "appliance"), (previous, "released")):
+    earlier = BenchLab(f"{_instance()}-earlier")
+    with current, earlier:
+        for lab, base in ((current, "appliance"), (earlier, sources.RELEASE_0_2.image)):
             lab.up(members=len(THREE), link=STANDARD, mode=Mode.CLOUD, base=base)
             mesh.join_all(lab, THREE)
         describe(current)
-        return [idle.measure(current, previous)]
+        return [idle.measure(current, earlier)]
 
 
 def rebooted(asked: Wanted) -> Row:

@@ -17,7 +17,7 @@ from pathlib import Path
 from netns import image, sources
 from netns.image import say
 from netns.sandbox import SandboxFailed, run_in_layers
-from netns.sources import CHECKOUT, PREVIOUS_RELEASE, digest
+from netns.sources import CHECKOUT, RELEASES, Release, digest
 
 # The build runs in a copy, so the checkout does not change. Other targets run the tests.
 BUILD = """
@@ -52,20 +52,21 @@ def packages(checkout: Path = CHECKOUT) -> Path | None:
     )
 
 
-def released_packages() -> Path:
-    """Return the directory of the previous release's .debs, building them from git if needed."""
-    recipe = f"{PREVIOUS_RELEASE} {image.RECIPES['build'].key()} {BUILD}"
+def released_packages(release: Release) -> Path:
+    """Return the directory of an earlier release's .debs, building them from git if needed."""
+    recipe = f"{release.commit} {image.RECIPES['build'].key()} {BUILD}"
     key = hashlib.sha256(recipe.encode()).hexdigest()
     target = image.cache() / "packages" / key[:12]
-    return image.made_once(target, partial(_build, sources.unpack_commit, BUILD))
+    unpack = partial(sources.unpack_commit, commit=release.commit)
+    return image.made_once(target, partial(_build, unpack, BUILD))
 
 
 def package_layer(base: str = "appliance") -> Path | None:
     """Return the layer above `appliance` with the checkout's packages, or None without packages.
 
-    For the base `released`, the layer has the packages of the previous release.
+    If the base is the image of an earlier release, the layer has that release's packages.
     """
-    debs = released_packages() if base == "released" else packages()
+    debs = released_packages(RELEASES[base]) if base in RELEASES else packages()
     if debs is None:
         return None
     content = digest(debs, [Path(path.name) for path in sorted(debs.glob("*.deb"))])
@@ -78,10 +79,10 @@ def package_layer(base: str = "appliance") -> Path | None:
 
 def appliance_layers(base: str, *, packages: bool) -> list[Path]:
     """Return the layers of an appliance, topmost first: the packages if wanted, then the base."""
-    lower = image.roots("appliance" if base == "released" else base)
+    lower = image.roots("appliance" if base in RELEASES else base)
     if not packages or base == "bare":
         return lower
-    layer = package_layer("released" if base == "released" else "appliance")
+    layer = package_layer(base)
     return [layer / "root", *lower] if layer else lower
 
 

@@ -9,7 +9,7 @@ Invariants:
      If the load distorts the standard link, the measurement before the scenario detects that.
 (C4) A scenario whose process dies or hangs has failed. The other scenarios continue, and the table
      is still printed. The reasons follow the table, because often only the end of a log is kept.
-(C5) If the sources lack the previous release, a scenario that needs that release is left out, and
+(C5) If the sources lack an earlier release, a scenario that needs that release is left out, and
      the table says why. With KEEL_LEAVE_NOTHING_OUT set, as in CI, that is a failure.
 (C6) A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
 """
@@ -87,19 +87,17 @@ def complete(results: Sequence[Result], required: Iterable[str]) -> list[Result]
     return [*results, *missing, *unknown]
 
 
-def without_history(scenarios: Iterable[Scenario], require: Callable[[], None]) -> list[Result]:
-    """Return a result for each scenario that is left out if `require` raises NoHistory (C5)."""
-    try:
-        require()
-    except sources.NoHistory as error:
-        return [
-            Result(
-                name=one.name, seconds=0, verdict=LEFT_OUT, why=f"left out: the scenario {error}"
-            )
-            for one in scenarios
-            if one.image == "released"
-        ]
-    return []
+def without_history(scenarios: Iterable[Scenario], require: Callable[[str], None]) -> list[Result]:
+    """Return a result for each scenario for whose commit `require` raises NoHistory (C5)."""
+    left_out = []
+    for one in scenarios:
+        if release := sources.RELEASES.get(one.image):
+            try:
+                require(release.commit)
+            except sources.NoHistory as error:
+                why = f"left out: the scenario {error}"
+                left_out.append(Result(name=one.name, seconds=0, verdict=LEFT_OUT, why=why))
+    return left_out
 
 
 def exit_status(results: Iterable[Result], environment: Mapping[str, str]) -> int:

@@ -8,13 +8,12 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
-from netns import mesh
+from netns import mesh, sources
 from netns.appliance import NotRunning
 from netns.image import NoMirror, say
 from netns.lab import ExecFailed, Lab, LabError
 from netns.probe import BackendMissing
 from netns.sandbox import SandboxFailed
-from netns.sources import NoHistory
 from netns.topology import (
     MAX_MEMBERS,
     BadLink,
@@ -32,7 +31,7 @@ EXPECTED = (
     BadLink,
     ExecFailed,
     LabError,
-    NoHistory,
+    sources.NoHistory,
     NoMirror,
     NotRunning,
     SandboxFailed,
@@ -130,10 +129,10 @@ def parser() -> argparse.ArgumentParser:
     )
     up.add_argument(
         "--image",
-        choices=["appliance", "bare", "test", "released"],
+        choices=["appliance", "bare", "test", *sources.RELEASES],
         default="appliance",
         help="select the image (default: appliance). bare has neither keel nor etcd, test adds"
-        " pytest, and released has keel's previous release",
+        " pytest, released has keel's previous release, and released-0.2 has keel 0.2",
     )
 
     run = commands.add_parser("exec", help="run a command as root on an appliance")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from pathlib import Path
 
 from netns import etcdcluster, sources
 from netns.lab import Lab
@@ -12,7 +14,7 @@ from netns.scenario import Failed, Report
 from netns.topology import Name, names
 
 MEMBERS = names(3)
-"""The members of each saved mesh. The first member is the signer."""
+"""The members of each saved mesh."""
 RESTORE = """
 tar -xSf /srv/state.tar.gz -C / --numeric-owner --strip-components=2 "$1"
 chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
@@ -33,14 +35,24 @@ class KeptState:
     commit: str
     expires: datetime
 
+    @property
+    def archive(self) -> Path:
+        return sources.CHECKOUT / f"tests/state/keel-{self.commit}.tar.gz"
+
+    def read(self, path: str) -> bytes:
+        """Return one file of the archive, such as `elsewhere/recovery.key`."""
+        with tarfile.open(self.archive) as archive:
+            file = archive.extractfile(f"state-{self.commit}/{path}")
+            assert file
+            return file.read()
+
     def restore(self, lab: Lab, report: Report) -> None:
         """Restore all three members from one backup, as docs/install.md describes."""
-        archive = sources.CHECKOUT / f"tests/state/keel-{self.commit}.tar.gz"
         if datetime.now(UTC) > self.expires:
-            raise Failed(f"the certificates in {archive.name} have expired: see its README")
+            raise Failed(f"the certificates in {self.archive.name} have expired: see its README")
 
         def unpack(name: Name) -> None:
-            lab.put(name, "/srv/state.tar.gz", archive.read_bytes())
+            lab.put(name, "/srv/state.tar.gz", self.archive.read_bytes())
             lab.exec(name, ["sh", "-euc", RESTORE, "restore", f"state-{self.commit}/{name}"])
 
         with ThreadPoolExecutor() as pool:
@@ -55,4 +67,7 @@ class KeptState:
 
 
 FIRST = KeptState("d75afd2", datetime(2027, 12, 24, 2, 18, tzinfo=UTC))
-PREVIOUS = KeptState("324e4f8", datetime(2027, 12, 25, tzinfo=UTC))
+RELEASE_0_2 = KeptState("324e4f8", datetime(2027, 12, 25, tzinfo=UTC))
+"""a is the signer, as in FIRST."""
+PREVIOUS = KeptState("3da32d68", datetime(2027, 12, 25, tzinfo=UTC))
+"""b is the signer. The mesh has a recovery key, with which the first a was replaced."""

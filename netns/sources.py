@@ -1,7 +1,7 @@
-"""The source files that the lab builds: those of the checkout, and those of the previous release.
+"""The source files that the lab builds: those of the checkout, and those of earlier releases.
 
 The checkout may be a clone, a shallow clone or an unpacked archive. Only a clone with its history
-contains the previous release.
+contains the earlier releases.
 """
 
 from __future__ import annotations
@@ -12,20 +12,37 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterable
+from dataclasses import dataclass
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parent.parent
 NO_SOURCES = ("netns/", "tests/", ".ci/", ".github/")
 """These directories are not part of a package, so changes in them cause no rebuild."""
-PREVIOUS_RELEASE = "324e4f8218f9706a3070ad766938d3419abffc2a"
-"""The commit that upgrades are tested from. Each release updates it, together with tests/state."""
-PREVIOUS_VERSION = "0.2.0"
-"""The version that PREVIOUS_RELEASE has."""
 GIT = ("git", "-c", "safe.directory=*")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Release:
+    """An earlier release. `image` names the lab's image that has its packages."""
+
+    version: str
+    commit: str
+    image: str
+
+
+PREVIOUS = Release(
+    version="0.3.0", commit="3da32d681f74512a54e78076411cb1c0b97c8d32", image="released"
+)
+"""The release that upgrades are tested from. Each release updates it, together with tests/state."""
+RELEASE_0_2 = Release(
+    version="0.2.0", commit="324e4f8218f9706a3070ad766938d3419abffc2a", image="released-0.2"
+)
+"""The last release without relays, `keel mesh accept`, `keel mesh rotate-key` and NAME.keel."""
+RELEASES = {one.image: one for one in (PREVIOUS, RELEASE_0_2)}
+
+
 class NoHistory(Exception):
-    """The previous release cannot be built from these sources. The text says why."""
+    """An earlier release cannot be built from these sources. The text says why."""
 
 
 def files(checkout: Path, *, skipped: tuple[str, ...] = NO_SOURCES) -> list[Path]:
@@ -77,9 +94,9 @@ def copy_everything(target: Path) -> None:
     copy(CHECKOUT, files(CHECKOUT, skipped=()), target)
 
 
-def require_commit(commit: str = PREVIOUS_RELEASE, checkout: Path = CHECKOUT) -> None:
+def require_commit(commit: str, checkout: Path = CHECKOUT) -> None:
     """Raise NoHistory unless the checkout has this commit."""
-    needs = f"needs commit {commit[:7]} of the previous release"
+    needs = f"needs commit {commit[:7]} of an earlier release"
     if not _is_clone(checkout):
         raise NoHistory(f"{needs}, and these sources are not a git clone")
     argv = [*GIT, "cat-file", "-e", f"{commit}^{{commit}}"]
@@ -87,7 +104,7 @@ def require_commit(commit: str = PREVIOUS_RELEASE, checkout: Path = CHECKOUT) ->
         raise NoHistory(f"{needs}, which this clone lacks; `git fetch --unshallow` fetches it")
 
 
-def unpack_commit(target: Path, commit: str = PREVIOUS_RELEASE, checkout: Path = CHECKOUT) -> None:
+def unpack_commit(target: Path, commit: str, checkout: Path = CHECKOUT) -> None:
     """Write the commit's sources into a directory. Raises NoHistory."""
     require_commit(commit, checkout)
     left_out = [f":(exclude){name}" for name in NO_SOURCES]

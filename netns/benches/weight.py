@@ -22,7 +22,7 @@ STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"
 COMMANDS = ("keel mesh status", "keel mesh sync", "keel mesh etcd tend")
 SERVICES = ("keel-channel.service", "keel-passes.service")
 TIMERS = ("keel-mesh-sync.timer", "keel-mesh-etcd.timer", "keel-mesh-etcd-fast.timer")
-PREVIOUS = f"keel {sources.PREVIOUS_VERSION}"
+PREVIOUS = f"keel {sources.PREVIOUS.version}"
 TURNS = 9
 CPU_SECONDS, MEGABYTES = 0.3, 45.0
 MEMORY = "ps -o rss= -p $(systemctl show -P MainPID $1) || echo 0"

@@ -1,22 +1,22 @@
-"""The fallback join with the previous release, and with a cloud machine behind 1:1 NAT.
+"""The fallback join with keel 0.2, and with a cloud machine behind 1:1 NAT.
 
 The founder is behind NAT and has no `keel mesh accept`. After its upgrade, the command works with
-the old token. Then the founder connects to a node of the previous release, which prints no command.
+the old token. Then the founder connects to a node of keel 0.2, which prints no command.
 """
 
 from __future__ import annotations
 
-from netns import build, mesh
+from netns import mesh
 from netns.lab import Lab
 from netns.scenario import Report
 from netns.scenarios import accept
-from netns.scenarios.packages import apt
-from netns.topology import WIREGUARD_PORT, Mode, Name, Nat, names
+from netns.scenarios.mixed import install
+from netns.topology import WIREGUARD_PORT, Mode, Nat, names
 
 NAME = "accept_upgrade"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
-IMAGE = "released"
+IMAGE = "released-0.2"
 LONG = True
 
 A, B, C = names(3)
@@ -27,7 +27,7 @@ USAGE = 2
 def run(lab: Lab, report: Report) -> None:
     mesh.create(lab, A)
     token = mesh.invite(lab, A)
-    upgrade(lab, B)
+    install(lab, B)
     join = accept.start_join(lab, B, token)
     printed = accept.printed_command(join)
     private = lab.machine(B).node.private
@@ -35,8 +35,8 @@ def run(lab: Lab, report: Report) -> None:
     command = ["sh", "-c", printed.replace(private, lab.address(B))]
 
     unknown = lab.exec(A, command, check=False)
-    report.expect(unknown.returncode == USAGE, f"a of the previous release: {unknown.stderr}")
-    upgrade(lab, A)
+    report.expect(unknown.returncode == USAGE, f"a of keel 0.2: {unknown.stderr}")
+    install(lab, A)
     report.note(f"a after its upgrade: {lab.exec(A, command).stdout.strip()}")
     accept.expect_joined(report, join, B)
     accept.expect_full_packets(lab, report, B, A)
@@ -46,12 +46,5 @@ def run(lab: Lab, report: Report) -> None:
     waiting = lab.popen(A, ["keel", "mesh", "accept", mesh.invite_of(token), endpoint])
     mesh.join(lab, C, token)
     output, errors = waiting.communicate(timeout=mesh.JOIN_SECONDS)
-    report.expect(waiting.returncode == 0, f"c has the previous release: {output or errors}")
+    report.expect(waiting.returncode == 0, f"c has keel 0.2: {output or errors}")
     accept.expect_full_packets(lab, report, C, A)
-
-
-def upgrade(lab: Lab, name: Name) -> None:
-    debs = build.packages()
-    assert debs
-    lab.put_tree(name, debs, "/srv/keel")
-    apt(lab, name, "install", *(f"/srv/keel/{deb.name}" for deb in debs.glob("*.deb")))

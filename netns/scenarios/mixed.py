@@ -1,6 +1,7 @@
 """A mesh of the previous release is upgraded member by member while a client writes. During the
 upgrade, members of both releases exchange rosters and maintain the cluster. A new node of each
-release joins through a member of the other release. No acknowledged write is lost."""
+release joins through a member of the other release. No acknowledged write is lost. Afterwards the
+old recovery key is still valid, and opens a copy that the previous release encrypted."""
 
 from __future__ import annotations
 
@@ -8,7 +9,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import build, etcdcluster, keptstate, mesh
+from netns import build, etcdcluster, keptstate, mesh, replacing
 from netns.image import say
 from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
@@ -24,43 +25,60 @@ MEMBERS = 5
 
 EVERYONE = names(5)
 A, B, C, D, E = EVERYONE
-"""The first three are in the mesh, and a is its signer."""
+"""The first three are in the mesh, and b is its signer."""
 INSTALLED = "dpkg-deb -I /srv/keel/keel_*.deb md5sums | cmp - /var/lib/dpkg/info/keel.md5sums"
 LASTING = ("etcd.service", "keel-wireguard@keel0.service")
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
+OLD_COPY = "b/srv/copies/b-bbf5039c-3d5263a4-20261226T184817Z.age"
 
 
 def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore(lab, report)
-    writer = Writer(lab, B)
+    writer = Writer(lab, A)
     upgrade(lab, report, C, D)
     with ThreadPoolExecutor() as pool:
-        for begun in [pool.submit(join_through, lab, report, *who) for who in ((D, A), (E, C))]:
+        for begun in [pool.submit(join_through, lab, report, *who) for who in ((D, B), (E, C))]:
             begun.result()
     expect_healthy(lab, report)
-    upgrade(lab, report, A)
-    upgrade(lab, report, B, E)
+    upgrade(lab, report, B)
+    upgrade(lab, report, A, E)
     expect_healthy(lab, report)
     for name in EVERYONE:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, EVERYONE)
+    use_recovery_key(lab, report)
+
+
+def use_recovery_key(lab: Lab, report: Report) -> None:
+    replacing.bring_key(lab, C, keptstate.PREVIOUS.read("elsewhere/recovery.key").decode())
+    checked = lab.exec(C, ["keel", "mesh", "recovery-key", "--check", replacing.KEY_FILE])
+    report.note(checked.stdout.strip())
+    lab.put(C, "/root/copy.age", keptstate.PREVIOUS.read(OLD_COPY))
+    etcdcluster.query(lab, C, "del", "greeting")
+    lab.exec(C, ["keel", "mesh", "etcd", "restore", "/root/copy.age", "--key", replacing.KEY_FILE])
+    keptstate.PREVIOUS.expect_keys(lab, report, A)
 
 
 def upgrade(lab: Lab, report: Report, *which: Name) -> None:
     """Upgrade as docs/install.md describes. Neither etcd nor the tunnel may restart."""
-    debs = build.packages()
-    assert debs
 
-    def install(name: Name) -> None:
+    def upgrade_one(name: Name) -> None:
         before = {unit: pid(lab, name, unit) for unit in LASTING}
-        lab.put_tree(name, debs, "/srv/keel")
-        apt(lab, name, "install", *(f"/srv/keel/{deb.name}" for deb in debs.glob("*.deb")))
-        lab.exec(name, ["sh", "-euc", INSTALLED])
+        install(lab, name)
         after = {unit: pid(lab, name, unit) for unit in LASTING}
         report.expect(after == before, f"{name} was upgraded without a restart of etcd")
 
     with ThreadPoolExecutor() as pool:
-        list(pool.map(install, which))
+        list(pool.map(upgrade_one, which))
+
+
+def install(lab: Lab, name: Name) -> None:
+    """Install the checkout's packages over those of an earlier release."""
+    debs = build.packages()
+    assert debs
+    lab.put_tree(name, debs, "/srv/keel")
+    apt(lab, name, "install", *(f"/srv/keel/{deb.name}" for deb in debs.glob("*.deb")))
+    lab.exec(name, ["sh", "-euc", INSTALLED])
 
 
 def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:

@@ -1,7 +1,7 @@
-"""A member of the previous release keeps working in a mesh with a relayed pair.
+"""A member of keel 0.2, which has no relays, keeps working in a mesh with a relayed pair.
 
-The mesh begins with the previous release. All members except b are then upgraded, and d joins
-through b. c and d are behind NAT with random ports, and only a can relay for them."""
+The mesh begins with keel 0.2. All members except b are then upgraded, and d joins through b.
+c and d are behind NAT with random ports, and only a can relay for them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ A, B, C, D = EVERYONE = names(4)
 
 NAME = "mixed_relay"
 LINK = "5ms,0ms,0%"
-IMAGE = "released"
+IMAGE = "released-0.2"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {C: Nat.RANDOM, D: Nat.RANDOM}
@@ -31,7 +31,7 @@ def run(lab: Lab, report: Report) -> None:
     upgrade(lab, report, A, C, D)
     mesh.join(lab, D, mesh.invite(lab, B))
     found = Tunnels(lab, EVERYONE)
-    report.expect(found.own_address(B) is None, "b, of the previous release, is not a relay")
+    report.expect(found.own_address(B) is None, "b, of keel 0.2, is not a relay")
     found.expect_path(report, C, D, A)
     found.expect_all_pairs(report, EVERYONE)
     etcdcluster.wait_for_voters(lab, EVERYONE)

@@ -1,5 +1,5 @@
-"""Members and signers of the previous release and of this release accept each other's certificates
-for etcd's client port. A member gets NAME.keel in the first pass after both were upgraded."""
+"""Members and signers of keel 0.2 and of this release accept each other's certificates for etcd's
+client port. A member gets NAME.keel in the first pass after both were upgraded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from netns.topology import Name
 
 NAME = "names_upgrade"
 LINK = "5ms,0ms,0%"
-IMAGE = "released"
+IMAGE = "released-0.2"
 LONG = True
 
 A, B, C = EVERYONE = keptstate.MEMBERS
@@ -26,7 +26,7 @@ DESCRIBE = ["openssl", "x509", "-noout", "-serial", "-ext", "subjectAltName", "-
 
 
 def run(lab: Lab, report: Report) -> None:
-    keptstate.PREVIOUS.restore(lab, report)
+    keptstate.RELEASE_0_2.restore(lab, report)
     upgrade(lab, report, C)
     renewed = renew(lab, C)
     report.expect(C in renewed and "c.keel" not in renewed, f"the old signer gave c {renewed}")
@@ -44,6 +44,7 @@ def run(lab: Lab, report: Report) -> None:
     expect_names(lab, report, {name: name for name in EVERYONE})
     for name in EVERYONE:
         expect_certified(lab, report, C, f"{name}.keel")
+        keptstate.RELEASE_0_2.expect_keys(lab, report, name)
 
 
 def installed(lab: Lab, name: Name) -> str:

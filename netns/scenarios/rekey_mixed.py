@@ -20,6 +20,10 @@ EVERYONE = keptstate.MEMBERS
 
 def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore(lab, report)
+    upgrade_leader_and_rotate(lab, report)
+
+
+def upgrade_leader_and_rotate(lab: Lab, report: Report) -> None:
     leader = leader_of(lab, EVERYONE)
     upgrade(lab, report, leader)
     rekeying.expect_healthy(lab, report, EVERYONE)

@@ -84,16 +84,15 @@ def test_the_table_ends_with_the_count_and_why_each_failed():
 
 
 def test_without_the_history_the_mixed_mesh_is_left_out_and_that_fails_in_ci(tmp_path):
-    results = without_history(discover(), lambda: require_commit(checkout=tmp_path))
+    results = without_history(discover(), lambda commit: require_commit(commit, tmp_path))
     assert "mixed" in [result.name for result in results]
     assert f"0 failed, {len(results)} left out\n" in table(results)
-    assert "mixed: left out: the scenario needs commit 324e4f8 of the previous release" in table(
-        results
-    )
+    assert "\nmixed: left out: the scenario needs commit 3da32d6 of" in table(results)
+    assert "\nmixed_relay: left out: the scenario needs commit 324e4f8 of" in table(results)
     assert exit_status(results, {}) == 0
     assert exit_status(results, {"KEEL_LEAVE_NOTHING_OUT": "1"}) == 1
     assert exit_status([*results, make_result("one", "failed")], {}) == 1
-    assert without_history(discover(), lambda: None) == []
+    assert without_history(discover(), lambda _: None) == []
 
 
 def test_the_reason_for_a_failure_names_the_line_and_is_truncated():

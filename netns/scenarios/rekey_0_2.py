@@ -1,0 +1,18 @@
+"""Like rekey_mixed, but both other members run keel 0.2, which has no `keel mesh rotate-key`."""
+
+from __future__ import annotations
+
+from netns import keptstate
+from netns.lab import Lab
+from netns.scenario import Report
+from netns.scenarios.rekey_mixed import upgrade_leader_and_rotate
+
+NAME = "rekey_0_2"
+LINK = "5ms,0ms,0%"
+IMAGE = "released-0.2"
+LONG = True
+
+
+def run(lab: Lab, report: Report) -> None:
+    keptstate.RELEASE_0_2.restore(lab, report)
+    upgrade_leader_and_rotate(lab, report)
