@@ -33,6 +33,7 @@ from pathlib import Path
 
 from netns import image, memory, mesh, sources
 from netns.lab import Lab, forget_snapshot, has_snapshot, layers_of
+from netns.process import PATIENCE_SECONDS
 from netns.scenario import (
     SHORT,
     STANDARD,
@@ -46,9 +47,9 @@ from netns.scenario import (
 from netns.topology import names
 
 REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
-SEEDS = (1, 2)  # For the first and the second measurement of a link.
+DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
-LONGEST_SECONDS = 1500  # More than twice the longest scenario, even on a busy machine.
+LONGEST_SECONDS = 5 * PATIENCE_SECONDS  # About twice the longest scenario.
 WHY_CHARS = 600
 EXIT_SECONDS = 60  # How long a process may take to exit after it has sent its result.
 SPAWN = multiprocessing.get_context("spawn")
@@ -150,7 +151,7 @@ def in_order(scenarios: Sequence[Scenario], required: Sequence[str]) -> list[Sce
     return sorted(scenarios, key=lambda one: places.get(one.name, len(places)))
 
 
-def run_scenario(scenario: Scenario, run: int) -> Result:
+def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
     """Create a lab, measure its link, run the scenario, and remove the lab."""
     report = Report(scenario.name)
     report.note("-- started")
@@ -160,7 +161,7 @@ def run_scenario(scenario: Scenario, run: int) -> Result:
     why = ""
     try:
         with lab:
-            seed = _bring_up(lab, scenario, run, report)
+            seed = _bring_up(lab, scenario, run, report, first_seed)
             ran = {**lab.backends(), "seed": str(seed)}
             try:
                 with memory.watching(lab) as peaks:
@@ -203,12 +204,14 @@ def run_all(
     scenarios: Sequence[Scenario],
     *,
     at_once: int,
+    seed: int = DEFAULT_SEED,
     work: Work | None = None,
     clean: Callable[[Scenario, int], None] | None = None,
 ) -> list[Result]:
     """Run each scenario in its own process and lab, `at_once` in parallel (C3, C4)."""
     run = os.getpid()
-    each = partial(_run_apart, run=run, work=work or _run_named, clean=clean or _take_down)
+    work = work or partial(_run_named, seed=seed)
+    each = partial(_run_apart, run=run, work=work, clean=clean or _take_down)
     pool = ThreadPoolExecutor(at_once)
     try:
         return list(pool.map(each, scenarios))
@@ -257,9 +260,9 @@ def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Resul
         process.kill()
 
 
-def _run_named(name: str, run: int, sender: Connection) -> None:
+def _run_named(name: str, run: int, sender: Connection, *, seed: int) -> None:
     (scenario,) = (one for one in discover() if one.name == name)
-    sender.send(run_scenario(scenario, run))
+    sender.send(run_scenario(scenario, run, seed))
 
 
 def _take_down(scenario: Scenario, run: int) -> None:
@@ -270,18 +273,18 @@ class VoidLink(Failed):
     """Both measurements of the link were out of range."""
 
 
-def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report) -> int:
+def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report, first_seed: int) -> int:
     """Boot the scenario's lab, and return the seed of the accepted link. Raises VoidLink."""
     if not scenario.joined:
-        return _measured(lab, scenario, report, partial(_boot, lab, scenario))
+        return _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
     saved = snapshot_name(scenario, run)
     with image.one_at_a_time(saved):
         if not has_snapshot(saved):
-            seed = _measured(lab, scenario, report, partial(_boot, lab, scenario))
+            seed = _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
             _join(lab, scenario)
             lab.save(saved)
             return seed
-    return _measured(lab, scenario, report, partial(_load, lab, saved))
+    return _measured(lab, scenario, report, first_seed, partial(_load, lab, saved))
 
 
 def _join(lab: Lab, scenario: Scenario) -> None:
@@ -294,8 +297,10 @@ def _join(lab: Lab, scenario: Scenario) -> None:
         lab.set_link(name, scenario.link)
 
 
-def _measured(lab: Lab, scenario: Scenario, report: Report, start: Callable[[int], None]) -> int:
-    for seed in SEEDS:
+def _measured(
+    lab: Lab, scenario: Scenario, report: Report, first_seed: int, start: Callable[[int], None]
+) -> int:
+    for seed in (first_seed, first_seed + 1):  # The second seed is for a void link (C1).
         start(seed)
         report.note(lab.describe())
         if scenario.link != STANDARD or scenario.members < 2:
@@ -345,6 +350,14 @@ def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Nam
         "--long", action="store_true", help="run the long scenarios instead of the others"
     )
     parser.add_argument(
+        "--seed",
+        type=int,
+        default=DEFAULT_SEED,
+        metavar="N",
+        help="seed the links' jitter and loss, and the choices of the scenario long_life"
+        f" (default: {DEFAULT_SEED})",
+    )
+    parser.add_argument(
         "--images", action="store_true", help="build the scenarios' images, and run nothing"
     )
     asked = parser.parse_args(argv)
@@ -372,7 +385,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 0
     at_once = max(1, min(len(runnable), int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE))))
     begun = time.monotonic()
-    results = [*run_all(runnable, at_once=at_once), *left_out]
+    results = [*run_all(runnable, at_once=at_once, seed=asked.seed), *left_out]
     if not asked.names:
         others = {one.name for one in scenarios if one not in chosen}
         results = complete(results, set(required) - others)
