@@ -51,13 +51,18 @@ def bring_key(lab: Lab, name: Name, key: str) -> None:
     lab.put(name, KEY_FILE, key, mode=0o600)
 
 
-def command(dead: Sequence[Name]) -> list[str]:
+def command(dead: Sequence[str]) -> list[str]:
     return ["keel", "mesh", "replace", *dead, "--key", KEY_FILE, "--yes"]
 
 
-def replace(lab: Lab, survivor: Name, dead: Sequence[Name], say: Say) -> dict[Name, str]:
-    """Run `keel mesh replace`, and return the token for each name. Raises Failed."""
-    process = _start(lab, survivor, dead, say)
+def replace(
+    lab: Lab, survivor: Name, dead: Sequence[Name], say: Say, *, typed: Sequence[str] = ()
+) -> dict[Name, str]:
+    """Run `keel mesh replace`, and return the token for each name. Raises Failed.
+
+    `typed` is how the command line names the dead members, if not by their names.
+    """
+    process = _start(lab, survivor, typed or dead, say)
     assert process.stderr
     for line in process.stderr:
         say(f"  {line.rstrip()}")
@@ -83,7 +88,7 @@ def interrupt(lab: Lab, survivor: Name, dead: Sequence[Name], after: str, say: S
         raise Failed(f"`keel mesh replace` exited with {process.returncode} before it was killed")
 
 
-def _start(lab: Lab, survivor: Name, dead: Sequence[Name], say: Say) -> subprocess.Popen[str]:
+def _start(lab: Lab, survivor: Name, dead: Sequence[str], say: Say) -> subprocess.Popen[str]:
     say(f"{survivor}# {' '.join(command(dead))}")
     limit = ["timeout", "--foreground", f"{PATIENCE_SECONDS:g}"]
     return lab.popen(survivor, [*limit, *command(dead)])
