@@ -139,7 +139,7 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
     found = replace(found, needs_reset=_needs_reset(host, found, order))
     found = _find_signer_files(host, found, order)
     _refuse_without_right(found)
-    if found.have_joined and not found.needs_reset and found.signer_files is None:
+    if found.have_joined and not found.needs_reset and not found.takes_over:
         lost_signer.refuse_silent(State(host, node))
     return replace(found, credentials=_lost_credentials(host, found))
 
