@@ -156,7 +156,7 @@ def _cautions(found: Survey) -> Iterator[str]:
 def _already_replaced(found: Survey) -> list[str]:
     return [
         f"{one.name} has already been replaced. If the new {one.name} is dead too, name it as"
-        f" {one.name}~{one.newcomer.key[:4]}"
+        f" {one.newcomer.exact_name}"
         for one in found.targets
         if one.newcomer
     ]

@@ -150,18 +150,25 @@ class Choice:
         key = " --key {key}" if desk.keys else ""
         left = [m for m in sorted(self._steps.leaving) if site.is_on(m) and not site.node_of(m)]
         has_room = len(members) < MAX_MEMBERS
-        invite = f"{machine}# mesh invite"
+        invite, new = f"{machine}# mesh invite", site.new_machine()
         return [
             (20 * bool(desk.interrupted), ["again"]),
             (8 * bool(desk.tokens), ["join"]),
             ((6 if len(members) < 4 else 3) * has_room, [invite, "join"]),
+            (2 * bool(site.dead), [invite, f"call {new} {min(site.dead or 'a')}", "join"]),
             (5 * bool(left), [invite, f"rejoin {left[0] if left else machine}"]),
+            (2 * bool(lost and desk.keys), [self._removal(machine, lost)]),
             (7 * bool(lost), [f"{machine}# mesh replace {names}{key} --yes"]),
             (10 * (not has_leader), [f"{signer}# mesh etcd reset {dead}".strip()]),
             (0.7, ["update", f"{machine}# mesh etcd upgrade"]),
             (0.5, [f"edit {machine} port", f"{machine}# spec apply"]),
             (0.5, [f"edit {machine} quota", f"{machine}# spec apply"]),
         ]
+
+    @staticmethod
+    def _removal(machine, lost):
+        name = f"{{{min(lost or machine)}}}"
+        return f"{machine}# mesh remove {name} --key {{key}} --confirm {name}"
 
     def _disasters(self, signer):
         """Return the loss of the quorum with its repair, which single steps rarely add up to."""

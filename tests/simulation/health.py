@@ -82,7 +82,8 @@ def check_idle(site):
     site.wait(60)
     for machine in site.in_mesh():
         if site.nodes[machine].units.unit(FAST_TIMER).active:
-            raise Fault("an idle mesh runs its fast timer", machine)
+            steps = [f"{step.name}: {step.text}" for step in site.world.tend(machine) if step.open]
+            raise Fault("an idle mesh runs its fast timer", f"{machine}: {steps}")
     if changed := [what for what, value in _activity(site).items() if value != before[what]]:
         raise Fault(f"an idle mesh is busy: {changed[0][1]}", changed[0][0])
 

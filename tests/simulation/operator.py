@@ -93,12 +93,18 @@ class Operator:
                 continue
             if trouble.code == health.ROTATION:
                 self._finish_rotation()
-            elif trouble.code == "all-silent" and trouble.machine not in self._site.members():
-                self._join(trouble.machine)  # As the hint says: no member lists this machine.
+            elif trouble.code == "all-silent" and self._is_unlisted(trouble.machine):
+                self._join(trouble.machine)  # as the hint says for that case
             else:
                 self._follow(trouble.machine, trouble.hint)
         if len(self._site.in_mesh()) < 3 and not critical and not self._typed:
             self._join(self._site.new_machine())  # etcd needs three members to start.
+
+    def _is_unlisted(self, machine):
+        site = self._site
+        key = site.node_of(machine).key
+        others = [other for other in site.running_members() if other != machine]
+        return others and not any(site.node_of(other).view.by_key(key) for other in others)
 
     # --- hints
 
@@ -205,7 +211,11 @@ class Operator:
     def _join(self, machine, token=None):
         site, desk = self._site, self._desk
         for inviter in site.running_members():
-            if token is None and desk.type(inviter, "mesh invite").status == Exit.DONE:
+            if (
+                token is None
+                and inviter != machine
+                and desk.type(inviter, "mesh invite").status == Exit.DONE
+            ):
                 token = desk.tokens.pop()
         if token is None:
             return False

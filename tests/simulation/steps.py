@@ -13,6 +13,7 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     off b, on b       cut b's power; boot or reboot b
     die b             b never runs again
     wipe b            b loses etcd's data
+    call d a          set the name a in the spec of d, which is in no mesh
     edit b port       change a setting in b's spec
     update            apt offers a security update of etcd
     cut ab cd, heal   drop all packets between a or b and c or d; repair all links
@@ -118,6 +119,11 @@ class Steps:
         old, new = EDITS[setting]
         _require(new.splitlines()[0] not in spec.read_text())
         spec.write_text(spec.read_text().replace(old, new))
+
+    def _call(self, machine, name):
+        _require(self._site.is_on(machine) and not self._site.node_of(machine))
+        spec = self._site.nodes[machine].paths.spec
+        spec.write_text(re.sub(r"\{name: \w+\}", f"{{name: {name}}}", spec.read_text()))
 
     def _update(self):
         for node in self._site.nodes.values():

@@ -6,13 +6,14 @@ from datetime import datetime, timedelta
 from keel import codec
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.members import Member, join_names, name_of
 from keel.mesh.monitoring import etcd_warnings, path_warnings
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import units
+from keel.mesh.node.store import Node
 from keel.record_types import replace
 from keel.spec.model import Spec
 
@@ -68,13 +69,21 @@ def _with_replace_hint(warning: StatusWarning, mesh: MeshReport) -> StatusWarnin
     silent = (
         {Liveness.DOWN, Liveness.SUSPECT} if warning.code == "etcd-no-quorum" else {Liveness.DOWN}
     )
-    down = [report.member.display for report in mesh.members if report.state in silent]
+    down = [report.member for report in mesh.members if report.state in silent]
     is_local_fault = mesh.device is None or mesh.removed is not None
     if warning.code not in ("member-down", "etcd-no-quorum") or not down or is_local_fault:
         return warning
-    command = removal_policy.replace_command(" ".join(down), mesh.recovery.recipient is not None)
-    lost = f"{join_names(down)} {'is' if len(down) == 1 else 'are'} permanently lost"
+    typed = " ".join(_name_for_replace(mesh.node, member) for member in down)
+    command = removal_policy.replace_command(typed, mesh.recovery.recipient is not None)
+    names = join_names(member.display for member in down)
+    lost = f"{names} {'is' if len(down) == 1 else 'are'} permanently lost"
     return replace(warning, remedy=f"{warning.remedy}. If {lost}, run `{command}`")
+
+
+def _name_for_replace(node: Node, member: Member) -> str:
+    """For `keel mesh replace`, the plain name may still mean the machine that was replaced."""
+    has_predecessor = any(name_of(node.roster, key) == member.name for key in node.view.removed)
+    return member.exact_name if has_predecessor else member.display
 
 
 def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[StatusWarning]:

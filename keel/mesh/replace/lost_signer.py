@@ -51,8 +51,7 @@ def refuse_silent(state: State) -> None:
     if signer is None or broadcast.answered(broadcast.ping(state.host, node, (signer,))):
         return
     # The plain name may still stand for the machine that the signer has replaced.
-    exact = f"{signer.name}~{signer.key[:4]}"
-    command = replace_command(exact, node.view.recovery_key is not None)
+    command = replace_command(signer.exact_name, node.view.recovery_key is not None)
     raise Refused(
         "replace-no-signer",
         f"these members have already been replaced, but the signer {signer.display} does not"

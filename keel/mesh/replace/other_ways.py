@@ -18,11 +18,11 @@ NO_QUORUM = "--without-quorum --end-cluster"
 
 def for_reset(refusal: Refused, names: Sequence[str], offline: Sequence[Member]) -> Refused:
     """A refusal of the reset, with a hint that names `replace` instead of `reset`."""
-    if refusal.rule != "reset-silent":
+    if refusal.rule != "reset-silent" or not offline:  # The silent member may be blocked.
         return refusal
     # If an offline member's name is already on the command line, it meant the previous machine.
     added = {
-        member.name: f"{member.name}~{member.key[:4]}" if member.name in names else member.display
+        member.name: member.exact_name if member.name in names else member.display
         for member in offline
     }
     everyone = " ".join(sorted([*(name for name in names if name not in added), *added.values()]))

@@ -82,9 +82,14 @@ def confirm_join(host: Host, key: SigningKey) -> None:
 
 
 def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
-    """Whether this node's etcd is starting, or the signer has a bootstrap to begin."""
-    starts = files.load_cluster(host).stage is Stage.STARTING
-    return starts or _not_begun(host, files.load_bootstrap_log(host), removed) is not None
+    """Whether this node's etcd is starting, or this node has a bootstrap to begin as the signer.
+
+    A former signer keeps its log, whose cluster a reset may have replaced since.
+    """
+    if files.load_cluster(host).stage is Stage.STARTING:
+        return True
+    attempt = _not_begun(host, files.load_bootstrap_log(host), removed)
+    return attempt is not None and State(host).authority is not None
 
 
 def _not_begun(

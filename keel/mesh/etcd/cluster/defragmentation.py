@@ -174,7 +174,8 @@ def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -
     """Check each member's disk (E3). A member whose keel does not respond is not checked."""
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     free = {member.address: report.free_bytes for member, report in reports.items()}
-    free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
+    if any(db.address == node.address for db in databases):  # Otherwise there is no directory.
+        free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
     for db in databases:
         if db.address in free:
             _refuse_small_disk(db.name, db.status, free[db.address])

@@ -107,6 +107,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
     try:
         reset_record.refuse_living(leaders)
+        reset_checks.refuse_blocked(node, [m for m in listed if m not in gone])
         reset_checks.refuse_answers(me, listed, gone, answers, logs)
         with_data = {m: log for m, log in logs.items() if log is not None}
         reset_checks.refuse_logs(me, with_data, has_log=_has_log(host))

@@ -20,6 +20,17 @@ from keel.mesh.membership.records import RESET
 from keel.mesh.node.store import Node
 
 
+def refuse_blocked(node: Node, members: Iterable[Member]) -> None:
+    """A blocked member cannot respond, although it may be running and have the newest data."""
+    blocked = {block.key for block in node.trust.blocks}
+    if name := next((member.display for member in members if member.key in blocked), None):
+        raise Refused(
+            "reset-silent",
+            f"cannot reset the cluster: {name} is blocked on this node, and may be running",
+            f"run `keel mesh unblock {name}`, then run this command again",
+        )
+
+
 def refuse_answers(
     me: Member,
     listed: Iterable[Member],

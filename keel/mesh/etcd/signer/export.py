@@ -247,8 +247,12 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
         steps.append(f"Run `{remove}` on {where}")
     if untrusting:
         steps.append(f"Run `{remove} && {trust}` on {', '.join(untrusting)}")
-    if offline:
-        steps.append(f"Bring {', '.join(offline)} online, or remove a member that is lost")
+    voters = "more than half of the members" if node.view.recovery_key is None else "this node"
+    for other in offline:
+        steps.append(
+            f"Bring {other} online. If {other} is permanently lost, run"
+            f" `keel mesh remove {option} {other} --confirm {other}` on {voters}"
+        )
     steps.append("Then run this command again")
     steps.append("If you have a copy of the keys, use `--from PATH` instead")
     if node.view.recovery_key is not None:
