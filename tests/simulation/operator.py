@@ -93,18 +93,24 @@ class Operator:
                 continue
             if trouble.code == health.ROTATION:
                 self._finish_rotation()
-            elif trouble.code == "all-silent" and self._is_unlisted(trouble.machine):
-                self._join(trouble.machine)  # as the hint says for that case
+            elif inviter := self._stranger_to(trouble):
+                self._join(trouble.machine, self._invite(inviter))  # as the hint says for that case
             else:
                 self._follow(trouble.machine, trouble.hint)
         if len(self._site.in_mesh()) < 3 and not critical and not self._typed:
-            self._join(self._site.new_machine())  # etcd needs three members to start.
+            self._join_new_machine()  # etcd needs three members to start.
 
-    def _is_unlisted(self, machine):
+    def _stranger_to(self, trouble):
+        """Return a running member that the machine knows, but that does not list the machine."""
         site = self._site
-        key = site.node_of(machine).key
-        others = [other for other in site.running_members() if other != machine]
-        return others and not any(site.node_of(other).view.by_key(key) for other in others)
+        if "does not list this node" not in trouble.hint:
+            return None
+        own = site.node_of(trouble.machine)
+        for machine in site.running_members():
+            other = site.node_of(machine)
+            if own.view.by_key(other.key) and not other.view.by_key(own.key):
+                return machine
+        return None
 
     # --- hints
 
@@ -206,17 +212,20 @@ class Operator:
         site = self._site
         running = len(site.running_members())
         is_needed = running < 3 or 2 * running <= len(site.members())
-        return is_needed and self._join(site.new_machine())
+        return is_needed and self._join_new_machine()
 
-    def _join(self, machine, token=None):
+    def _join_new_machine(self):
+        return self._join(self._site.new_machine(), self._invite(*self._site.running_members()))
+
+    def _invite(self, *inviters):
+        """Return a token from the first of these members that gives one."""
+        for inviter in inviters:
+            if self._desk.type(inviter, "mesh invite").status == Exit.DONE:
+                return self._desk.tokens.pop()
+        return None
+
+    def _join(self, machine, token):
         site, desk = self._site, self._desk
-        for inviter in site.running_members():
-            if (
-                token is None
-                and inviter != machine
-                and desk.type(inviter, "mesh invite").status == Exit.DONE
-            ):
-                token = desk.tokens.pop()
         if token is None:
             return False
         result = desk.join(machine, token)
@@ -230,12 +239,13 @@ class Operator:
         site = self._site
         snapshot = ""
         for advice in hints.commands_in(hint):
-            if advice.line == "mesh invite":
-                for other in set(site.in_mesh()) - {machine}:
+            if advice.line == "mesh create":
+                for other in site.in_mesh():
                     site.nodes[other].power_off()
                     site.dead.add(other)
+            if advice.line == "mesh invite":
                 self._desk.tokens.clear()
-                while len(site.in_mesh()) < 3 and self._join(site.new_machine()):
+                while len(site.in_mesh()) < 3 and self._join_new_machine():
                     site.wait(10)
                 self._settle()
                 continue

@@ -5,6 +5,7 @@ because the new machine of a replacement gets the name of the dead one.
 """
 
 import json
+import math
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -12,6 +13,7 @@ from string import ascii_lowercase
 
 from keel.errors import Exit, Internal, KeelError
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import members, roster
 from keel.mesh.node import store
 from keel.unit_names import FAST_TIMER, SYNC_TIMER, TEND_TIMER
 from tests.fakes.effects import Crash
@@ -22,6 +24,8 @@ from tests.simulation.writes import Writes
 TIMER_SECONDS = {SYNC_TIMER: 60.0, TEND_TIMER: 300.0, FAST_TIMER: 5.0}
 PLAYED_SECONDS = 25.0
 """The end of a long pause, in which keepalives are sent. The time before it is skipped."""
+FOLLOW_SECONDS = 180.0
+"""--follow waits for an offline member without a limit, so the operator presses Ctrl-C."""
 MAX_KICKS = 25
 """How often passes may start further passes before a timer has run."""
 
@@ -60,6 +64,7 @@ class Site:
         """The machines that never run again."""
         self.writes = Writes(self)
         self._due = {}
+        self._member_keys = {}
         self._is_in_pass = False
         for machine in self.nodes:
             self._prepare(machine)
@@ -94,20 +99,21 @@ class Site:
         return [machine for machine in self.nodes if self.is_on(machine) and self.node_of(machine)]
 
     def members(self):
-        """Return the machines, on or off, that are members once all links are repaired.
+        """Return the machines, on or off, that are members by the records of all machines together.
 
-        What only a dead machine knows does not count. Neither does a join that its inviter has not
-        confirmed.
+        The records of a dead machine do not count, and neither does an unconfirmed join.
         """
         loaded = {machine: node for machine in self.nodes if (node := self.node_of(machine))}
-        witnesses = [
-            node
+        rosters = {
+            roster.digest(node.roster): node.roster
             for machine, node in loaded.items()
             if machine not in self.dead and not self._is_joining(machine)
-        ]
-        listed = {member.key for node in witnesses for member in node.view.members}
-        listed -= {key for node in witnesses for key in node.view.removed}
-        return [m for m, node in loaded.items() if node.key in listed and not node.is_removed]
+        }
+        digests = frozenset(rosters)
+        if digests not in self._member_keys:
+            self._member_keys[digests] = _member_keys(*rosters.values())
+        keys = self._member_keys[digests]
+        return [m for m, node in loaded.items() if node.key in keys and not node.is_removed]
 
     def _is_joining(self, machine):
         host = self.nodes[machine].host
@@ -190,9 +196,11 @@ class Site:
     def has_kicked_pass(self, machine):
         return any(kick.args[0].name == machine for kick in self.world.kicks)
 
-    def _sleep_in_command(self, node, seconds):
+    def _sleep_in_command(self, node, interrupt_at, seconds):
         """The timers of all machines run while a command waits."""
         self.clock.sleep(seconds)
+        if not self._is_in_pass and self.clock.monotonic() > interrupt_at:
+            raise KeyboardInterrupt
         holds_state = node.paths.lock in node.locks.held  # No request to this node would succeed.
         if self._is_in_pass or holds_state or seconds < 0.5:
             return
@@ -212,7 +220,8 @@ class Site:
             self.world._finders.pop(machine, None)
             self.world._doors.pop(machine, None)
         result = Result(None)
-        node.clock.sleep = partial(self._sleep_in_command, node)
+        patience = FOLLOW_SECONDS if "--follow" in line else math.inf
+        node.clock.sleep = partial(self._sleep_in_command, node, self.clock.monotonic() + patience)
         try:
             with self.writes.during(machine, line), self._killing(kill):
                 status, out, notes = typed(self.world, machine, f"{line} --json")
@@ -242,6 +251,13 @@ class Site:
             self.say(f"    keel on {kill.machine} stops before: {effect[:100]}")
             if kill.is_power_cut:
                 victim.power_off()
+
+
+def _member_keys(*rosters):
+    if not rosters:
+        return set()
+    united = roster.merge(rosters[0], [raw for other in rosters for raw in other.raws.values()])
+    return {member.key for member in members.view(united.roster).members}
 
 
 def _last_document(out):

@@ -46,6 +46,7 @@ def warnings(
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
     if remedy := _finish_replacement(mesh, etcd):
         found = tuple(replace(w, remedy=remedy) if w.code in NEED_A_RESET else w for w in found)
+    found = tuple(_with_removal_hint(warning, etcd, now) for warning in found)
     return tuple(_with_replace_hint(warning, mesh) for warning in found)
 
 
@@ -59,6 +60,25 @@ def _finish_replacement(mesh: MeshReport, etcd: EtcdReport) -> str:
         return ""
     command = removal_policy.replace_command(" ".join(removed), mesh.recovery.recipient is not None)
     return f"run `{command}` to start a new etcd cluster without the removed voters"
+
+
+def _with_removal_hint(warning: StatusWarning, etcd: EtcdReport, now: datetime) -> StatusWarning:
+    """Add the way back for a node that the running members do not know, or have removed.
+
+    A single such node gets the warning `all-silent`. Several such nodes still reach each other, and
+    see only that the other members stay silent, and that etcd has no leader.
+    """
+    is_recent = (
+        warning.since is not None and (now - warning.since).total_seconds() < ALL_SILENT_SECONDS
+    )
+    if warning.code != "member-down" or etcd.known.leader or is_recent:
+        return warning
+    name = warning.subject
+    remedy = (
+        f"{warning.remedy}. If `keel mesh status --long` on {name} does not list this node's"
+        f" address, run `keel mesh invite` on {name}, and `keel mesh join` on this node"
+    )
+    return replace(warning, remedy=remedy)
 
 
 def _with_replace_hint(warning: StatusWarning, mesh: MeshReport) -> StatusWarning:

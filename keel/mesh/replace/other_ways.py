@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from keel.errors import Refused
+from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.store import Node
@@ -12,8 +13,6 @@ BEHIND_NAT = (
     "A running member behind NAT also seems offline if the dead member was its relay. See"
     " docs/nat.md for that case"
 )
-NO_QUORUM = "--without-quorum --end-cluster"
-"""Both options, because the one that is needed depends on how many voters are already removed."""
 
 
 def for_reset(refusal: Refused, names: Sequence[str], offline: Sequence[Member]) -> Refused:
@@ -51,7 +50,7 @@ def without_signer_files(node: Node, signer: str, *, needs_reset: bool) -> Refus
         f"{problem}. etcd has also lost its quorum",
         f"{with_export}. Otherwise move the data into a new mesh, by these commands on this node:\n"
         "  `keel mesh etcd reset --only-snapshot` (prints the file SNAPSHOT)\n"
-        f"  `keel mesh leave {NO_QUORUM} --confirm {node.name}`\n"
+        f"  `keel mesh leave {WITHOUT_QUORUM} --confirm {node.name}`\n"
         "  `keel mesh create`\n"
         "  `keel mesh invite` (for each of two more machines)\n"
         "  `keel mesh etcd restore SNAPSHOT`",
@@ -77,7 +76,7 @@ def without_right(
             return Refused("replace-no-right", problem, remedy)
     voters = sorted([node.name, *(member.display for member in survivors)])
     if 2 * len(voters) > record_builder.electorate_size(node.roster, foreign[0].key):
-        option = f" {NO_QUORUM}" if needs_reset else ""
+        option = f" {WITHOUT_QUORUM}" if needs_reset else ""
         lines = [
             f"  on {voter}: `keel mesh remove --lost {name}{option} --confirm {name}`"
             for name in sorted(member.display for member in foreign)

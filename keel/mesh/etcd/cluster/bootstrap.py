@@ -92,6 +92,14 @@ def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
     return attempt is not None and State(host).authority is not None
 
 
+def has_never_begun(host: Host) -> bool:
+    """Whether the signer knows that no member has ever started etcd.
+
+    A signer that is still catching up may have an empty log although the cluster exists.
+    """
+    return not files.load_bootstrap_log(host).formations and files.load_restored(host) is None
+
+
 def _not_begun(
     host: Host, log: BootstrapLog, removed: frozenset[SigningKey]
 ) -> BootstrapAttempt | None:

@@ -63,6 +63,8 @@ def ask_position(state: State) -> StepResult:
         enrol.forget_request(state, Wanted.LEARNER, node.key)
         return nothing("this node is not in the queue of learners")
     if signer.key == node.key:
+        if state.bootstrap_log.formed is None:  # The entry is from before this node took over.
+            enrol.forget_request(state, Wanted.LEARNER, node.key)
         return nothing("this node is the signer, and manages the queue of learners")
     try:
         reply = rpc.call(host, node, signer, PLACE, AskPlace(), PlaceAnswer).body

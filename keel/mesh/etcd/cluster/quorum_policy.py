@@ -65,6 +65,8 @@ class Override(Struct, frozen=True, kw_only=True):
 
 
 LEAVE = "keel mesh leave"
+WITHOUT_QUORUM = "--without-quorum --end-cluster"
+"""Both options, because the one that is needed depends on how many voters are already removed."""
 BRING_BACK = (
     "start the voters that are down, so that etcd serves again. `keel mesh status` lists them. If"
     " they are permanently lost, read docs/trouble.md before you remove any member"

@@ -28,7 +28,7 @@ from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
-from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import gate as credential_gate
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, phases, root_copy
@@ -377,6 +377,8 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
 
 def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberProgress:
     """Ask each member of etcd whether its running etcd matches the record."""
+    if bootstrap.has_never_begun(host):
+        return MemberProgress()
     try:
         listed = _etcd_members(host, node)
     except Refused as error:

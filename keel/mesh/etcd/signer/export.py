@@ -26,9 +26,11 @@ from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe, revocation, signing, stale_signer
+from keel.mesh.etcd.cluster import member_list
+from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcd.signer import passphrase, record as signer_record, state as signer_state
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import Restored, files, signer
+from keel.mesh.etcdstate import Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
 from keel.mesh.membership.records import Direction
@@ -238,6 +240,9 @@ def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
     if previous in node.view.removed and not offline and not untrusting:
         return
     option = "--lost" if node.view.recovery_key is None else "--key FILE"
+    is_formed = state.cluster.stage is not Stage.IDLE
+    if is_formed and not member_list.with_leader(host, node, answers):
+        option += f" {WITHOUT_QUORUM}"  # Some members may need the new root before they can serve.
     remove = f"keel mesh remove {option} {name} --confirm {name}"
     trust = f"keel mesh trust add --root {node.name}"
     steps = []
