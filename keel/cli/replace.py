@@ -144,7 +144,7 @@ def _cautions(found: Survey) -> Iterator[str]:
         yield (
             "No reachable member has a copy of the root's key, so a new root replaces it.\n"
             "etcd restarts on all members, and credentials created with --out stop working.\n"
-            "If an offline member or an export has the key, start that member or use --from."
+            "If an offline member has the key, start that member. For an export, add --from."
         )
     if found.signer_files is not None:
         yield (

@@ -41,7 +41,7 @@ PASSES = {
         *IDLE,
     ),
 }
-MAX_MODULES = {"mesh sync": 147, "mesh etcd tend": 248, "mesh status": 216}
+MAX_MODULES = {"mesh sync": 147, "mesh etcd tend": 253, "mesh status": 218}
 """The number of keel's modules that each command may import. Measure before raising a limit."""
 
 

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from keel.mesh.etcdstate import files
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, FAST_TIMER
 from tests.flow.held import status_json
@@ -94,5 +95,7 @@ def _activity(site):
         node = site.node_of(machine)
         records = (entry for entry in node.roster.entries.values() if entry.kind != "self")
         activity[machine, "it signs records"] = {entry.raw for entry in records}
+        log = files.load_bootstrap_log(site.nodes[machine].host)
+        activity[machine, "it signs cluster records"] = log.epoch
         activity[machine, "etcd restarts"] = site.nodes[machine].units.unit(ETCD_UNIT).starts
     return activity

@@ -46,7 +46,8 @@ def warnings(
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
     if remedy := _finish_replacement(mesh, etcd):
         found = tuple(replace(w, remedy=remedy) if w.code in NEED_A_RESET else w for w in found)
-    found = tuple(_with_removal_hint(warning, etcd, now) for warning in found)
+    if mesh.device is not None and mesh.removed is None:  # Otherwise the cause is known.
+        found = tuple(_with_removal_hint(warning, etcd, now) for warning in found)
     return tuple(_with_replace_hint(warning, mesh) for warning in found)
 
 

@@ -1,4 +1,4 @@
-"""Gives the members the encrypted seed of a new recovery key, before a record names that key.
+"""Gives the online members the encrypted seed of a new recovery key, before a record names it.
 
 The record ends the power of votes and of the previous key. If its author died with the only copy of
 the seed, the new key would be useless too.

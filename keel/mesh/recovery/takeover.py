@@ -1,7 +1,8 @@
 """How `keel mesh replace` makes this node the signer: with a copy of the keys, or with a new root.
 
 Invariants:
-(T1) A node that is behind another survivor does not take over. It would bring back a replaced root.
+(T1) A node that is behind another survivor takes over only with a new root, and only if it must
+     reset etcd. Its copy of the keys would bring back a replaced root.
 (T2) A new root is created only if no reachable copy has the key of a root that this node can sign
      with. The new root replaces the other roots at once, because etcd may have no quorum.
 (T3) This node removes the old signer with the recovery key before it publishes a new root. The
@@ -25,19 +26,23 @@ from keel.mesh.recovery.key import Unlocked
 from keel.ports import Host
 
 
-def refuse_behind(state: State) -> None:
-    """Refuse if a member that responds follows a newer signing record than this node (T1)."""
+def check_behind(state: State, *, may_make_root: bool) -> bool:
+    """Return whether a member that responds follows a newer signing record than this node (T1).
+
+    That is refused, unless this node may make a new root and has no record that it could follow.
+    """
     newer = signer_record.find_newer(state)  # a dry run has not followed that record
     epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
     answers = health_probe.probe_capable(state)
     ahead = [member.display for member in answers if answers[member].holder_epoch > epoch]
-    if ahead:
+    if ahead and not (may_make_root and succession.claimant(state) is None):
         raise succession.unconfirmed(state) or Refused(
             "signer-newer",
             f"{ahead[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
             f"run the same command on {ahead[0]}",
         )
+    return bool(ahead)
 
 
 def find_copy(state: State, keys: Unlocked) -> signer_copy.Opened | None:

@@ -119,7 +119,7 @@ def _confirmed_survey(
 def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     if found.dead:
         _remove(host, spec, found)  # R2
-    with after_change(changed=bool(found.dead)):
+    with after_change(changed=bool(found.dead) or found.takes_over):
         return _repair(host, spec, order, found)
 
 

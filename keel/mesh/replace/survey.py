@@ -235,11 +235,13 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     if verified_signer(state) is None or not state.roots:
         lost_signer.refuse_without_root(state, found.survivors, is_futile=found.have_joined)
         return found  # etcd has died altogether, and only the mesh is left
-    takeover.refuse_behind(state)
+    # No other member can reset etcd, and a new root brings no replaced root back.
+    must_act = found.needs_reset and found.keys is not None and order.read_export is None
+    is_behind = takeover.check_behind(state, may_make_root=must_act)
     if order.read_export is not None:
         found = replace(found, signer_files=order.read_export())
     elif found.keys is not None:
-        if (opened := takeover.find_copy(state, found.keys)) is None:
+        if is_behind or (opened := takeover.find_copy(state, found.keys)) is None:
             takeover.refuse_older_members(state)
             found = replace(found, needs_new_root=True)
         else:

@@ -70,7 +70,8 @@ def recover_without_data(world):
             PING + PROBE,
         ),
         "remove another": (lambda world: world.remove("a", "c"), PROBE + PING + TELL + PROBE),
-        "block another": (lambda world: world.remove("b", "c"), PROBE + PING),
+        # Two probes belong to the transfer of the leadership.
+        "block another": (lambda world: world.remove("b", "c"), 3 * PROBE + PING),
         "leave": (lambda world: world.leave("c"), PING + PROBE + TELL),
         "recover": (recover_without_data, 2 * PROBE),
     },

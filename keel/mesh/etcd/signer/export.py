@@ -25,7 +25,7 @@ from msgspec import Struct, structs
 from keel import codec
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
-from keel.mesh.etcd.ca import health_probe, revocation, signing, stale_signer
+from keel.mesh.etcd.ca import health_probe, signing, stale_signer
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcd.signer import passphrase, record as signer_record, state as signer_state
@@ -194,6 +194,8 @@ def replace_root_now(host: Host) -> None:
 
     The caller has checked that the old signer is gone, and that the members will accept this node.
     """
+    from keel.mesh.etcd.ca import revocation  # The status imports this module.
+
     with State(host).locked() as current:
         node = current.node
         old = signer.signing_root(current) or current.roots[0]

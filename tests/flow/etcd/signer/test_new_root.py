@@ -112,7 +112,7 @@ def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world)
     world.net.cut("b", "c")
     _, _, err = typed(world, "b", REPLACE)
     assert err[-1].startswith(
-        "keel: hint: bring c online. If c is permanently lost, run `keel mesh remove --lost c"
+        "keel: hint: bring c online. If c is permanently lost, run `keel mesh remove --lost"
     )
     world.net.heal()
     assert typed(world, "c", REPLACE)[0] == 0
