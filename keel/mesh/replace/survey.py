@@ -237,7 +237,13 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         return found  # etcd has died altogether, and only the mesh is left
     # No other member can reset etcd, and a new root brings no replaced root back.
     must_act = found.needs_reset and found.keys is not None and order.read_export is None
-    is_behind = takeover.check_behind(state, may_make_root=must_act)
+    try:
+        is_behind = takeover.check_behind(state, may_make_root=must_act)
+    except Refused:
+        # Another operator's command may have made that change just now. Its refusal says so.
+        asked = found.request(consent.Stage.CHECK)
+        consent.check(host, store.require(host), found.node.key, asked)
+        raise
     if order.read_export is not None:
         found = replace(found, signer_files=order.read_export())
     elif found.keys is not None:
