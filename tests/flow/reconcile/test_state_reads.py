@@ -57,6 +57,8 @@ TEND = {
     "both the clock check and the pruning of the CRL use it": "clock.json",
     "etcd may have started between two steps": "etcd-loaded.json",
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
+    "the cluster record must carry the envelope of the signer's statement": "holder",
+    "the newest snapshot's note has its cluster, and whether it is readable": "snapshot-note",
 }
 STATUS = {
     "status reads it on both sides of its ping": "window.json cluster.json",
@@ -91,7 +93,8 @@ def test_an_idle_signer_reads_each_file_once(world, run):
     run(world)
     assert node.paths.signing_key in reads
     repeats = (Counter(reads) - Counter(set(reads))).elements()
-    again = Counter("invite" if path.parent.name == "invites" else path.name for path in repeats)
+    kinds = {"invites": "invite", "snapshots": "snapshot-note"}
+    again = Counter(kinds.get(path.parent.name, path.name) for path in repeats)
     allowed = Counter(" ".join(READ_AGAIN[run].values()).split())
     assert not again - allowed
 

@@ -46,7 +46,7 @@ def snapshot_daily(state: State) -> StepResult:
     newest = snapshots.newest(host)
     failed = host.load(Failure, host.paths.snapshot_failure)
     may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
-    is_due = may_try and is_turn(host, state.node) and _is_serving_voter(host)
+    is_due = may_try and _is_turn(state) and _is_serving_voter(host)
     start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
     if start:
         host.units.start(BACKUP_UNIT, block=False)
@@ -80,19 +80,24 @@ def _refuse_unreadable(host: Host, newest: datetime) -> None:
 def is_turn(host: Host, node: Node) -> bool:
     """Whether this member's daily turn has begun since the member's last snapshot. A snapshot of an
     earlier cluster does not count."""
+    return _is_turn(State(host, node))
+
+
+def _is_turn(state: State) -> bool:
+    host, node = state.host, state.node
     capable = [m.address for m in node.view.members if m.capable]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
     newest = snapshots.newest(host)
-    return newest is None or newest < turn or _is_of_earlier_cluster(host, newest)
+    return newest is None or newest < turn or _is_of_earlier_cluster(state, newest)
 
 
-def _is_of_earlier_cluster(host: Host, taken: datetime) -> bool:
+def _is_of_earlier_cluster(state: State, taken: datetime) -> bool:
     """keel's own record is checked first, so that an idle member sends no request to etcd. etcd has
     the last word, because a new snapshot gets the ID that etcd reports."""
-    cluster = snapshots.cluster_of(host, taken)
-    if cluster in (None, files.load_cluster(host).cluster_id):
+    cluster = snapshots.cluster_of(state.host, taken)
+    if cluster in (None, state.cluster.cluster_id):
         return False
-    status = local_status.status(host)
+    status = local_status.status(state.host)
     return status is not None and status.cluster_id != cluster
 
 
