@@ -8,8 +8,7 @@ from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import UsageError
 from keel.mesh.etcd.cluster import reset as reset_flow
 from keel.mesh.etcd.signer import catch_up
-from keel.mesh.lifecycle import removal_policy
-from keel.mesh.node import store
+from keel.mesh.node import commands, store
 from keel.ports import Host
 from keel.record_types import replace
 
@@ -60,7 +59,7 @@ def reset(
     )
     hint = "hint: run `keel mesh etcd status` to follow the progress"
     if dead:
-        command = removal_policy.replace_command(" ".join(dead), node.view.recovery_key is not None)
+        command = commands.replace(node, " ".join(dead))
         hint += f". To put new machines in the place of the dead members, run `{command}`"
     return report(
         "keel.reset/1",

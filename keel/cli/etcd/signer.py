@@ -13,10 +13,9 @@ from keel.errors import UsageError
 from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle import removal_policy
 from keel.mesh.membership import members
 from keel.mesh.monitoring import signer_view
-from keel.mesh.node import store
+from keel.mesh.node import commands, store
 from keel.mesh.recovery import signer_copy
 from keel.ports import Host
 from keel.record_types import fields_of
@@ -170,7 +169,7 @@ def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     node = store.require(host)
     still_member = signer_member(State(host, node)) is not None
     previous = signer_export.replace(host, node, source, None if os.path.isdir(source) else ask)
-    command = removal_policy.replace_command(previous, node.view.recovery_key is not None)
+    command = commands.replace(node, previous)
     hint = f"if {previous} is permanently lost, run `{command}`"
     text = f"Made this node the signer instead of {previous}."
     return _report_signer("this node", text, hint if still_member else "")
