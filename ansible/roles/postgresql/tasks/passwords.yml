@@ -3,9 +3,6 @@
 # Invariant: new passwords are made only if every host of the database has responded, and has none.
 - name: Keep or create the passwords
   run_once: true # noqa: run-once[task]
-  vars:
-    postgresql_configs: >-
-      {{ postgresql_surveys | map(attribute='postgresql_old_config') | selectattr('content', 'defined') }}
   block:
     - name: Require a host with the passwords, or all hosts
       ansible.builtin.assert:

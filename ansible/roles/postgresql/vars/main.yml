@@ -27,6 +27,14 @@ postgresql_self: "{{ postgresql_status.json.self }}"
 postgresql_surveys: "{{ ansible_play_hosts | map('extract', hostvars) }}"
 postgresql_names: "{{ postgresql_surveys | map(attribute='postgresql_status.json.self.name') | sort }}"
 postgresql_election_ms: "{{ postgresql_surveys | map(attribute='postgresql_own_election_ms') | max }}"
+postgresql_configs: >-
+  {{ postgresql_surveys | map(attribute='postgresql_old_config') | selectattr('content', 'defined') }}
+
+# Only the hosts of the first run get the section `bootstrap`. With that section, a new host would
+# create an empty database and become its primary whenever etcd lacks Patroni's keys.
+postgresql_may_create: >-
+  {{ postgresql_configs | length == 0
+     or ('content' in postgresql_old_config and 'bootstrap' in postgresql_old_config.content | b64decode | from_yaml) }}
 
 # Two members of etcd: this host and the next by name, so that no member serves all hosts.
 postgresql_etcd_names: "{{ postgresql_status.json.etcd.members | map(attribute='name') | sort }}"
