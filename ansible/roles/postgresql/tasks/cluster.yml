@@ -33,14 +33,24 @@
       check_mode: false
       changed_when: false
 
+    # A host that this run leaves out may have a longer election timeout, and need longer timeouts.
     - name: Update the settings in etcd
       vars:
         postgresql_current: "{{ postgresql_shown.stdout | from_yaml }}"
-      ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['edit-config', '--apply', '-', '--force', '--quiet'] }}"
-        stdin: "{{ postgresql_settings | to_json }}"
-      when: postgresql_current | combine(postgresql_settings, recursive=true) != postgresql_current
-      changed_when: true
+      when:
+        - postgresql_hosts is subset(ansible_play_hosts)
+        - postgresql_current | combine(postgresql_settings, recursive=true) != postgresql_current
+      block:
+        - name: Show the new settings
+          ansible.builtin.debug:
+            var: postgresql_settings
+          changed_when: ansible_check_mode
+
+        - name: Write the settings
+          ansible.builtin.command:
+            argv: "{{ postgresql_patronictl + ['edit-config', '--apply', '-', '--force', '--quiet'] }}"
+            stdin: "{{ postgresql_settings | to_json }}"
+          changed_when: true
 
   rescue:
     - name: Name the next step
