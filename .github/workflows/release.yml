@@ -15,7 +15,7 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
-  # The build runs the project's code, so it has neither the key nor the right to publish.
+  # The build runs many tools and their plugins, so it has neither the key nor the right to publish.
   build:
     runs-on: ubuntu-24.04
     container: debian:trixie
