@@ -187,6 +187,11 @@ def _switch(value: object, path: str) -> StrEnum:
     return _choice(model.Switch, value, path)
 
 
+def _tcp_bound(value: object, path: str) -> StrEnum:
+    """As for a switch, false stands for `off`."""
+    return model.TcpBound.OFF if value is False else _choice(model.TcpBound, value, path)
+
+
 def _keyword(value: object) -> str:
     """Normalize `Cloud-Advanced` to `cloud_advanced`. A value that is not a string gives ""."""
     return value.strip().lower().replace("-", "_") if isinstance(value, str) else ""
@@ -295,7 +300,7 @@ READERS: Mapping[str, Reader] = {
     "network.wireguard.mtu": partial(_number, model.MIN_MTU, model.MAX_MTU),
     "network.wireguard.endpoints": _endpoints,
     "network.wireguard.keepalive": partial(_number, 1, MAX_KEEPALIVE),
-    "network.tcp_bound": partial(_choice, model.TcpBound),
+    "network.tcp_bound": _tcp_bound,
     "network.hosts_file": _switch,
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),

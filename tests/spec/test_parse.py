@@ -60,6 +60,10 @@ def test_an_ipv4_mapped_address_becomes_an_ipv4_address():
     ]
 
 
+def test_off_is_accepted_as_ansible_writes_it():
+    assert parse_spec(b"network: {tcp_bound: false}").network.tcp_bound is TcpBound.OFF
+
+
 def test_every_key_is_read():
     spec = parse_spec(FULL)
     wireguard = spec.network.wireguard
@@ -116,7 +120,7 @@ REFUSED_VALUES = {
         for one in ("web.example", "127.0.0.1:1", "[::]:1", "224.0.0.1:1", "[fe80::1]:1")
     ],
     "network.wireguard.endpoints[1]": ["['192.0.2.1:1', '192.0.2.1']"],
-    "network.tcp_bound": ["on"],
+    "network.tcp_bound": ["on", "true"],
     "overlays.etcd": ["maybe"],
     "monitor.channels[0].type": ["[{type: pigeon}]", "[mail]"],
     "monitor.channels[0].to": [
@@ -175,7 +179,7 @@ def test_a_bad_value_is_refused_with_its_path(where, value):
 NO_SPEC = {
     "unknown-top-key": (b"nodes: {}", "nodes"),
     "not-a-mapping": (b"- 1", ""),
-    "yaml-1.1": (b"%YAML 1.1\n---\nnetwork: {tcp_bound: off}", "network.tcp_bound"),
+    "yaml-1.1": (b"%YAML 1.1\n---\nnode: {name: off}", "node.name"),
     "too-large": (b"#" * (MAX_SPEC_BYTES + 1), ""),
     "not-utf-8": (b"\xff", ""),
     "not-yaml": (b"node: {", ""),
