@@ -166,6 +166,11 @@ def test_the_readme_and_the_troubleshooting_page_have_the_same_table_of_disaster
     assert [in_readme.replace("](docs/", "](")] == table.findall(TROUBLE.read_text())
 
 
+def test_ansible_installs_the_apt_preferences_of_the_manual():
+    preferences = (REPOSITORY / "ansible/roles/keel/files/keel.pref").read_text()
+    assert f"keel.pref <<EOF\n{preferences}EOF\n" in (DOCS / "repository.md").read_text()
+
+
 def test_the_readme_lists_every_page():
     pages = {page.name for page in DOCS.glob("*.md")} - POINTERS
     readme = (REPOSITORY / "README.md").read_text()

@@ -1,10 +1,10 @@
 from datetime import datetime
 from email.utils import parsedate_to_datetime
-from pathlib import Path
 
 import keel
+from tests.house.docs_kit import REPOSITORY
 
-CHANGELOG = Path(keel.__file__).parent.parent / "debian" / "changelog"
+CHANGELOG = REPOSITORY / "debian" / "changelog"
 
 
 def test_the_build_time_is_the_date_of_the_changelog():
@@ -15,3 +15,9 @@ def test_the_build_time_is_the_date_of_the_changelog():
 
 def test_the_package_has_the_version_of_the_code():
     assert CHANGELOG.read_text().splitlines()[0].startswith(f"keel ({keel.VERSION}) ")
+
+
+def test_the_ansible_collection_has_the_version_of_the_code():
+    assert (
+        f"version: {keel.VERSION}" in (REPOSITORY / "ansible/galaxy.yml").read_text().splitlines()
+    )
