@@ -10,6 +10,7 @@ from pathlib import Path
 from keel import codec
 from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
+from keel.cli.help_text import special
 from keel.cli.invite import token_rows
 from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
@@ -35,16 +36,19 @@ _IF_STUCK = (
     "keel mesh replace a --key recovery.key",
     argument("names", "NAME", "a member that is permanently lost", nargs="+"),
     argument("--key", "FILE", "read the mesh's recovery key from FILE", type=absolute),
-    argument(
-        "--from",
-        "PATH",
-        "if the signer is dead and the mesh has no recovery key: an export of the signer's keys, or"
-        " a copy of its /var/lib/keel/etcd",
-        dest="source",
-        type=absolute,
-    ),
-    argument("--passphrase-file", "FILE", "with --from: read the export's passphrase from FILE"),
     flag("--yes", "do not ask for confirmation"),
+    special(
+        argument(
+            "--from",
+            "PATH",
+            "read the dead signer's keys from an export, or from a copy of its /var/lib/keel/etcd",
+            dest="source",
+            type=absolute,
+        )
+    ),
+    special(
+        argument("--passphrase-file", "FILE", "with --from: read the export's passphrase from FILE")
+    ),
 )
 def replace(
     host: Host,
@@ -74,8 +78,12 @@ def replace(
     The command refuses a member that still responds. It shows its plan and asks before it changes
     anything. Run it again to finish an interrupted run, or to print the tokens again.
 
+    Special cases:
+
     If the mesh has no recovery key, run the command on the member that invited the dead members. On
     any other member it prints the commands to use instead.
+
+    If the signer died before the mesh had a recovery key, add --from.
     """
     if passphrase_file and source is None:
         raise UsageError("--passphrase-file can only be used with --from")

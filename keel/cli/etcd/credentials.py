@@ -7,6 +7,7 @@ from typing import Any
 from keel import codec
 from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
+from keel.cli.help_text import special
 from keel.errors import UsageError
 from keel.mesh.etcd.credentials import (
     commands as credential_commands,
@@ -42,18 +43,22 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
         " in the directory where you installed them, with `openssl x509 -noout -fingerprint -sha256"
         " -in ca.pem`",
     ),
-    argument(
-        "--bundle",
-        "FILE",
-        "sign with this export of the signer's keys, and write to --out (default: ./NAME)",
-        type=absolute,
-    ),
-    argument(
-        "--passphrase-file",
-        "FILE",
-        "with --bundle: read the passphrase from the first line of FILE (- for standard input)",
-    ),
     flag("--revoke", "revoke all certificates of the program, and remove its files from this node"),
+    special(
+        argument(
+            "--bundle",
+            "FILE",
+            "sign with this export of the signer's keys, and write to --out (default: ./NAME)",
+            type=absolute,
+        )
+    ),
+    special(
+        argument(
+            "--passphrase-file",
+            "FILE",
+            "with --bundle: read the passphrase from the first line of FILE (- for standard input)",
+        )
+    ),
     read_only=lambda options: not any(map(options.get, ACTS)),
     own_files_only=lambda options: options["bundle"],
 )
@@ -83,6 +88,8 @@ def credentials(
 
     A certificate belongs to the member on which you create it. Run --revoke on that member. When a
     member is removed, all its certificates are revoked.
+
+    Special cases:
 
     If the signer is unreachable, use --bundle with a file from `keel mesh etcd signer export`. That
     works on any machine, and needs no root privileges. The certificate is valid for a week, and
