@@ -93,7 +93,7 @@ ETCD = GroupWithHeadings(
         _entry(
             "rotate-ca",
             "etcd.rotation.rotate_ca",
-            "replace the root certificate while etcd keeps serving",
+            "replace the root certificate, one member at a time",
         ),
         _entry(
             "replace-ca-now",

@@ -64,10 +64,12 @@ def rotate_ca(
     two_voters: bool,
     dry_run: bool,
 ) -> Report:
-    """Replace the root certificate of etcd while etcd continues to serve.
+    """Replace the root certificate of etcd, one member at a time.
 
     Run this command on the signer, the member that has the root's key. Without a step, the command
     shows the state of the rotation and changes nothing.
+
+    etcd keeps its quorum, but single writes can fail during a restart, so programs must retry.
 
     `start` creates a new root. etcd restarts on one member at a time to trust both roots, and then
     the new root signs all certificates. You are asked to replace the certificates that you created
