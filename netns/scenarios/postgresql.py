@@ -1,5 +1,6 @@
 """The playbook sets up PostgreSQL, only on the mesh and without showing a password. The primary
 outlasts faults of etcd, hands over at a reboot, and acknowledges no commit that only its site has.
+The manual's commands bring the database back after two hosts, and then all hosts, have lost it.
 
 `netns/bench postgresql` measures the death of a site."""
 
@@ -31,6 +32,8 @@ ufw allow 51820/udp
 ufw allow in on keel0 proto tcp to any port 2379,2380,4780
 ufw --force enable
 """
+DATA = "/var/lib/postgresql/17/keel"
+NO_LEADER = "waiting for leader to bootstrap"
 SHORT_TTL = 20
 """What the playbook derives from an election timeout of 1500 ms."""
 
@@ -55,6 +58,15 @@ def run(lab: Lab, report: Report) -> None:
         writer.stop()
         lost = writer.lost(A)
         report.expect(not lost, f"{writer.name}: {len(writer.acknowledged)} commits, lost {lost}")
+    two_hosts_lost(lab, report, laptop)
+    all_hosts_lost(lab, report, laptop)
+
+
+def script_with(text: str) -> str:
+    """Return the manual's only block of commands that has this text."""
+    blocks = re.findall(r"^```\n(.*?)^```$", postgresql.MANUAL.read_text(), re.M | re.S)
+    (script,) = (block for block in blocks if text in block)
+    return str(script)
 
 
 def refusals(lab: Lab, report: Report, laptop: Laptop) -> None:
@@ -98,8 +110,7 @@ def set_up(lab: Lab, report: Report, laptop: Laptop) -> None:
 
 def application(lab: Lab, report: Report) -> None:
     """Type the manual's commands, and connect as the new user."""
-    (script,) = re.findall(r"^```\n(primary=.*?)^```$", postgresql.MANUAL.read_text(), re.M | re.S)
-    lab.exec(B, ["setsid", "--wait", "sh", "-ec", script], input="lab\nlab\n")
+    lab.exec(B, ["setsid", "--wait", "sh", "-ec", script_with("create user")], input="lab\nlab\n")
     argv = ["psql", "-wqAt", "-c", "create table greetings (text text)"]
     target = f"{postgresql.connection()} user=app dbname=app"
     refused = "no password supplied" in lab.exec(C, [*argv, target], check=False).stderr
@@ -113,6 +124,10 @@ def shorter_timeout(lab: Lab, report: Report, laptop: Laptop) -> None:
     for name in EVERYONE:
         etcdoptions.write(lab, name, "election_ms: 1500")
         etcdoptions.apply(lab, name)
+    laptop.play("postgresql", "--limit", A)
+    report.expect(bool(laptop.play("postgresql", "--check").changed), "a check announces settings")
+    ttl = postgresql.api(lab, A, "config")["ttl"]
+    report.expect(ttl > SHORT_TTL, "neither the check nor a run on one host has changed them")
     laptop.play("postgresql")
     found = postgresql.api(lab, A, "config")
     kept = found["postgresql"]["parameters"]["work_mem"] == "8MB"
@@ -178,6 +193,53 @@ def primary_reboots(lab: Lab, report: Report, writers: Sequence[Writer]) -> None
     lab.start(old)
     report.expect(postgresql.wait_for_primary(lab, EVERYONE) != old, f"{old} returns as a standby")
     writers[EVERYONE.index(witness)].wait_for_commit()
+
+
+def two_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
+    """Only the standby c keeps the database. The mesh stays, and stands for a replaced mesh."""
+    if postgresql.wait_for_primary(lab, EVERYONE) == C:
+        lab.exec(C, [*PATRONICTL, "switchover", "--force", "--candidate", A])
+        lab.wait(lambda: postgresql.roles(lab, C).get(A) == "leader", PATIENCE_SECONDS, "a to lead")
+        postgresql.wait_for_primary(lab, EVERYONE)
+    count = "select count(*) from commits"
+    rows = postgresql.sql(lab, C, count)
+    for name in (A, B):  # The primary must not notice that its other standby has gone.
+        lab.exec(name, ["systemctl", "kill", "--signal=STOP", "patroni"])
+    for name in (A, B):
+        erase(lab, name)
+    time.sleep(1.5 * SHORT_TTL)
+    report.expect("leader" not in postgresql.roles(lab, C).values(), "c is not promoted by itself")
+    lab.exec(C, ["sh", "-ec", script_with("failover")], input="y\ny\n")
+    laptop.play("postgresql")
+    is_back = postgresql.wait_for_primary(lab, EVERYONE) == C
+    report.expect(is_back and postgresql.sql(lab, A, count) == rows, f"c leads with {rows} rows")
+
+
+def all_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
+    for name in (B, C):
+        erase(lab, name)
+    lab.exec(A, ["sh", "-ec", f"systemctl stop patroni; rm -r {DATA}"])
+    lab.exec(A, ["bash", "-ec", script_with("etcdctl del")])
+    waits = lab.journal(A, "-u", "patroni").count(NO_LEADER)
+    lab.exec(A, ["systemctl", "start", "patroni"])
+    lab.wait(
+        lambda: lab.journal(A, "-u", "patroni").count(NO_LEADER) > waits + 1,
+        PATIENCE_SECONDS,
+        "a to wait for a primary",
+    )
+    is_empty = lab.exec(A, ["test", "-e", f"{DATA}/PG_VERSION"], check=False).returncode != 0
+    report.expect(is_empty, "a host that was added later creates no database by itself")
+    erase(lab, A)
+    laptop.play("postgresql")
+    tables = postgresql.sql(lab, A, "select tablename from pg_tables where schemaname = 'public'")
+    report.expect(not tables, "the playbook has created a new database")
+
+
+def erase(lab: Lab, name: Name) -> None:
+    """Kill the database on this host, and delete the files that a new machine lacks."""
+    lab.exec(name, ["systemctl", "kill", "--signal=KILL", "patroni"])
+    lab.exec(name, ["systemctl", "stop", "patroni"])
+    lab.exec(name, ["rm", "-rf", DATA, CONFIG])
 
 
 def others(name: Name) -> list[Name]:
