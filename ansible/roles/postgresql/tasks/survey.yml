@@ -48,7 +48,7 @@
         that: postgresql_hosts | length >= 3
         fail_msg: >-
           The database needs three hosts, because each commit waits for a standby.
-          Hint: add hosts to the inventory.
+          Hint: add hosts to the inventory's group {{ 'postgresql' if 'postgresql' in groups else 'keel' }}.
         quiet: true
 
     - name: Require etcd
