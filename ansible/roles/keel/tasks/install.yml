@@ -8,13 +8,5 @@
 
 # Check mode cannot go further on such a host, which may even lack Python.
 - name: Install keel
+  ansible.builtin.include_tasks: packages.yml
   when: keel_package is changed and not ansible_check_mode
-  block:
-    - name: Install Python, which Ansible needs
-      ansible.builtin.raw: >-
-        test -x /usr/bin/python3 || { apt-get update -q && DEBIAN_FRONTEND=noninteractive
-        apt-get install -q -y -o DPkg::Lock::Timeout=600 python3; }
-      changed_when: true
-
-    - name: Install the packages
-      ansible.builtin.include_tasks: packages.yml

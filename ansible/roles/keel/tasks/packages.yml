@@ -7,16 +7,38 @@
     fail_msg: Set either keel_packages, or keel_repository and keel_repository_key.
     quiet: true
 
+# With only one of the files, apt would remove the other package, or take it from another source.
+- name: Require both package files
+  ansible.builtin.assert:
+    that: keel_packages is not string and keel_packages | length in (0, 2)
+    fail_msg: Set keel_packages to a list of two files, the packages keel and keel-overlay-etcd.
+    quiet: true
+
+- name: Require that the files exist
+  vars:
+    keel_missing: "{{ (keel_package_paths or [keel_repository_key | expanduser | realpath]) | reject('file') }}"
+  ansible.builtin.assert:
+    that: keel_missing | length == 0
+    fail_msg: >-
+      This machine has no file {{ keel_missing | join(', ') }}.
+      Correct {{ 'keel_packages' if keel_packages else 'keel_repository_key' }} in the inventory.
+    quiet: true
+
+- name: Finish an interrupted installation, and install Python
+  ansible.builtin.raw: sh -c {{ lookup('file', 'prepare-apt') | quote }} </dev/null
+  register: keel_prepared
+  changed_when: "'Setting up' in keel_prepared.stdout"
+
 - name: Add keel's repository
   ansible.builtin.include_tasks: repository.yml
   when: keel_repository | length > 0
 
 - name: Copy the package files
   ansible.builtin.copy:
-    src: "{{ item | expanduser | realpath }}"
+    src: "{{ item }}"
     dest: "{{ keel_package_directory }}/"
     mode: "0644"
-  loop: "{{ keel_packages }}"
+  loop: "{{ keel_package_paths }}"
 
 - name: Update apt's indexes  # noqa: command-instead-of-module
   ansible.builtin.command: apt-get update -q --error-on=any
@@ -24,9 +46,9 @@
 
 - name: Install keel with apt  # noqa: command-instead-of-module
   vars:
-    keel_files: "{{ keel_packages | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
+    keel_files: "{{ keel_package_paths | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
   ansible.builtin.command: >-
-    apt-get install -q -y -o DPkg::Lock::Timeout=600
+    apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600
     {{ keel_files | map('quote') | join(' ') or 'keel keel-overlay-etcd' }}
   environment:
     DEBIAN_FRONTEND: noninteractive

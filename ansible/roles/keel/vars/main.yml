@@ -1,6 +1,7 @@
 ---
 # Ansible would resolve a relative path inside the collection, which an upgrade deletes.
 keel_key_path: "{{ keel_recovery_key | expanduser | realpath }}"
+keel_package_paths: "{{ keel_packages | map('expanduser') | map('realpath') }}"
 keel_package_directory: /var/cache/keel-packages
 keel_public_hosts: >-
   {{ groups.keel | map('extract', hostvars) | selectattr('keel_endpoints', 'defined')
