@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: common/group.yml
+
 - name: Give a program its credentials for etcd
   hosts: keel
   gather_facts: false

@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: common/group.yml
+
 - name: Set up the mesh
   hosts: keel
   gather_facts: false
@@ -6,6 +9,11 @@
   strategy: linear
   any_errors_fatal: true
   tasks:
+    - name: Check the variables
+      ansible.builtin.import_role:
+        name: keel.cluster.keel
+        tasks_from: variables
+
     - name: Install keel
       ansible.builtin.import_role:
         name: keel.cluster.keel

@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: common/group.yml
+
 - name: Reboot one member at a time
   hosts: keel
   gather_facts: false

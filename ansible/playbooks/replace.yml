@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: common/group.yml
+
 - name: Replace dead members
   hosts: keel
   gather_facts: false
@@ -8,14 +11,28 @@
   vars:
     keel_dead: "{{ keel_replace | default('') | split(',') | map('trim') | select }}"
   tasks:
-    - name: Require the dead members' names and the recovery key
+    - name: Require the dead members' names
       ansible.builtin.assert:
-        that:
-          - keel_dead | length > 0 and keel_dead is subset(ansible_play_hosts)
-          - keel_recovery_key is defined
-        fail_msg: Set keel_recovery_key, and name the dead hosts of the inventory with `-e keel_replace=NAME,NAME`.
+        that: keel_dead | length > 0 and keel_dead is subset(ansible_play_hosts)
+        fail_msg: >-
+          Name the dead hosts with `-e keel_replace=NAME,NAME`.
+          The hosts of this run are {{ ansible_play_hosts | join(', ') }}.
         quiet: true
       run_once: true
+
+    - name: Require the recovery key
+      ansible.builtin.assert:
+        that: keel_recovery_key is defined and keel_key_path is file
+        fail_msg: >-
+          This machine has no file {{ keel_key_path | default('with the recovery key') }}.
+          Set keel_recovery_key to the file of the mesh's recovery key.
+        quiet: true
+      run_once: true
+
+    - name: Check the variables
+      ansible.builtin.import_role:
+        name: keel.cluster.keel
+        tasks_from: variables
 
     - name: Install keel on the new machines
       ansible.builtin.import_role:

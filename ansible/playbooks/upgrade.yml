@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: common/group.yml
+
 - name: Upgrade keel and etcd, one member at a time
   hosts: keel
   gather_facts: false
@@ -6,6 +9,13 @@
   any_errors_fatal: true
   serial: 1
   tasks:
+    # apt can show an upgrade only after it has new indexes and the package files.
+    - name: Refuse check mode
+      ansible.builtin.assert:
+        that: not ansible_check_mode
+        fail_msg: This playbook does not support --check, and has changed nothing. Run it without --check.
+        quiet: true
+
     # etcd and WireGuard keep running while keel is upgraded.
     - name: Upgrade keel
       ansible.builtin.import_role:

@@ -26,6 +26,12 @@
           keel_recovery_key, which names a file on this machine.
       when: keel_public_hosts | length == 0 or keel_recovery_key is undefined
 
+    - name: Require the directory of the recovery key
+      ansible.builtin.assert:
+        that: keel_key_path | dirname is directory
+        fail_msg: This machine has no directory {{ keel_key_path | dirname }}. Create it, or change keel_recovery_key.
+        quiet: true
+
 - name: Require that no member was reinstalled
   vars:
     keel_listed: "{{ keel_statuses.values() | map(attribute='overview') | flatten | map(attribute='name') }}"

@@ -22,6 +22,22 @@
   ansible.builtin.set_fact:
     keel_settings: "{{ keel_kept | combine(keel_spec, keel_fixed, recursive=true) }}"
 
+- name: Check the settings
+  keel.cluster.run:
+    command: [spec, check, /dev/stdin]
+    stdin: "{{ keel_settings | to_nice_yaml }}"
+    statuses: [0, 2, 3]
+    read_only: true
+  register: keel_checked
+
+- name: Require valid settings
+  ansible.builtin.assert:
+    that: keel_checked.rc == 0
+    fail_msg: >-
+      {{ keel_checked.json.summary | default('') | replace('/dev/stdin', 'The spec') }}.
+      Correct keel_spec or keel_endpoints in the inventory.
+    quiet: true
+
 - name: Look for missing firewall rules
   ansible.builtin.command:
     cmd: sh -s {{ keel_settings.network.wireguard.port | int }} {{ keel_settings.network.wireguard.interface | quote }}
@@ -42,7 +58,6 @@
       # Ansible writes this file. Change keel_spec in the inventory instead.
       {{ keel_settings | to_nice_yaml(indent=2) | trim }}
     mode: "0640"
-    validate: keel spec check %s
 
 # Unlike `keel diff`, the dry run also shows a restart of etcd that is still due.
 - name: Compare the host with its spec

@@ -13,6 +13,15 @@
   become: false
   register: keel_recipient
   changed_when: false
+  failed_when: false
+
+- name: Require a key of age
+  ansible.builtin.assert:
+    that: keel_recipient.rc == 0
+    fail_msg: >-
+      `age-keygen -y` cannot read a private key from {{ keel_key_path }}.
+      Set keel_recovery_key to a file that age-keygen has written, or to a new file.
+    quiet: true
 
 - name: Create the mesh on {{ keel_new[0] }}
   keel.cluster.run:

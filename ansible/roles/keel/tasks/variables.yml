@@ -1,0 +1,22 @@
+---
+# Refuses the mistakes in the inventory that keel would see too late, or not at all.
+- name: Require names that keel accepts
+  vars:
+    keel_invalid: "{{ groups.keel | reject('match', '[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$') }}"
+  ansible.builtin.assert:
+    that: keel_invalid | length == 0
+    fail_msg: >-
+      Rename {{ keel_invalid | join(', ') }} in the inventory, and put the address into ansible_host.
+      A member's name has only lower-case letters, digits and inner hyphens.
+    quiet: true
+  run_once: true
+
+- name: Require variables of the right type
+  ansible.builtin.assert:
+    that:
+      - keel_endpoints | default([]) | type_debug == 'list'
+      - keel_spec is mapping
+    fail_msg: >-
+      keel_endpoints must be a list, such as ["203.0.113.7:51820"].
+      keel_spec must be a mapping, such as {etcd: {quota_mb: 512}}. Correct the inventory.
+    quiet: true
