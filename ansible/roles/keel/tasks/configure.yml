@@ -34,7 +34,7 @@
   ansible.builtin.assert:
     that: keel_checked.rc == 0
     fail_msg: >-
-      {{ keel_checked.json.summary | default('') | replace('/dev/stdin', 'The spec') }}.
+      {{ keel_checked.json.summary | default('') | regex_replace('/dev/stdin: | [(]line [0-9]+[)]', '') }}.
       Correct keel_spec or keel_endpoints in the inventory.
     quiet: true
 

@@ -23,7 +23,7 @@
       Set keel_recovery_key to a file that age-keygen has written, or to a new file.
     quiet: true
 
-- name: Create the mesh on {{ keel_new[0] }}
+- name: Create the mesh on {{ keel_founder }}
   keel.cluster.run:
     command: [mesh, create, --recovery-recipient, "{{ keel_recipient.stdout }}"]
-  delegate_to: "{{ keel_new[0] }}"
+  delegate_to: "{{ keel_founder }}"
