@@ -14,7 +14,7 @@ Invariants:
      the command exits with 4, so that a program runs the command again.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
@@ -79,7 +79,7 @@ def replace(
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
         found = replace_survey.begin(host, order.names)
         if found.is_finished:
-            return Replaced(found=found)
+            return Replaced(found=found, next_commands=_commands_after_removal(host, found, ()))
         host.console.waiting("Synchronizing with the other members")
         _synchronize(host, spec, found.node)
         found = replace_survey.begin(host, order.names)  # The roster may have changed.
@@ -276,12 +276,18 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
         signer_copy.maintain(State(host))
     invites = [_invite(host, spec, order, found, one) for one in found.awaited]
     units.kick_tend(host)
-    commands = next_commands.after_removal(
-        found, invites, is_signer=State(host).authority is not None
-    )
+    commands = _commands_after_removal(host, found, invites)
     return Replaced(
-        found=found, invites=tuple(invites), waiting=tuple(waiting), next_commands=tuple(commands)
+        found=found, invites=tuple(invites), waiting=tuple(waiting), next_commands=commands
     )
+
+
+def _commands_after_removal(
+    host: Host, found: Survey, invites: Sequence[InviteState]
+) -> tuple[NextCommand, ...]:
+    """A run that has nothing to do names them too, because the earlier output may be lost."""
+    is_signer = State(host).authority is not None
+    return tuple(next_commands.after_removal(found, invites, is_signer=is_signer))
 
 
 def _remove(host: Host, spec: Spec, found: Survey) -> None:

@@ -67,7 +67,8 @@ def test_every_hint_finishes_the_replacement_of_the_old_machine(tmp_path):
     follow(world, "b", hint_of(world, "b", "name-twice"))
     assert f"Removing {old_name(world)} from etcd" in world.host("b").console.waited
     assert_recovered(world, "bcx")
-    assert typed(world, "b", f"mesh replace {old_name(world)}") == (0, "Nothing to do.", [])
+    status, out, (hint,) = typed(world, "b", f"mesh replace {old_name(world)}")
+    assert (status, out, commands(hint)) == (0, "Nothing to do.", ["mesh etcd signer move a"])
 
 
 def test_the_hint_for_a_member_that_is_still_cut_off_leads_to_the_successor(tmp_path):

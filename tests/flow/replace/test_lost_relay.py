@@ -91,8 +91,10 @@ def test_the_printed_commands_replace_the_relay(tmp_path, private):
     finished = finish(world, *printed(begun, "mesh replace"))
     assert (finished["joined"], finished["reset"], finished["tokens"]) == (["a"], False, [])
     assert_recovered(world, f"{private}x")
+    assert finish(world, "b")["next"] == finished["next"]
     run(world, *printed(finished, "mesh etcd signer move"))
-    assert finish(world, "b")["removed"] == []
+    repeated = finish(world, "b")
+    assert (repeated["removed"], repeated["next"]) == ([], [])
 
 
 def test_each_member_that_is_cut_off_gets_a_token_of_its_own(tmp_path):
