@@ -5,9 +5,13 @@ Invariants:
      among its arguments, which Ansible writes to the host's disk unless pipelining is on.
 (R2) A failure shows keel's error and hint, also with `no_log`. Standard output, which may have a
      token, is never part of that message.
+(R3) Success without keel's document is a failure. A playbook would otherwise take a member for a
+     host without a mesh.
 """
 
+import contextlib
 import json
+import re
 import shlex
 import time
 from typing import Any
@@ -45,7 +49,8 @@ class ActionModule(ActionBase):
             return {"changed": False, "json": {}, "msg": str(error)}
         document = parse(done["stdout"])
         result = {"changed": not options["read_only"], "rc": done["rc"], "json": document}
-        if done["rc"] in options["statuses"] or document.get("rule") in options["refusals"]:
+        is_expected = done["rc"] in options["statuses"] and bool(document or done["rc"])  # R3
+        if is_expected or document.get("rule") in options["refusals"]:
             return result | {"failed": False}  # Ansible would otherwise judge by `rc`.
         message = (
             f"`{command}` exited with status {done['rc']}: {explain(document, done['stderr'])}"
@@ -67,12 +72,13 @@ class ActionModule(ActionBase):
 
 
 def parse(output: str) -> dict[str, Any]:
-    """Return keel's document. The login shell may have printed lines before it."""
-    _, brace, rest = output.partition("{")
-    try:
-        return json.loads(brace + rest)
-    except ValueError:
-        return {}
+    """Return keel's document. The login shell may have printed any text around it."""
+    for brace in re.finditer("{", output):
+        with contextlib.suppress(ValueError):
+            document, _ = json.JSONDecoder().raw_decode(output, brace.start())
+            if "schema" in document or "remedy" in document:
+                return document
+    return {}
 
 
 def explain(document: dict[str, Any], stderr: str) -> str:
@@ -81,4 +87,4 @@ def explain(document: dict[str, Any], stderr: str) -> str:
         return f"{document['summary']}. Hint: {document['remedy']}"
     warnings = [f"{one['text']}. Hint: {one['remedy']}." for one in document.get("warnings", ())]
     notes = list(dict.fromkeys(stderr.splitlines()))[-SHOWN_LINES:]
-    return "\n".join((*notes, *warnings))
+    return "\n".join((*notes, *warnings)) or "The command printed no document and no error."

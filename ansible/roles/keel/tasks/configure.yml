@@ -1,16 +1,27 @@
 ---
-# Opens the firewall, and writes and applies the spec.
+# Opens the firewall, and writes and applies the spec. A webhook's URL is a secret, so no task logs
+# the spec.
 - name: Read the spec
   keel.cluster.run:
     command: [spec, show]
     read_only: true
   register: keel_shown
+  no_log: true
+
+- name: Read the spec's file
+  ansible.builtin.command: cat /etc/keel/spec.yaml
+  register: keel_file
+  check_mode: false
+  changed_when: false
+  failed_when: false
+  no_log: true
 
 # keel itself writes overlays.etcd, and `keel mesh adopt` writes the port and the endpoints.
 - name: Combine keel's settings with the inventory's
   vars:
     keel_kept:
-      installation: {mode: cloud_advanced}
+      installation:
+        mode: "{{ keel_written.installation.mode | default('cloud_advanced') }}"
       network:
         wireguard:
           interface: "{{ keel_shown.json.spec.network.wireguard.interface }}"
@@ -21,6 +32,20 @@
       overlays: "{{ keel_shown.json.spec.overlays }}"
   ansible.builtin.set_fact:
     keel_settings: "{{ keel_kept | combine(keel_spec, keel_fixed, recursive=true) }}"
+  no_log: true
+
+# The defaults of the section `network` work on any host.
+- name: Require that no setting made by hand is lost
+  vars:
+    keel_both: "{{ keel_written | combine(keel_settings, recursive=true) }}"
+    keel_dropped: >-
+      {{ keel_both.items() | reject('in', keel_settings.items() | list) | map('first') | reject('eq', 'network') }}
+  ansible.builtin.assert:
+    that: keel_file.stdout is match('# Ansible') or keel_dropped | length == 0
+    fail_msg: >-
+      /etc/keel/spec.yaml has settings in {{ keel_dropped | join(', ') }} that keel_spec lacks.
+      Copy them to keel_spec in the inventory, or delete them from that file.
+    quiet: true
 
 - name: Check the settings
   keel.cluster.run:
@@ -29,6 +54,7 @@
     statuses: [0, 2, 3]
     read_only: true
   register: keel_checked
+  no_log: true
 
 - name: Require valid settings
   ansible.builtin.assert:
@@ -58,6 +84,7 @@
       # Ansible writes this file. Change keel_spec in the inventory instead.
       {{ keel_settings | to_nice_yaml(indent=2) | trim }}
     mode: "0640"
+  diff: false
 
 # Unlike `keel diff`, the dry run also shows a restart of etcd that is still due.
 - name: Compare the host with its spec

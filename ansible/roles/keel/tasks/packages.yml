@@ -3,7 +3,9 @@
 # depend on each other's version, so these tasks run apt-get.
 - name: Require one source of keel's packages
   ansible.builtin.assert:
-    that: (keel_packages | length > 0) != (keel_repository | length > 0 and keel_repository_key | length > 0)
+    that:
+      - (keel_packages | length > 0) != (keel_repository | length > 0)
+      - keel_repository | length == 0 or keel_repository_key | length > 0
     fail_msg: Set either keel_packages, or keel_repository and keel_repository_key.
     quiet: true
 

@@ -12,13 +12,28 @@
     keel_command: "{{ ['mesh', 'replace', '--key', '/dev/stdin', '--yes'] + keel_dead }}"
     keel_key: "{{ lookup('file', keel_key_path) }}"
   block:
+    - name: Require that keel_survivor has survived
+      ansible.builtin.assert:
+        that: keel_operator in keel_members | difference(keel_dead)
+        fail_msg: Set keel_survivor to one of {{ keel_members | reject('in', keel_dead) | join(', ') }}.
+        quiet: true
+
     - name: Plan the replacement
       keel.cluster.run:
         command: "{{ keel_command + ['--dry-run'] }}"
         stdin: "{{ keel_key }}"
+        refusals: [reset-not-newest, replace-not-in-cluster, replace-elsewhere]
         read_only: true
       delegate_to: "{{ keel_operator }}"
       register: keel_plan
+      no_log: true
+
+    - name: Require the right survivor
+      ansible.builtin.fail:
+        msg: >-
+          {{ keel_operator }}: {{ keel_plan.json.summary }}. Hint: {{ keel_plan.json.remedy }}.
+          To choose the member that runs the command, add `-e keel_survivor=NAME`.
+      when: keel_plan.rc != 0
 
     # A new machine that has joined before the removal shares its name, and is called NAME~ID.
     - name: Require new machines
@@ -50,12 +65,17 @@
       changed_when: keel_plan.json.steps | length > 0
       no_log: true
 
+    # Two machines behind NAT cannot reach each other. So public machines join first, and one of them
+    # invites the others in that case. The survivor then cancels its unused tokens.
     - name: Join the new machines
       vars:
-        keel_inviter: "{{ keel_operator }}"
-        keel_tokens: "{{ keel_replaced.json.tokens }}"
+        keel_awaited: "{{ keel_replaced.json.tokens | default([]) | map(attribute='name') }}"
+        keel_relays: "{{ keel_public_hosts | select('in', keel_members + keel_awaited) }}"
+        keel_is_direct: "{{ keel_operator in keel_relays or keel_joiner in keel_relays or not keel_relays }}"
+        keel_inviter: "{{ keel_operator if keel_is_direct else keel_relays[0] }}"
+        keel_tokens: "{{ keel_replaced.json.tokens if keel_is_direct else [] }}"
       ansible.builtin.include_tasks: join.yml
-      loop: "{{ keel_replaced.json.tokens | default([]) | map(attribute='name') }}"
+      loop: "{{ (keel_public_hosts + keel_awaited) | unique | select('in', keel_awaited) }}"
       loop_control:
         loop_var: keel_joiner
 

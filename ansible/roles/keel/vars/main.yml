@@ -6,3 +6,5 @@ keel_package_directory: /var/cache/keel-packages
 keel_public_hosts: >-
   {{ groups.keel | map('extract', hostvars) | selectattr('keel_endpoints', 'defined')
      | selectattr('keel_endpoints') | map(attribute='inventory_hostname') }}
+# The settings that the host's spec states. `keel spec show` adds the defaults to them.
+keel_written: "{{ keel_file.stdout | from_yaml or {} }}"
