@@ -71,7 +71,7 @@
       vars:
         keel_awaited: "{{ keel_replaced.json.tokens | default([]) | map(attribute='name') }}"
         keel_relays: "{{ keel_public_hosts | select('in', keel_members + keel_awaited) }}"
-        keel_is_direct: "{{ keel_operator in keel_relays or keel_joiner in keel_relays or not keel_relays }}"
+        keel_is_direct: "{{ not keel_relays or [keel_operator, keel_joiner] | intersect(keel_relays) | length > 0 }}"
         keel_inviter: "{{ keel_operator if keel_is_direct else keel_relays[0] }}"
         keel_tokens: "{{ keel_replaced.json.tokens if keel_is_direct else [] }}"
       ansible.builtin.include_tasks: join.yml
