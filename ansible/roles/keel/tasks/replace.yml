@@ -47,7 +47,7 @@
 
     - name: Show the plan
       ansible.builtin.debug:
-        msg: "{{ keel_plan.json.steps | map(attribute='why') + keel_plan.json.cautions }}"
+        msg: "{{ keel_plan.json.steps | map(attribute='why') + keel_plan.json.cautions | map('split', '\n') | flatten }}"
       changed_when: ansible_check_mode and keel_plan.json.steps | length > 0
 
     - name: Reconnect the members that are cut off
