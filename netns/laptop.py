@@ -130,10 +130,21 @@ class Laptop:
         common = {"ansible_user": USER, "keel_recovery_key": RECOVERY_KEY, **variables}
         self.path(INVENTORY).write_text(json.dumps({"keel": {"hosts": hosts, "vars": common}}))
 
-    def play(self, playbook: str, *options: str, check: bool = True, **variables: Any) -> Played:
-        """Run a playbook of the collection, with extra variables. Raises Failed if `check`."""
+    def play(
+        self,
+        playbook: str,
+        *options: str,
+        check: bool = True,
+        keeps_files: bool = False,
+        **variables: Any,
+    ) -> Played:
+        """Run a playbook of the collection, with extra variables. Raises Failed if `check`.
+
+        With `keeps_files`, Ansible leaves every module and its arguments on the host's disk.
+        """
         self.connect()
-        argv = ["ansible-playbook", f"keel.cluster.{playbook}", *options]
+        argv = ["env", "ANSIBLE_KEEP_REMOTE_FILES=1"] if keeps_files else []
+        argv += ["ansible-playbook", f"keel.cluster.{playbook}", *options]
         argv += ["--extra-vars", json.dumps(variables)] if variables else []
         self.report.note(f"laptop$ {' '.join(argv)}")
         done = run(self.machine.command(argv), timeout=PLAY_SECONDS)

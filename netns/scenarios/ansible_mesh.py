@@ -1,5 +1,6 @@
 """The mesh playbook on hosts with a past. It never creates a second mesh, joins hosts to a mesh
-that began behind NAT, opens firewalls, applies a spec, and stops at a reinstalled member."""
+that began behind NAT, opens firewalls, applies a spec, and stops at a reinstalled member. It
+refuses mistakes in the inventory, and finishes what an interrupted run has left."""
 
 import json
 import re
@@ -9,7 +10,7 @@ from typing import Any
 
 from netns import etcdcluster, mesh, replacing, repository
 from netns.lab import Lab
-from netns.laptop import RECOVERY_KEY, Laptop, Played
+from netns.laptop import INVENTORY, RECOVERY_KEY, Laptop, Played
 from netns.scenario import Report
 from netns.topology import Family, Name, Nat, names
 
@@ -28,11 +29,21 @@ SPEC = {
     "backup": {"copies": [{"type": "directory", "path": "/srv"}]},
     "etcd": {"quota_mb": 128},
 }
+WEBHOOK = "https://localhost/secret-of-the-webhook"
+# The join stores the membership some seconds before the inviter confirms it.
+KILLED_JOIN = """
+cat >/run/token
+keel mesh join --token-file /run/token &
+until test -e /var/lib/keel/mesh/genesis; do kill -0 $!; sleep 0.01; done
+kill -KILL $!
+"""
 
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    for step in (prepare, no_second_mesh, grow, change_spec, credentials, reinstall):
+    for step in (prepare, mistakes, no_second_mesh, finish_create, grow):
+        step(laptop)
+    for step in (change_spec, credentials, reinstall, lose_all_but_c):
         step(laptop)
 
 
@@ -68,6 +79,27 @@ def expect_stop(laptop: Laptop, played: Played, words: str, *outside: Name) -> N
         laptop.report.expect(json.loads(done.stdout)["rule"] == "not-in-mesh", f"{name}: no mesh")
 
 
+def mistakes(laptop: Laptop) -> None:
+    def expect(words: str, playbook: str, *options: str, **variables: Any) -> None:
+        expect_stop(laptop, laptop.play(playbook, *options, check=False, **variables), words)
+
+    laptop.path(INVENTORY).write_text(json.dumps({"web": {"hosts": {A: laptop.host(A)}}}))
+    expect("no host in the group keel", "mesh")
+    laptop.write_inventory({Name("A.example"): laptop.host(A)})
+    expect("Rename A.example", "mesh")
+
+    write_inventory(laptop, C)
+    expect("keel_endpoints must be a list", "mesh", keel_endpoints="203.0.113.7:51820")
+    expect("etcd.quota: unknown key", "mesh", "--check", keel_spec={"etcd": {"quota": 1}})
+    expect("does not support --check", "upgrade", "--check")
+    expect("a list of two files", "upgrade", keel_packages=["keel.deb"])
+    expect("has no file /x.deb", "upgrade", keel_packages=["/x.deb", "/y.deb"])
+    expect("has no file /x.key", "replace", keel_replace=C, keel_recovery_key="/x.key")
+    shell(laptop.lab, C, "echo 'backup: {keep: 3}' >>/etc/keel/spec.yaml")
+    expect("has settings in backup", "mesh")
+    shell(laptop.lab, C, "sed -i '$d' /etc/keel/spec.yaml")
+
+
 def no_second_mesh(laptop: Laptop) -> None:
     lab = laptop.lab
     write_inventory(laptop, A, B, C)
@@ -84,7 +116,20 @@ def no_second_mesh(laptop: Laptop) -> None:
 
     mesh.create(lab, D)
     write_inventory(laptop, A, C, D)
+    shell(lab, D, "echo 'echo Welcome {admin}' >/home/admin/.ssh/rc")  # precedes keel's document
     expect_stop(laptop, laptop.play("mesh", check=False), "different meshes", A)
+    shell(lab, D, "rm /home/admin/.ssh/rc")
+
+
+def finish_create(laptop: Laptop) -> None:
+    """d has a mesh without a recovery key, as after a `create` that was killed."""
+    lab = laptop.lab
+    write_inventory(laptop, D, keel_spec={})
+    no_key = laptop.play("mesh", check=False, keel_recovery_key=INVENTORY)
+    laptop.report.expect("cannot read a private key" in no_key.output, "a wrong file is refused")
+    laptop.play("mesh")
+    recipient = laptop.exec(["age-keygen", "-y", RECOVERY_KEY]).strip()
+    laptop.report.expect(mesh.status(lab, D)["recovery"]["recipient"] == recipient, "d has the key")
     lab.exec(D, ["keel", "mesh", "leave", "--yes"])
 
 
@@ -99,12 +144,25 @@ def grow(laptop: Laptop) -> None:
     shell(lab, B, "firewall-cmd --reload; firewall-cmd --query-port=51820/udp")
     report.note("firewalld allows WireGuard, also after a reload")
 
+    kill_join(laptop)
     write_inventory(laptop, A, B, C, D)
     laptop.play("mesh", "--limit", "d")
     replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
     write_inventory(laptop, A, B, C)
     report.expect(not laptop.play("mesh").changed, "a run without d changes nothing")
     report.expect(mesh.is_whole(mesh.status(lab, A), (A, B, C, D)), "d is still a member")
+
+
+def kill_join(laptop: Laptop) -> None:
+    """d takes itself for a member, but its invite expires before a has confirmed the join."""
+    lab = laptop.lab
+    token = lab.exec(A, ["keel", "mesh", "invite", "--life", "30s"]).stdout
+    lab.exec(D, ["sh", "-ec", KILLED_JOIN], input=token)
+    lab.wait(
+        lambda: "expired" in shell(lab, A, "keel mesh invite --list | grep -w d"), 60, "expiry"
+    )
+    codes = [one["code"] for one in mesh.status(lab, D)["warnings"]]
+    laptop.report.expect("join-unconfirmed" in codes, "the join of d is not confirmed")
 
 
 def quotas(lab: Lab) -> list[int]:
@@ -121,6 +179,9 @@ def change_spec(laptop: Laptop) -> None:
     report.note("alerts and copies go where the inventory says")
     write_inventory(laptop, A, B, C, D, keel_spec=SPEC | {"etcd": {"quota_mb": 512}})
     report.expect(len(laptop.play("mesh", "--check").changed) == 4, "--check shows the new quota")
+    secret = SPEC | {"monitor": {"channels": [{"type": "webhook", "url": WEBHOOK}]}}
+    shown = laptop.play("mesh", "--check", "--diff", "-v", "--limit", "a", keel_spec=secret)
+    report.expect(A in shown.changed and WEBHOOK not in shown.output, "no task logs a webhook")
     shell(lab, A, "keel diff")
     report.expect(quotas(lab) == [128] * 4, "--check has applied nothing")
     laptop.play("mesh")
@@ -137,18 +198,23 @@ def credentials(laptop: Laptop) -> None:
     laptop.report.expect(not again.changed, "the program writes, and a repeat changes nothing")
 
 
-def reinstall(laptop: Laptop) -> None:
-    lab, report = laptop.lab, laptop.report
-    alive = laptop.play("replace", check=False, keel_replace=D)
-    expect_stop(laptop, alive, "keel mesh replace")
-
-    lab.kill(D)
-    machine = lab.machine(D)
+def erase(laptop: Laptop, name: Name) -> None:
+    lab = laptop.lab
+    lab.kill(name)
+    machine = lab.machine(name)
     machine.unmount()
     shutil.rmtree(machine.disk / "upper")
     machine.create(lab.state().layers, lab.state().mode, packaged_spec=True)
-    lab.start(D)
-    laptop.prepare(D)
+    lab.start(name)
+    laptop.prepare(name)
+
+
+def reinstall(laptop: Laptop) -> None:
+    lab, report = laptop.lab, laptop.report
+    alive = laptop.play("replace", check=False, keel_replace=D)
+    expect_stop(laptop, alive, "can still reach d")
+
+    erase(laptop, D)
     stopped = laptop.play("mesh", check=False)
     expect_stop(laptop, stopped, "keel.cluster.replace", D)
     playbook, options = re.findall(
@@ -159,3 +225,13 @@ def reinstall(laptop: Laptop) -> None:
     laptop.play(playbook, *shlex.split(options))
     replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
     report.expect(etcdcluster.get(lab, D, "app") == "works", "the new d has etcd's data")
+
+
+def lose_all_but_c(laptop: Laptop) -> None:
+    """The new d cannot use the token of c, because both are behind NAT."""
+    lab, report = laptop.lab, laptop.report
+    for name in (D, B, A):
+        erase(laptop, name)
+    laptop.play("replace", keel_replace="d,b,a", keel_survivor=C)
+    replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
+    report.expect(etcdcluster.get(lab, D, "app") == "works", "the new d has the data of c")

@@ -87,8 +87,7 @@ def replace(laptop: Laptop) -> None:
     lab.kill(A)
     report.note("a is dead, and the inventory gives its name to d")
     write_inventory(laptop, D)
-    # Without pipelining, Ansible writes the arguments of every module to the server's disk.
-    laptop.play("replace", VERBOSE, keel_replace=A, ansible_pipelining=False)
+    laptop.play("replace", VERBOSE, keeps_files=True, keel_replace=A)
     report.expect(etcdcluster.get(lab, D, "before") == "kept", "the new a has etcd's data")
     replacing.expect_whole(lab, report, {A: D, B: B, C: C})
     report.expect(not laptop.play("replace", keel_replace=A).changed, "a repeat changes nothing")
@@ -128,6 +127,10 @@ def expect_no_secret(laptop: Laptop, arguments: set[bytes]) -> None:
     for where, text in logs.items():
         report.expect(b"/dev/stdin" in text, f"the replacement was seen in {where}")
         report.expect(key not in text and not TOKEN.search(text), f"no secret is in {where}")
+    homes = (lab.machine(name).disk / "upper/home" for name in (B, C, D))
+    kept = b"\n".join(text for home in homes for _, text in secrets.files_below(home))
+    report.expect(b"apt-get update" in kept, "the disks have the arguments of Ansible's modules")
+    report.expect(not TOKEN.search(kept), "no token is among them")
     for name in (A, B, C, D):
         disk = lab.machine(name).disk / "upper"
         files = (one for part in WRITABLE for one in secrets.files_below(disk / part))

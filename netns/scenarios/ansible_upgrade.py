@@ -1,6 +1,6 @@
 """Ansible upgrades a mesh of the previous release from a signed repository, installs a newer etcd,
 and reboots the members, while a client writes. It then installs keel on a new host from that
-repository. No member is rebooted while another member is down."""
+repository, after a killed dpkg. No member is rebooted while another member is down."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -22,6 +22,17 @@ LONG = True
 A, B, C, D = names(4)
 VOTERS = (A, B, C)
 KEY = "/root/keel.asc"
+# The package's script kills dpkg once. apt then refuses to work, as after a power cut.
+KILLED_DPKG = """
+mkdir -p /run/trap/DEBIAN
+cd /run/trap/DEBIAN
+printf '%s\\n' 'Package: trap' 'Version: 1' 'Architecture: all' 'Description: x' >control
+printf '%s\\n' '#!/bin/sh' 'if mkdir /run/trapped; then kill -KILL $PPID; fi' >postinst
+chmod 755 . postinst
+dpkg-deb --build /run/trap /run/trap.deb
+dpkg --install /run/trap.deb || true
+apt-get install -y trap 2>&1 | grep 'dpkg was interrupted'
+"""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -100,6 +111,7 @@ def refuse_reboot(laptop: Laptop) -> None:
 
 
 def add_host(laptop: Laptop) -> None:
+    laptop.lab.exec(D, ["sh", "-ec", KILLED_DPKG])
     write_inventory(laptop, *VOTERS, D)
     laptop.play("mesh", "--limit", "d")
     etcdcluster.expect_one_cluster(laptop.lab, laptop.report, (*VOTERS, D), "grown")
