@@ -2,7 +2,7 @@
 - name: Check the inventory
   ansible.builtin.import_playbook: common/group.yml
 
-- name: Upgrade keel and etcd, one member at a time
+- name: Upgrade keel, one member at a time
   hosts: keel
   gather_facts: false
   become: true
@@ -27,13 +27,32 @@
         name: keel.cluster.keel
         tasks_from: wait
 
-    - name: Upgrade etcd
-      ansible.builtin.import_role:
+- name: Upgrade etcd, one member at a time
+  hosts: keel
+  gather_facts: false
+  become: true
+  any_errors_fatal: true
+  serial: 1
+  tasks:
+    - name: Upgrade etcd, unless this member must be the last
+      vars:
+        keel_may_postpone: true
+      ansible.builtin.include_role:
         name: keel.cluster.keel
         tasks_from: upgrade_etcd
       when: keel_ready.json.overview | selectattr('is_self') | selectattr('etcd_role') | length > 0
 
-    - name: Wait for the mesh again
-      ansible.builtin.import_role:
+- name: Upgrade etcd on its leader
+  hosts: keel
+  gather_facts: false
+  become: true
+  any_errors_fatal: true
+  serial: 1
+  tasks:
+    - name: Upgrade etcd where that was postponed
+      vars:
+        keel_may_postpone: false
+      ansible.builtin.include_role:
         name: keel.cluster.keel
-        tasks_from: wait
+        tasks_from: upgrade_etcd
+      when: keel_plan.json.rule is defined

@@ -69,6 +69,8 @@ def etcd_version(lab: Lab, name: Name) -> str:
 def upgrade(laptop: Laptop) -> None:
     lab, report = laptop.lab, laptop.report
     old_etcd = etcd_version(lab, A)
+    etcdcluster.wait_for_voters(lab, VOTERS)
+    lab.exec(A, ["keel", "mesh", "etcd", "leader", A])  # The first host must be upgraded last.
     writer = Writer(lab, A)
     laptop.play("upgrade")
     for name in VOTERS:

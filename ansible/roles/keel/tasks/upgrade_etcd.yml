@@ -1,12 +1,19 @@
 ---
+# keel upgrades the leader last. With keel_may_postpone, keel_plan has that refusal instead of a plan.
 - name: Look for an update of etcd
   keel.cluster.run:
     command: [mesh, etcd, upgrade, --dry-run]
+    refusals: "{{ ['upgrade-leader-last'] if keel_may_postpone else [] }}"
     read_only: true
   register: keel_plan
 
-- name: Upgrade etcd
-  keel.cluster.run:
-    command: [mesh, etcd, upgrade]
-    repeat_seconds: 300
-  when: keel_plan.json.steps | length > 0
+- name: Install the update
+  when: keel_plan.json.steps | default([]) | length > 0
+  block:
+    - name: Upgrade etcd
+      keel.cluster.run:
+        command: [mesh, etcd, upgrade]
+        repeat_seconds: 300
+
+    - name: Wait for the mesh
+      ansible.builtin.import_tasks: wait.yml
