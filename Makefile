@@ -67,11 +67,15 @@ sequences: venv ## run the sequences that have failed before, and a few seeds
 fuzz: venv ## send ten thousand generated messages to every endpoint of the channel
 	$(PY) -m pytest -n 2 --dist worksteal -m fuzz tests
 
+# Ansible is not in the environment, and the directory `ansible` must not be taken for it.
+PLUGIN_TYPES := --no-namespace-packages --ignore-missing-imports --allow-subclassing-any --cache-dir=/dev/null
+
 .PHONY: lint
 lint: venv ## check style, types, imports and spelling, and test that each check can fail
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
+	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action/run.py
 	$(VENV)/bin/lint-imports --no-cache
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs)
 	$(PY) -m pytest -m tools tests/house

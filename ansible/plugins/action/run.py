@@ -65,7 +65,9 @@ class ActionModule(ActionBase):
         deadline = time.monotonic() + seconds
         while True:
             # Without input, Ansible would allocate a terminal, on which keel waits for an operator.
-            done = self._low_level_execute_command(command, in_data=f"{stdin}\n".encode())
+            done: dict[str, Any] = self._low_level_execute_command(
+                command, in_data=f"{stdin}\n".encode()
+            )
             if done["rc"] not in RUN_AGAIN or time.monotonic() >= deadline:
                 return done
             time.sleep(PAUSE_SECONDS)
@@ -77,7 +79,7 @@ def parse(output: str) -> dict[str, Any]:
         with contextlib.suppress(ValueError):
             document, _ = json.JSONDecoder().raw_decode(output, brace.start())
             if "schema" in document or "remedy" in document:
-                return document
+                return dict(document)
     return {}
 
 
