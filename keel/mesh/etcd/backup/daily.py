@@ -8,7 +8,7 @@ import contextlib
 from datetime import datetime
 
 from keel import codec
-from keel.errors import DiskTrouble, KeelError, Refused
+from keel.errors import DiskTrouble, EtcdError, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import copies, retention, snapshots
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
@@ -33,6 +33,10 @@ class Failure(StateRecord, frozen=True, kw_only=True):
     time: datetime
     text: str
     remedy: str
+    tentative: bool = False
+    """The first attempt at a daily snapshot got an error from etcd or etcdctl. That is normal if
+    etcd restarts or loses its leader at that moment. So the next tend retries, and only a second
+    failure is a warning."""
 
 
 def snapshot_daily(state: State) -> StepResult:
@@ -44,7 +48,7 @@ def snapshot_daily(state: State) -> StepResult:
     wanted = copies.settings(state.spec.backup, state.node)
     copied = copies.load(host)
     newest = snapshots.newest(host)
-    failed = host.load(Failure, host.paths.snapshot_failure)
+    failed = _load_definite_failure(host)
     may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
     is_due = may_try and _is_turn(state) and _is_serving_voter(host)
     start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
@@ -63,6 +67,11 @@ def snapshot_daily(state: State) -> StepResult:
     if newest is None:
         return nothing("this member has no snapshot yet")
     return nothing(f"the newest snapshot is from {codec.format_time(newest)}")
+
+
+def _load_definite_failure(host: Host) -> Failure | None:
+    failure = host.load(Failure, host.paths.snapshot_failure)
+    return None if failure is None or failure.tentative else failure
 
 
 def _refuse_unreadable(host: Host, newest: datetime) -> None:
@@ -101,26 +110,34 @@ def _is_of_earlier_cluster(state: State, taken: datetime) -> bool:
     return status is not None and status.cluster_id != cluster
 
 
-def take(host: Host, spec: Spec) -> datetime:
+def take(host: Host, spec: Spec, *, scheduled: bool = False) -> datetime:
     """Take a snapshot, and record a failure for the tend to report. If the spec cannot be read, its
     limits are unknown, so no snapshot is pruned."""
     try:
-        taken = snapshots.take(host, None if spec.unread else spec.backup)
+        return snapshots.take(host, None if spec.unread else spec.backup)
     except KeelError as error:
         # No snapshot is due on a node that is not a voter, so that refusal needs no warning.
         if not host.dry_run and error.rule != snapshots.NOT_A_VOTER:
-            failure = Failure(time=host.clock.now(), text=error.summary(), remedy=error.remedy())
-            with contextlib.suppress(DiskTrouble):  # this error would hide the snapshot's error
-                host.files.make_dir(host.paths.snapshots)
-                host.save(host.paths.snapshot_failure, failure)
+            _record_failure(host, error, scheduled=scheduled)
         raise
-    host.files.remove(host.paths.snapshot_failure)
-    return taken
+
+
+def _record_failure(host: Host, error: KeelError, *, scheduled: bool) -> None:
+    is_first = not host.files.exists(host.paths.snapshot_failure)
+    failure = Failure(
+        time=host.clock.now(),
+        text=error.summary(),
+        remedy=error.remedy(),
+        tentative=scheduled and is_first and isinstance(error, EtcdError | ProcFailed),
+    )
+    with contextlib.suppress(DiskTrouble):  # this error would hide the snapshot's error
+        host.files.make_dir(host.paths.snapshots)
+        host.save(host.paths.snapshot_failure, failure)
 
 
 def take_scheduled(host: Host, spec: Spec) -> datetime:
     """Take the snapshot of this member's daily turn."""
-    taken = take(host, spec)
+    taken = take(host, spec, scheduled=True)
     copies.mark_daily(host, taken)
     return taken
 

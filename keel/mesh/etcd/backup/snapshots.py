@@ -118,6 +118,7 @@ def take(
         host.files.make_dir(host.paths.snapshots)
         _delete(host, for_space)
         taken = _save(host, status, deadline)
+        host.files.remove(host.paths.snapshot_failure)  # any new snapshot ends that warning
         deletable = _deletable(host, status)  # the new snapshot may be unreadable (S8)
         _delete(host, [snapshot for snapshot in over_limit if snapshot in deletable])
         return taken
