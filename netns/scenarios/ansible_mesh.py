@@ -43,7 +43,7 @@ def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
     for step in (prepare, mistakes, no_second_mesh, finish_create, grow):
         step(laptop)
-    for step in (change_spec, credentials, reinstall, lose_all_but_c):
+    for step in (change_spec, credentials, reinstall, lose_all_but_c, one_machine_twice):
         step(laptop)
 
 
@@ -87,6 +87,9 @@ def mistakes(laptop: Laptop) -> None:
     expect("no host in the group keel", "mesh")
     laptop.write_inventory({Name("A.example"): laptop.host(A)})
     expect("Rename A.example", "mesh")
+
+    write_inventory(laptop, A, B)
+    expect("has no directory /x", "mesh", keel_recovery_key="/x/recovery.key")
 
     write_inventory(laptop, C)
     expect("keel_endpoints must be a list", "mesh", keel_endpoints="203.0.113.7:51820")
@@ -213,6 +216,8 @@ def reinstall(laptop: Laptop) -> None:
     lab, report = laptop.lab, laptop.report
     alive = laptop.play("replace", check=False, keel_replace=D)
     expect_stop(laptop, alive, "can still reach d")
+    no_survivor = laptop.play("replace", check=False, keel_replace=D, keel_survivor=D)
+    expect_stop(laptop, no_survivor, "Set keel_survivor to one of a, b, c")
 
     erase(laptop, D)
     stopped = laptop.play("mesh", check=False)
@@ -235,3 +240,12 @@ def lose_all_but_c(laptop: Laptop) -> None:
     laptop.play("replace", keel_replace="d,b,a", keel_survivor=C)
     replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
     report.expect(etcdcluster.get(lab, D, "app") == "works", "the new d has the data of c")
+
+
+def one_machine_twice(laptop: Laptop) -> None:
+    """The inventory of a new mesh has the same address for two hosts."""
+    erase(laptop, D)
+    laptop.write_inventory({D: laptop.host(D, public=True), Name("e"): laptop.host(D)})
+    played = laptop.play("mesh", check=False)
+    is_refused = played.status != 0 and "is the same machine as" in played.output
+    laptop.report.expect(is_refused, "the run names the two hosts that are one machine")
