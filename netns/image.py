@@ -112,7 +112,7 @@ TEST = Recipe(
     name="test",
     parent=APPLIANCE,
     packages=(
-        *("python3-pytest", "python3-hypothesis", "python3-pytest-cov"),
+        *("python3-pytest", "python3-pytest-cov", "python3-pytest-xdist", "python3-hypothesis"),
         *("zlint", "make", "git", "shellcheck"),
     ),
 )

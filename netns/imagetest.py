@@ -3,9 +3,8 @@
 It also checks the line coverage of keel/mesh, and runs zlint on every kind of certificate and CRL.
 Branch coverage doubles the time, and is left to `make coverage`.
 
-`make check-rest` runs these tests in parallel with everything else. The tests marked `slow` or
-`fuzz` have a low priority, and use the CPU time that the scenarios leave. xdist is not used,
-because each worker would collect all tests and repeat every setup.
+`make check-rest` runs these tests in parallel with everything else. They take longer than the
+scenarios, so they run in two processes, and no core is idle after the scenarios have ended.
 """
 
 from __future__ import annotations
@@ -23,14 +22,11 @@ cp -a /run/source /tmp/source
 cd /tmp/source
 python3 --version
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
-setsid --wait sh -euc '
-    [ ! -e /proc/self/autogroup ] || echo 10 > /proc/self/autogroup  # nice applies per session
-    exec nice -n 10 python3 -m pytest -m "not tools and (slow or fuzz)" tests' > /tmp/slow 2>&1 &
-COVERAGE_CORE=sysmon python3 -m pytest --cov --cov-config=tests/coveragerc \\
+pytest="python3 -m pytest -n 2 --dist worksteal"
+COVERAGE_CORE=sysmon $pytest --cov --cov-config=tests/coveragerc \\
     --cov-report=term-missing:skip-covered \\
     -m "not tools and not slow and not fuzz and not long and not exhaustive" tests || failed=1
-wait $! || failed=1
-cat /tmp/slow
+$pytest -m "not tools and (slow or fuzz)" tests || failed=1
 exit "${failed:-0}"
 """
 
