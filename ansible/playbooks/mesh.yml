@@ -48,13 +48,3 @@
         name: keel.cluster.keel
         tasks_from: wait
       when: not ansible_check_mode
-
-    # The second join on one machine has nothing to do, so no earlier task has failed.
-    - name: Require a machine for each host
-      ansible.builtin.assert:
-        that: keel_ready.json.self.name.split('~')[0] == inventory_hostname
-        fail_msg: >-
-          {{ inventory_hostname }} is the same machine as {{ keel_ready.json.self.name }}.
-          Correct ansible_host or ansible_port in the inventory.
-        quiet: true
-      when: not ansible_check_mode

@@ -43,7 +43,7 @@ def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
     for step in (prepare, mistakes, no_second_mesh, finish_create, grow):
         step(laptop)
-    for step in (change_spec, credentials, reinstall, lose_all_but_c, one_machine_twice):
+    for step in (change_spec, credentials, reinstall, lose_all_but_c):
         step(laptop)
 
 
@@ -88,6 +88,9 @@ def mistakes(laptop: Laptop) -> None:
     laptop.write_inventory({Name("A.example"): laptop.host(A)})
     expect("Rename A.example", "mesh")
 
+    laptop.write_inventory({A: laptop.host(A, public=True), B: laptop.host(A), C: laptop.host(C)})
+    expect("a and b are the same machine", "mesh")
+    expect("a and b are the same machine", "replace", keel_replace="a,b")
     write_inventory(laptop, A, B)
     expect("has no directory /x", "mesh", keel_recovery_key="/x/recovery.key")
 
@@ -240,12 +243,3 @@ def lose_all_but_c(laptop: Laptop) -> None:
     laptop.play("replace", keel_replace="d,b,a", keel_survivor=C)
     replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
     report.expect(etcdcluster.get(lab, D, "app") == "works", "the new d has the data of c")
-
-
-def one_machine_twice(laptop: Laptop) -> None:
-    """The inventory of a new mesh has the same address for two hosts."""
-    erase(laptop, D)
-    laptop.write_inventory({D: laptop.host(D, public=True), Name("e"): laptop.host(D)})
-    played = laptop.play("mesh", check=False)
-    is_refused = played.status != 0 and "is the same machine as" in played.output
-    laptop.report.expect(is_refused, "the run names the two hosts that are one machine")

@@ -1,5 +1,26 @@
 ---
 # Installs keel where it is missing. Only upgrade.yml changes an installed keel.
+
+# Clones may share the machine ID, and containers may share the boot ID.
+- name: Identify the machine
+  ansible.builtin.raw: cat /etc/machine-id /proc/sys/kernel/random/boot_id | sha256sum
+  register: keel_machine
+  check_mode: false
+  changed_when: false
+
+# The output may also have a login banner.
+- name: Require a machine for each host
+  vars:
+    keel_same: >-
+      {{ ansible_play_hosts | map('extract', hostvars) | selectattr('keel_machine.stdout', 'defined')
+         | selectattr('keel_machine.stdout', 'contains', keel_machine.stdout | regex_search('[0-9a-f]{64}'))
+         | map(attribute='inventory_hostname') }}
+  ansible.builtin.assert:
+    that: keel_same | length == 1
+    fail_msg: >-
+      {{ keel_same | join(' and ') }} are the same machine. Correct ansible_host or ansible_port in the inventory.
+    quiet: true
+
 - name: Look for keel
   ansible.builtin.raw: dpkg-query --show --showformat '${Status}' keel-overlay-etcd || true
   register: keel_package
