@@ -1,19 +1,19 @@
 ---
 # Installs keel where it is missing. Only upgrade.yml changes an installed keel.
 
-# Clones may share the machine ID, and containers may share the boot ID.
+# Clones may share the machine ID, and containers may share the boot ID. So both are compared.
 - name: Identify the machine
   ansible.builtin.raw: cat /etc/machine-id /proc/sys/kernel/random/boot_id | sha256sum
   register: keel_machine
   check_mode: false
   changed_when: false
 
-# The output may also have a login banner.
+# Only the hash is compared, because the output may begin with a login banner.
 - name: Require a machine for each host
   vars:
     keel_same: >-
       {{ ansible_play_hosts | map('extract', hostvars) | selectattr('keel_machine.stdout', 'defined')
-         | selectattr('keel_machine.stdout', 'contains', keel_machine.stdout | regex_search('[0-9a-f]{64}'))
+         | selectattr('keel_machine.stdout', 'contains', keel_machine.stdout | regex_search('[0-9a-f]{64}  -'))
          | map(attribute='inventory_hostname') }}
   ansible.builtin.assert:
     that: keel_same | length == 1
