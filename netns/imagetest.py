@@ -3,8 +3,8 @@
 It also checks the line coverage of keel/mesh, and runs zlint on every kind of certificate and CRL.
 Branch coverage doubles the time, and is left to `make coverage`.
 
-`make check-rest` runs these tests in parallel with everything else. They take longer than the
-scenarios, so they run in two processes, and no core is idle after the scenarios have ended.
+`make check-rest` runs these tests in parallel with everything else. The tests outlast the
+scenarios, so they run in two processes, which keep both cores busy until the end.
 """
 
 from __future__ import annotations
