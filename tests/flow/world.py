@@ -450,7 +450,7 @@ class World:
 
     def _backup(self, node: FakeNode) -> None:
         try:
-            if daily.is_turn(node.host, store.require(node.host)):
+            if daily.is_due(node.host, store.require(node.host)):
                 daily.take_scheduled(node.host, self.spec(node.name))
             if self.spec(node.name).backup.copies:
                 copies.copy(node.host, self.spec(node.name).backup, store.require(node.host))

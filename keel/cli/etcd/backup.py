@@ -22,7 +22,7 @@ _NO_DESTINATION = "Nothing to do: backup.copies in the spec has no destination."
 
 @changes(
     "keel mesh etcd backup now",
-    flag("--if-due", "take the snapshot only if this member's daily snapshot is due"),
+    flag("--if-due", "take the snapshot only if the daily snapshot or a retry is due"),
 )
 def now(host: Host, *, if_due: bool) -> Report:
     """Take a snapshot of etcd's data, verify it, and print its path.
@@ -38,7 +38,7 @@ def now(host: Host, *, if_due: bool) -> Report:
     """
     node = store.require(host)
     spec = spec_file.load(host)
-    if if_due and not daily.is_turn(host, node):
+    if if_due and not daily.is_due(host, node):
         return _copy_newest(host)
     with non_member.explaining(host, snapshots.NOT_A_VOTER):
         taken = daily.take_scheduled(host, spec) if if_due else daily.take(host, spec)

@@ -2,10 +2,14 @@
 
 A snapshot of a large database takes minutes, which is too long for a tend. So the tend only starts
 keel-mesh-backup.service.
+
+A failed snapshot is retried until one succeeds. An error from etcd or etcdctl is called an
+interruption, because it is normal while etcd restarts or elects a leader. So interruptions are
+retried at once, and cause a warning only if they go on for some minutes.
 """
 
 import contextlib
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from keel import codec
 from keel.errors import DiskTrouble, EtcdError, KeelError, ProcFailed, Refused
@@ -13,6 +17,7 @@ from keel.mesh.etcd.backup import copies, retention, snapshots
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
+from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
@@ -20,6 +25,8 @@ from keel.record_types import StateRecord
 from keel.spec.model import Spec
 from keel.unit_names import BACKUP_UNIT
 
+TOLERATED = timedelta(minutes=5)
+"""How long interruptions may go on without a warning."""
 CLEARS_FAILURE = "A successful `keel mesh etcd backup now` clears this warning"
 UNREADABLE_HINT = (
     "run `keel mesh etcd backup now` to take another snapshot. If keel cannot read that snapshot"
@@ -33,10 +40,19 @@ class Failure(StateRecord, frozen=True, kw_only=True):
     time: datetime
     text: str
     remedy: str
-    tentative: bool = False
-    """The first attempt at a daily snapshot got an error from etcd or etcdctl. That is normal if
-    etcd restarts or loses its leader at that moment. So the next tend retries, and only a second
-    failure is a warning."""
+    interrupted_since: datetime | None = None
+    """The time of the first interruption in a row. None if this failure is not an interruption."""
+
+    @property
+    def is_tolerated(self) -> bool:
+        since = self.interrupted_since
+        return since is not None and abs(self.time - since) < TOLERATED
+
+    def may_retry(self, now: datetime) -> bool:
+        """The pause after an interruption doubles, until it is as long as after other failures."""
+        since = self.interrupted_since
+        has_paused = since is not None and now - self.time >= self.time - since
+        return has_paused or retention.may_retry(self.time, now)
 
 
 def snapshot_daily(state: State) -> StepResult:
@@ -48,19 +64,22 @@ def snapshot_daily(state: State) -> StepResult:
     wanted = copies.settings(state.spec.backup, state.node)
     copied = copies.load(host)
     newest = snapshots.newest(host)
-    failed = _load_definite_failure(host)
-    may_try = failed is None or retention.may_retry(failed.time, host.clock.now())
-    is_due = may_try and _is_turn(state) and _is_serving_voter(host)
-    start = is_due or (newest is not None and copies.is_due(host, wanted, copied, newest))
+    failed = host.load(Failure, host.paths.snapshot_failure)
+    may_try = _is_turn(state) if failed is None else failed.may_retry(host.clock.now())
+    wants_snapshot = may_try and _is_serving_voter(host)
+    has_crashed = wants_snapshot and _has_crashed(host, failed)  # a start resets the unit's state
+    start = wants_snapshot or (newest is not None and copies.is_due(host, wanted, copied, newest))
     if start:
         host.units.start(BACKUP_UNIT, block=False)
-    if failed is not None:
-        text = f"the last snapshot of etcd failed: {failed.text}. {_describe_newest(newest)}"
-        raise Refused("snapshot-failed", text, f"{failed.remedy}. {CLEARS_FAILURE}")
+    if failed is not None and not failed.is_tolerated:
+        raise _failed(failed.text, failed.remedy, newest)
+    if has_crashed:
+        remedy = f"fix the cause that `journalctl -u {BACKUP_UNIT}` shows"
+        raise _failed(f"{BACKUP_UNIT} has crashed or was killed", remedy, newest)
     if newest is not None:
         _refuse_unreadable(host, newest)
     copies.refuse_failing(wanted, copied)
-    if is_due:
+    if wants_snapshot:
         return done(f"started {BACKUP_UNIT} to take the daily snapshot")
     if start:
         return done(f"started {BACKUP_UNIT} to copy the newest snapshot")
@@ -69,9 +88,15 @@ def snapshot_daily(state: State) -> StepResult:
     return nothing(f"the newest snapshot is from {codec.format_time(newest)}")
 
 
-def _load_definite_failure(host: Host) -> Failure | None:
-    failure = host.load(Failure, host.paths.snapshot_failure)
-    return None if failure is None or failure.tentative else failure
+def _has_crashed(host: Host, failed: Failure | None) -> bool:
+    """Whether the unit has failed without recording the reason, as it does when it is killed."""
+    is_explained = failed is not None and not retention.may_retry(failed.time, host.clock.now())
+    return not is_explained and host.units.state(BACKUP_UNIT).active == "failed"
+
+
+def _failed(problem: str, remedy: str, newest: datetime | None) -> Refused:
+    text = f"the last snapshot of etcd failed: {problem}. {_describe_newest(newest)}"
+    return Refused("snapshot-failed", text, f"{remedy}. {CLEARS_FAILURE}")
 
 
 def _refuse_unreadable(host: Host, newest: datetime) -> None:
@@ -86,13 +111,16 @@ def _refuse_unreadable(host: Host, newest: datetime) -> None:
     raise Refused("snapshot-unreadable", text, UNREADABLE_HINT)
 
 
-def is_turn(host: Host, node: Node) -> bool:
-    """Whether this member's daily turn has begun since the member's last snapshot. A snapshot of an
-    earlier cluster does not count."""
-    return _is_turn(State(host, node))
+def is_due(host: Host, node: Node) -> bool:
+    """Whether it is this member's turn, or time to retry a failed snapshot."""
+    failed = store.load_hint(host, Failure, host.paths.snapshot_failure)
+    is_retry = failed is not None and failed.may_retry(host.clock.now())
+    return is_retry or _is_turn(State(host, node))
 
 
 def _is_turn(state: State) -> bool:
+    """Whether this member's daily turn has begun since the member's last snapshot. A snapshot of an
+    earlier cluster does not count."""
     host, node = state.host, state.node
     capable = [m.address for m in node.view.members if m.capable]
     turn = retention.last_turn({*capable, node.address}, node.address, host.clock.now())
@@ -110,7 +138,7 @@ def _is_of_earlier_cluster(state: State, taken: datetime) -> bool:
     return status is not None and status.cluster_id != cluster
 
 
-def take(host: Host, spec: Spec, *, scheduled: bool = False) -> datetime:
+def take(host: Host, spec: Spec) -> datetime:
     """Take a snapshot, and record a failure for the tend to report. If the spec cannot be read, its
     limits are unknown, so no snapshot is pruned."""
     try:
@@ -118,17 +146,17 @@ def take(host: Host, spec: Spec, *, scheduled: bool = False) -> datetime:
     except KeelError as error:
         # No snapshot is due on a node that is not a voter, so that refusal needs no warning.
         if not host.dry_run and error.rule != snapshots.NOT_A_VOTER:
-            _record_failure(host, error, scheduled=scheduled)
+            _record_failure(host, error)
         raise
 
 
-def _record_failure(host: Host, error: KeelError, *, scheduled: bool) -> None:
-    is_first = not host.files.exists(host.paths.snapshot_failure)
+def _record_failure(host: Host, error: KeelError) -> None:
+    now, since = host.clock.now(), None
+    if isinstance(error, EtcdError | ProcFailed):
+        before = store.load_hint(host, Failure, host.paths.snapshot_failure)
+        since = now if before is None else before.interrupted_since
     failure = Failure(
-        time=host.clock.now(),
-        text=error.summary(),
-        remedy=error.remedy(),
-        tentative=scheduled and is_first and isinstance(error, EtcdError | ProcFailed),
+        time=now, text=error.summary(), remedy=error.remedy(), interrupted_since=since
     )
     with contextlib.suppress(DiskTrouble):  # this error would hide the snapshot's error
         host.files.make_dir(host.paths.snapshots)
@@ -136,9 +164,12 @@ def _record_failure(host: Host, error: KeelError, *, scheduled: bool) -> None:
 
 
 def take_scheduled(host: Host, spec: Spec) -> datetime:
-    """Take the snapshot of this member's daily turn."""
-    taken = take(host, spec, scheduled=True)
-    copies.mark_daily(host, taken)
+    """Take the snapshot that is due. Outside this member's turn it repeats a failed `backup now`,
+    and must not replace the copy of the daily snapshot."""
+    is_daily = _is_turn(State(host))
+    taken = take(host, spec)
+    if is_daily:
+        copies.mark_daily(host, taken)
     return taken
 
 
