@@ -119,7 +119,6 @@ def test_the_peer_port_responds_before_a_leader_exists_and_reports_the_election(
 
 
 def test_a_member_that_restarts_alone_remembers_that_it_had_a_leader(cluster: Network) -> None:
-    until(lambda: from_inside(cluster.members["b"], cluster.client("a", of="b").had_leader))
     cluster.client("a").put(b"key", b"value")
     for name in "abc":
         cluster.members[name].kill()
