@@ -51,7 +51,8 @@ REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
 TARGETS = {Suite.QUICK: "check", Suite.REST: "check-rest", Suite.LONG: "scenarios-long"}
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
-LONGEST_SECONDS = 5 * PATIENCE_SECONDS  # About twice the longest scenario.
+# The Ansible scenarios take over 25 minutes if they all run at once on two cores.
+LONGEST_SECONDS = 10 * PATIENCE_SECONDS
 WHY_CHARS = 600
 EXIT_SECONDS = 60  # How long a process may take to exit after it has sent its result.
 SPAWN = multiprocessing.get_context("spawn")
