@@ -15,6 +15,8 @@ from netns.topology import Name
 
 Step = Callable[[Lab, Report], None]
 
+EXIT_LOCKED = 5
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Raised:
@@ -34,9 +36,24 @@ class Raised:
         raise Failed(f"the hint of {self.code} has no command `{start}`: {self.hint}")
 
     def type(self, start: str, *, on: Name | None = None, answer: str = "") -> str:
-        """Run a command of the hint on a terminal, and return its output. Raises ExecFailed."""
+        """Run a command of the hint on a terminal, and return its output. Raises ExecFailed.
+
+        If a pass holds keel's lock, repeat the command, as keel's refusal advises.
+        """
         command = self.command(start)
-        output = on_terminal(self.lab, on or self.name, command, answer=answer)
+        output = ""
+
+        def has_run() -> bool:
+            nonlocal output
+            try:
+                output = on_terminal(self.lab, on or self.name, command, answer=answer)
+            except ExecFailed as error:
+                if command.startswith("keel ") and error.done.returncode == EXIT_LOCKED:
+                    return False
+                raise
+            return True
+
+        self.lab.wait(has_run, PATIENCE_SECONDS, f"keel's lock, to run `{command}`")
         self.report.note(f"{on or self.name}# {command}")
         return output
 

@@ -34,6 +34,7 @@ CURL = (
 
 
 def run(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_voters(lab, ALL)
     writer = Writer(lab, A)
     taken_before_apply(lab, report)
     short_timeout(lab, report)

@@ -36,6 +36,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def etcd_masked(lab: Lab, report: Report) -> None:
+    etcdcluster.wait_for_voters(lab, EVERYONE)
     lab.exec(C, etcdcluster.without_passes("systemctl", "mask", "--now", "etcd.service"))
     warning = hints.expect_raised(lab, report, C, "etcd-down")
     warning.type("systemctl unmask")

@@ -54,6 +54,8 @@ def without_sync(lab: Lab) -> Iterator[None]:
 def interface_deleted(lab: Lab, report: Report) -> None:
     with without_sync(lab):
         lab.exec(B, ["ip", "link", "delete", "keel0"])
+        # systemd would restart wireguard-go within seconds, and so create the interface again.
+        lab.exec(B, ["systemctl", "stop", "keel-wireguard@keel0.service"])
         warning = hints.expect_raised(lab, report, B, "interface-missing")
         warning.type("keel mesh up")
         warning.expect_cleared()
