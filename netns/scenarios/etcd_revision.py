@@ -148,7 +148,9 @@ def interrupt_dpkg(lab: Lab, report: Report, name: Name) -> None:
     )
     for action, event, expected in steps:
         lab.put(name, DURING_DPKG, f'if [ "$1" = {action} ]; then {event}; fi\n')
-        done = shell(lab, name, f"echo $$ > /run/upgrade.pid; exec {UPGRADE}")
+        # A check that runs in the background or under nohup passes on ignored signals.
+        upgrade = f"echo $$ > /run/upgrade.pid; exec env --default-signal=INT,HUP {UPGRADE}"
+        done = shell(lab, name, upgrade)
         status = lab.exec(name, ["dpkg-query", "-W", "-f=${Status}", "etcd-server"]).stdout
         is_expected = (
             status == "hold ok installed" if expected == "installed" else expected in status
