@@ -10,6 +10,8 @@ Invariants:
 (L2) The last path has no time. So an idle mesh never writes it.
 (L3) A member behind NAT that has never reached the successor of a relay may still be waiting for
      the old relay. So the successor's own public address does not count as a way to that member.
+(L4) No member is unreachable because of itself. If the way to its last relay needs the member, the
+     member counts as down. Otherwise the hints for the two would point at each other.
 """
 
 from collections.abc import Collection, Mapping
@@ -42,7 +44,21 @@ def unreachable(
         path = known.last_path or _direct(node, hints, member, known.heard_at)
         if path.needs and not any(key in responding for key in path.needs):
             lost[member.key] = path
-    return lost
+    return {
+        key: path for key, path in lost.items() if not (path.relayed and _needs_itself(key, lost))
+    }
+
+
+def _needs_itself(key: SigningKey, lost: Mapping[SigningKey, LastPath]) -> bool:
+    """Return whether the lost path to a member needs that member, through other members (L4)."""
+    needed: set[SigningKey] = set()
+    pending = list(lost[key].needs)
+    while pending:
+        other = pending.pop()
+        if other not in needed:
+            needed.add(other)
+            pending += lost[other].needs if other in lost else ()
+    return key in needed
 
 
 def to_remember(node: Node, hints: Hints, member: Member, path: MemberPath) -> LastPath | None:

@@ -6,6 +6,8 @@ import pytest
 
 from keel.cli.status import collect_status
 from keel.mesh.monitoring import alert_watch, liveness_file
+from keel.mesh.reach import hints as hint_file
+from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
@@ -63,6 +65,23 @@ def test_every_survivor_has_the_one_next_step_to_replace_the_relay(world):
         assert typed(world, name, "mesh status")[1].count("hint:") == 1
         assert typed(world, name, "mesh doctor")[1].startswith("Found 1 problem.")
         assert_one_story(world, name)
+
+
+def remember_relay(world, name, *, to, relay):
+    host, key = world.host(name), world.loaded(to).key
+    path = hint_file.LastPath(relayed=True, needs=(world.loaded(relay).key,))
+    hints = hint_file.load(host)
+    members = {**hints.members, key: replace(hints.of(key), last_path=path)}
+    hint_file.save(host, replace(hints, members=members))
+
+
+def test_the_public_member_is_down_even_if_it_last_responded_through_a_member_behind_nat(world):
+    """After a has moved, b reaches a through d for a while. But b finds d only with a's help."""
+    remember_relay(world, "b", to="a", relay="d")
+    world.net.nodes["d"].power_off()
+    lose(world, "a")
+    assert states(world, "b") == {"a": "down", "c": "unreachable", "d": "unreachable"}
+    assert proposed(world, "b") == {REPLACE_A}
 
 
 def test_json_keeps_the_state_and_the_code_and_names_the_relay(world):
