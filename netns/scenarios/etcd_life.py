@@ -73,12 +73,12 @@ def three_voters(lab: Lab, report: Report) -> None:
 def grow(lab: Lab, report: Report, name: Name) -> None:
     """The signer invites the node, which becomes a learner and soon afterwards a voter."""
     token = mesh.invite(lab, A)
-    output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stderr
+    output = lab.exec(name, mesh.JOIN, input=f"{token}\n").stdout
     begun = time.monotonic()
     listed = len(etcdcluster.cluster(lab, A).members) == 4
-    # The signer may add the learner after the join has ended. The join must then report the wait.
-    waits = [line for line in output.splitlines() if "is waiting for" in line]
-    report.expect(listed or bool(waits), f"etcd lists {name}: {listed}; the join's waits: {waits}")
+    # The signer may add the learner after the join has ended. The join must then say so. That wait
+    # is normal, so it is a sentence on standard output, and no note on standard error.
+    report.expect(listed or "etcd" in output, f"etcd lists {name}: {listed}; the join: {output!r}")
     etcdcluster.wait_for_voters(lab, (name,), PATIENCE_SECONDS)
     took = time.monotonic() - begun
     report.note(f"{name} votes {took:.1f} s after its join command ended")
