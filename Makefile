@@ -29,7 +29,7 @@ $(VENV)/done: pyproject.toml
 venv: $(VENV)/done ## create the pinned Python environment, cached outside the checkout
 
 .PHONY: test
-test: venv ## run the quick unit, flow and documentation tests (a minute or two)
+test: venv ## run the quick unit, flow and documentation tests (about five minutes)
 	$(PY) -m pytest -n 2 --dist worksteal -m "$(FAST)" tests
 
 .PHONY: lives
