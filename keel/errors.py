@@ -16,6 +16,8 @@ from enum import IntEnum
 from pathlib import Path
 from typing import ClassVar
 
+from keel.remedy import Remedy
+
 
 class Exit(IntEnum):
     DONE = 0
@@ -45,9 +47,9 @@ class KeelError(Exception):
     for_others_remedy: ClassVar[str | None] = None
     """The remedy that other nodes get. By default they are referred to this node's journal."""
 
-    def __init__(self, summary: str, remedy: str) -> None:
+    def __init__(self, summary: str, remedy: str | Remedy) -> None:
         self._summary = summary
-        self._remedy = remedy
+        self.advice = Remedy.of(remedy)  # the remedy as data
         self.rule = self.code
         self.text = summary  # in a PeerError, this is the summary without the member's name
 
@@ -55,7 +57,7 @@ class KeelError(Exception):
         return self._summary
 
     def remedy(self) -> str:
-        return self._remedy
+        return str(self.advice)
 
     def __str__(self) -> str:
         return f"{self._summary} ({self.code})"
@@ -154,7 +156,7 @@ class Refused(KeelError):
     exit = Exit.REFUSED
     for_others = None
 
-    def __init__(self, rule: str, text: str, remedy: str) -> None:
+    def __init__(self, rule: str, text: str, remedy: str | Remedy) -> None:
         super().__init__(text, remedy)
         self.rule = rule
 
@@ -226,7 +228,7 @@ class PeerError(KeelError):
         reason: str,
         text: str,
         *,
-        remedy: str = "",
+        remedy: str | Remedy = "",
         signed_at: datetime | None = None,
         shut: bool = False,
     ) -> None:

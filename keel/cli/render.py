@@ -8,6 +8,7 @@ from keel.cli.command_types import Color, Line, Report, Span, report
 from keel.errors import KeelError, PeerError, Refused
 from keel.outcome import Plan, Waiting
 from keel.record_types import fields_of
+from keel.remedy import documents
 
 MAX_TEXT = 1000
 DRY_RUN = "Dry run: nothing was changed."
@@ -54,8 +55,13 @@ def error_text(error: KeelError, *, color: bool = False) -> str:
     return f"keel: {label} {summary}\nkeel: hint: {remedy}"
 
 
-def error_document(error: KeelError) -> dict[str, str]:
-    document = {"code": error.code, "summary": error.summary(), "remedy": error.remedy()}
+def error_document(error: KeelError) -> dict[str, Any]:
+    document = {
+        "code": error.code,
+        "summary": error.summary(),
+        "remedy": error.remedy(),
+        "next": documents(error.advice.commands),
+    }
     if isinstance(error, Refused):
         document["rule"] = error.rule
     if isinstance(error, PeerError):

@@ -24,7 +24,7 @@ from keel.mesh.replace.replace import Replaced
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.remedy import documents
 
 _IF_STUCK = (
     "hint: if a member has no token, run `keel mesh invite` on the new machine. If a member is"
@@ -318,7 +318,7 @@ def _report(result: Replaced, text: str, notes: Sequence[str], *, exit: Exit = E
         took_over_signing=found.takes_over,
         reset=found.needs_reset,
         unreachable=sorted(member.display for member in cut_off),
-        next=[fields_of(one) for one in result.next_commands],
+        next=documents(result.next_commands),
         not_yet=render.waiting_rows(result.waiting),
         notes=notes,
         exit=exit,

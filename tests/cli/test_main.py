@@ -140,6 +140,7 @@ def test_with_json_an_error_is_a_document_on_stdout(run):
         "rule": "some-rule",
         "summary": "not that",
         "remedy": "do this",
+        "next": [],
     }
 
 

@@ -26,6 +26,7 @@ from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
+from keel.remedy import join_names as join_names  # belongs beside `list_names`
 from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
 
 SHORT_LIST_COLUMNS = 22
@@ -174,14 +175,6 @@ def short_list(members: Iterable[Member]) -> str:
     names = sorted(member.display for member in members)
     text = ", ".join(names)
     return text if len(text) <= SHORT_LIST_COLUMNS or len(names) == 1 else f"{len(names)} members"
-
-
-def join_names(names: Iterable[str]) -> str:
-    """Return the sorted names as they stand in a sentence: "a, b and c"."""
-    ordered = sorted(names)
-    if len(ordered) < 2:
-        return "".join(ordered)
-    return f"{', '.join(ordered[:-1])} and {ordered[-1]}"
 
 
 def name_of(roster: Roster, key: SigningKey) -> str:

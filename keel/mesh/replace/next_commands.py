@@ -3,23 +3,13 @@
 import shlex
 from collections.abc import Iterator, Sequence
 
-from msgspec import Struct
-
 from keel.mesh.invite import fallback
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
+from keel.remedy import NextCommand
 
 JOIN = "keel mesh join"
-
-
-class NextCommand(Struct, frozen=True, kw_only=True):
-    """The fields appear in JSON."""
-
-    on: str | None
-    """The name of a member, or None for a new machine."""
-    command: str
-    why: str
 
 
 def _for_tokens(invites: Sequence[InviteState]) -> Iterator[NextCommand]:

@@ -36,13 +36,13 @@ from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync
 from keel.mesh.recovery import consent, signer_copy, takeover
 from keel.mesh.replace import next_commands, survey as replace_survey
-from keel.mesh.replace.next_commands import NextCommand
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.mesh.replace.targets import Target
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Plan, Row, Waiting
 from keel.ports import Deadline, Host, attempts
+from keel.remedy import NextCommand
 from keel.spec.model import Spec
 from keel.types import SigningKey
 

@@ -1,0 +1,148 @@
+"""A remedy as data: commands, the machine for each, and what only a person can judge. Pure.
+
+A remedy has one meaning: take, in order, every step whose conditions all hold. Alternatives are
+steps with different conditions. People read `str(remedy)`, and programs read `documents`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from enum import StrEnum
+from itertools import groupby
+
+from msgspec import Struct, structs, to_builtins
+
+
+class Case(StrEnum):
+    """A fact that keel cannot observe. The values appear in JSON."""
+
+    LOST = "lost"
+    STOLEN = "stolen"
+    RUNNING = "running"
+    MOVED = "moved"
+    UNLISTED = "unlisted"
+    UNWANTED = "unwanted"
+    INTERRUPTED = "interrupted"
+    EXPORT = "export"
+    NO_EXPORT = "no-export"
+
+
+_CLAUSES = {
+    Case.LOST: "{names} {is} permanently lost",
+    Case.STOLEN: "{names} {is} stolen",
+    Case.RUNNING: "{names} {is} running",
+    Case.MOVED: "{names} {has} a new address",
+    Case.UNLISTED: "`keel mesh status --long` on {names} does not list this node's address",
+    Case.UNWANTED: "{names} {is} not needed",
+    Case.INTERRUPTED: "the replacement of {names} was interrupted",
+    Case.EXPORT: "you have an export or the disk of {names}",
+    Case.NO_EXPORT: "you have neither an export nor the disk of {names}",
+}
+
+
+class Place(StrEnum):
+    """Machines without a name. No member's name has a space, so these values are never names."""
+
+    HERE = "this node"
+    ANOTHER = "another member"
+    EVERY_OTHER = "every other member"
+    MAJORITY = "more than half of the members"
+    REACHABLE = "a member whose UDP port is reachable"
+    ETCD_MEMBER = "an etcd member"
+    SIGNER = "the signer"
+
+
+class Condition(Struct, frozen=True):
+    """Holds if the case is true of all these members."""
+
+    kind: Case
+    members: tuple[str, ...]
+
+    def __str__(self) -> str:
+        is_one = len(self.members) == 1
+        verbs = {"is": "is", "has": "has"} if is_one else {"is": "are", "has": "have"}
+        return _CLAUSES[self.kind].format(names=join_names(self.members), **verbs)
+
+
+class NextCommand(Struct, frozen=True, kw_only=True):
+    """The fields appear in JSON."""
+
+    on: str | None
+    """The name of a member, a `Place`, or None for a new machine."""
+    command: str
+    """A word in capitals stands for a value that only the operator has: FILE."""
+    why: str = ""
+    """In a `Remedy`, the end of the command's sentence: "to finish the replacement"."""
+    only_if: tuple[Condition, ...] = ()
+
+
+class Remark(Struct, frozen=True, kw_only=True):
+    """A sentence without a command: a step such as "switch a off", or a caution."""
+
+    text: str
+    only_if: tuple[Condition, ...] = ()
+
+
+class Remedy(Struct, frozen=True):
+    steps: tuple[NextCommand | Remark, ...] = ()
+
+    @classmethod
+    def of(cls, *parts: Remedy | NextCommand | str) -> Remedy:
+        """Join the parts in order. A string is a remark, and an empty part is left out."""
+        steps: list[NextCommand | Remark] = []
+        for part in filter(None, parts):
+            if isinstance(part, Remedy):
+                steps += part.steps
+            else:
+                steps.append(Remark(text=part) if isinstance(part, str) else part)
+        return cls(tuple(steps))
+
+    @property
+    def commands(self) -> tuple[NextCommand, ...]:
+        return tuple(step for step in self.steps if isinstance(step, NextCommand))
+
+    def __bool__(self) -> bool:
+        return bool(self.steps)
+
+    def __str__(self) -> str:
+        """Like every hint, the text begins in lower case and has no final period."""
+        sentences = list(self._sentences())
+        return ". ".join([*sentences[:1], *(one[0].upper() + one[1:] for one in sentences[1:])])
+
+    def _sentences(self) -> Iterator[str]:
+        # "on this node" is needed only if the reader is also sent to another machine.
+        names_places = any(command.on != Place.HERE for command in self.commands)
+        groups = groupby(self.steps, key=lambda step: step.only_if)
+        for number, (conditions, steps) in enumerate(groups):
+            start = f"if {', and '.join(map(str, conditions))}, " if conditions else ""
+            for position, step in enumerate(steps):
+                if isinstance(step, Remark):
+                    yield step.text if position else start + step.text
+                    continue
+                place = f" on {step.on or 'the new machine'}" if names_places else ""
+                lead = "then " if position else start or ("in any case, " if number else "")
+                yield f"{lead}run `{step.command}`{place} {step.why}".rstrip()
+
+
+def run(command: str, why: str = "", *, on: str | None = Place.HERE) -> Remedy:
+    return Remedy.of(NextCommand(on=on and str(on), command=command, why=why))
+
+
+def when(case: Case, members: Iterable[str], *parts: Remedy | NextCommand | str) -> Remedy:
+    """Return the parts under one more condition."""
+    condition = Condition(case, tuple(sorted(members)))
+    steps = Remedy.of(*parts).steps
+    return Remedy(tuple(structs.replace(one, only_if=(condition, *one.only_if)) for one in steps))
+
+
+def documents(commands: Iterable[NextCommand]) -> list[dict[str, object]]:
+    """Return the value of the JSON field `next`."""
+    return [to_builtins(command) for command in commands]
+
+
+def join_names(names: Iterable[str]) -> str:
+    """Return the sorted names as they stand in a sentence: "a, b and c"."""
+    ordered = sorted(names)
+    if len(ordered) < 2:
+        return "".join(ordered)
+    return f"{', '.join(ordered[:-1])} and {ordered[-1]}"

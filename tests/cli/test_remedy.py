@@ -1,0 +1,36 @@
+"""A remedy's sentence and its JSON come from the same data."""
+
+import json
+
+import pytest
+
+from keel.cli import render
+from keel.errors import Refused
+from keel.remedy import Case, Place, Remedy, run, when
+
+
+def test_a_condition_is_said_once_for_its_steps():
+    lost = when(Case.LOST, ["b", "a"], "switch both off", run("keel x", "to go on"))
+    assert str(Remedy.of("wait", "", lost, run("keel y"))) == (
+        "wait. If a and b are permanently lost, switch both off. Then run `keel x` to go on."
+        " In any case, run `keel y`"
+    )
+
+
+def test_every_machine_is_named_if_one_is_not_this_node():
+    assert str(Remedy.of(run("x", on=Place.SIGNER), run("y", on=None), run("z"))) == (
+        "run `x` on the signer. Then run `y` on the new machine. Then run `z` on this node"
+    )
+
+
+@pytest.mark.parametrize("case", Case)
+def test_every_case_names_its_members(case):
+    assert "web-1" in str(when(case, ["web-1"], run("x")))
+
+
+def test_an_error_has_its_commands_with_all_their_conditions():
+    remedy = when(Case.LOST, ["a"], "wait", when(Case.RUNNING, ["b"], run("keel x", on="b")))
+    document = json.loads(render.json_text(render.error_document(Refused("rule", "no", remedy))))
+    assert document["remedy"] == str(remedy)
+    conditions = [{"kind": "lost", "members": ["a"]}, {"kind": "running", "members": ["b"]}]
+    assert document["next"] == [{"on": "b", "command": "keel x", "why": "", "only_if": conditions}]
