@@ -100,6 +100,7 @@ class View(Struct, frozen=True, kw_only=True):
     tallies: Mapping[SigningKey, Tally]
     warnings: tuple[RosterWarning, ...]
     recovery_key: RecoveryKey | None = None  # the newest
+    former: Mapping[SigningKey, Admission | Genesis] = {}  # how the removed keys were admitted
 
     def by_key(self, key: SigningKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
@@ -127,17 +128,19 @@ def view(roster: Roster) -> View:
     members = tuple(
         replace(
             member,
-            display=_display_name(member, namesakes[member.name]),
+            display=distinct_name(member.name, member.key, namesakes[member.name]),
             wireguard=member.claimed if owners[member.claimed] == member.key else None,
         )
         for member in live
     )
+    admissions: list[Admission | Genesis] = [roster.founding.genesis, *roster.bodies(Admission)]
     return View(
         members=members,
         removed={key: tuple(sorted(by)) for key, by in sorted(resolution.removed.items())},
         tallies=resolution.tallies,
         warnings=tuple(_warnings(members)),
         recovery_key=next(reversed(resolution.recovery.keys), None),
+        former={one.ed25519: one for one in admissions if one.ed25519 in resolution.removed},
     )
 
 
@@ -235,11 +238,12 @@ def _claim_rank(member: Member) -> tuple[object, ...]:
     return 1, max(own.wireguard_since, admission.time), member.distance, member.self_hashes[0]
 
 
-def _display_name(member: Member, namesakes: Sequence[SigningKey]) -> str:
+def distinct_name(name: NodeName, key: SigningKey, among: Sequence[SigningKey]) -> str:
+    """Return the name, with enough digits of the key to tell the machines in `among` apart."""
     digits = 4
-    while len({key[:digits] for key in namesakes}) < len(namesakes):
+    while len({other[:digits] for other in among}) < len(among):
         digits += 1
-    return f"{member.name}~{member.key[:digits]}" if len(namesakes) > 1 else member.name
+    return f"{name}~{key[:digits]}" if len(among) > 1 else name
 
 
 def _warnings(members: Sequence[Member]) -> Iterator[RosterWarning]:

@@ -9,11 +9,9 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from keel.errors import Refused
 from keel.mesh.invite.invite_state import InviteState, open_successors
-from keel.mesh.membership import members
+from keel.mesh.membership import members, succession
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import Admission, Genesis
 from keel.mesh.membership.roster import Roster
 from keel.types import NodeName, SigningKey
 
@@ -39,14 +37,15 @@ def resolve(
     now: datetime,
 ) -> list[Target]:
     keys = [
-        _earlier_meaning(view, invites, text, texts) or _find(roster, view, text) for text in texts
+        _earlier_meaning(view, invites, text, texts) or succession.find(roster, view, text)
+        for text in texts
     ]
     targets = []
     for key in dict.fromkeys(keys):
-        member = view.by_key(key)
-        name = member.name if member else NodeName(members.name_of(roster, key))
+        member, place = view.by_key(key), succession.of(view, key)
+        name = place.name
         invite = open_successors(invites, now).get(name)
-        newcomer = next((other for other in view.named(name) if other.key not in keys), None)
+        newcomer = next((other for other in place.namesakes if other.key not in keys), None)
         targets.append(Target(name=name, key=key, member=member, invite=invite, newcomer=newcomer))
     return targets
 
@@ -64,27 +63,3 @@ def _earlier_meaning(
     if not any(set(texts) <= set(one.typed) for one in successors):
         successors = [one for one in successors if view.by_key(one.replaces)]
     return next((one.replaces for one in successors if one.name == text), None)
-
-
-def _find(roster: Roster, view: members.View, text: str) -> SigningKey:
-    """A live member, or else the member of that name that was admitted last and then removed."""
-    try:
-        return members.find(view, text).key
-    except Refused as refusal:
-        admissions: list[Admission | Genesis] = [roster.founding.genesis, *roster.bodies(Admission)]
-        gone = [
-            body
-            for body in admissions
-            if body.ed25519 in view.removed and _is_called(roster, body, text)
-        ]
-        if not gone or refusal.rule != "member-unknown":
-            raise
-        return max(gone, key=lambda body: body.time).ed25519
-
-
-def _is_called(roster: Roster, body: Admission | Genesis, text: str) -> bool:
-    name, _, digits = text.partition("~")
-    address = roster.founding.address_of(body.ed25519).compressed
-    return text in (body.ed25519, address) or (
-        name == body.name and body.ed25519.startswith(digits)
-    )
