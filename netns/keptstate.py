@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from netns import etcdcluster, sources
+from netns import etcdcluster, replacing, sources
 from netns.lab import Lab
 from netns.scenario import Failed, Report
-from netns.topology import Name, names
+from netns.topology import Name, Nat, names
 
 MEMBERS = names(3)
 """The members of each saved mesh."""
@@ -65,9 +65,22 @@ class KeptState:
         found = {key: etcdcluster.get(lab, name, key) for key in written}
         report.expect(found == written, f"{name} has the keys that {self.commit} wrote")
 
+    def restore_copy(self, lab: Lab, report: Report, name: Name, copy: str) -> None:
+        """The old recovery key must still be valid, and open a copy that the release encrypted."""
+        key = replacing.KEY_FILE
+        replacing.bring_key(lab, name, self.read("elsewhere/recovery.key").decode())
+        report.note(lab.exec(name, ["keel", "mesh", "recovery-key", "--check", key]).stdout.strip())
+        lab.put(name, "/root/copy.age", self.read(copy))
+        etcdcluster.query(lab, name, "del", "greeting")
+        lab.exec(name, ["keel", "mesh", "etcd", "restore", "/root/copy.age", "--key", key])
+        self.expect_keys(lab, report, MEMBERS[0])
+
 
 FIRST = KeptState("d75afd2", datetime(2027, 12, 24, 2, 18, tzinfo=UTC))
 RELEASE_0_2 = KeptState("324e4f8", datetime(2027, 12, 25, tzinfo=UTC))
 """a is the signer, as in FIRST."""
-PREVIOUS = KeptState("3da32d68", datetime(2027, 12, 25, tzinfo=UTC))
+RELEASE_0_3 = KeptState("3da32d68", datetime(2027, 12, 25, tzinfo=UTC))
 """b is the signer. The mesh has a recovery key, with which the first a was replaced."""
+PREVIOUS = KeptState("496b4358", datetime(2027, 12, 27, tzinfo=UTC))
+"""a is the signer and the only relay, and has replaced the first a. The lab needs PREVIOUS_NAT."""
+PREVIOUS_NAT = {Name("b"): Nat.MASQUERADE, Name("c"): Nat.RANDOM}

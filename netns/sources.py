@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.3.0", commit="3da32d681f74512a54e78076411cb1c0b97c8d32", image="released"
+    version="0.4.0", commit="496b4358c67abc6bf062de9238c456f59a19e919", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_2 = Release(

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import build, etcdcluster, keptstate, mesh, replacing
+from netns import build, etcdcluster, keptstate, mesh
 from netns.image import say
 from netns.lab import Lab
 from netns.process import PATIENCE_SECONDS
@@ -22,41 +22,31 @@ NAME = "mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
 MEMBERS = 5
+NAT = keptstate.PREVIOUS_NAT
 
 EVERYONE = names(5)
 A, B, C, D, E = EVERYONE
-"""The first three are in the mesh, and b is its signer."""
+"""The first three are in the mesh, and a is its signer. b and c are behind NAT."""
 INSTALLED = "dpkg-deb -I /srv/keel/keel_*.deb md5sums | cmp - /var/lib/dpkg/info/keel.md5sums"
 LASTING = ("etcd.service", "keel-wireguard@keel0.service")
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
-OLD_COPY = "b/srv/copies/b-bbf5039c-3d5263a4-20261226T184817Z.age"
+OLD_COPY = "b/srv/copies/b-8f266f6d-16556bb1-20261228T093649Z.age"
 
 
 def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore(lab, report)
     writer = Writer(lab, A)
     upgrade(lab, report, C, D)
-    with ThreadPoolExecutor() as pool:
-        for begun in [pool.submit(join_through, lab, report, *who) for who in ((D, B), (E, C))]:
-            begun.result()
+    join_through(lab, report, D, A)
+    join_through(lab, report, E, D)
     expect_healthy(lab, report)
-    upgrade(lab, report, B)
-    upgrade(lab, report, A, E)
+    upgrade(lab, report, A)
+    upgrade(lab, report, B, E)
     expect_healthy(lab, report)
     for name in EVERYONE:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, EVERYONE)
-    use_recovery_key(lab, report)
-
-
-def use_recovery_key(lab: Lab, report: Report) -> None:
-    replacing.bring_key(lab, C, keptstate.PREVIOUS.read("elsewhere/recovery.key").decode())
-    checked = lab.exec(C, ["keel", "mesh", "recovery-key", "--check", replacing.KEY_FILE])
-    report.note(checked.stdout.strip())
-    lab.put(C, "/root/copy.age", keptstate.PREVIOUS.read(OLD_COPY))
-    etcdcluster.query(lab, C, "del", "greeting")
-    lab.exec(C, ["keel", "mesh", "etcd", "restore", "/root/copy.age", "--key", replacing.KEY_FILE])
-    keptstate.PREVIOUS.expect_keys(lab, report, A)
+    keptstate.PREVIOUS.restore_copy(lab, report, C, OLD_COPY)
 
 
 def upgrade(lab: Lab, report: Report, *which: Name) -> None:

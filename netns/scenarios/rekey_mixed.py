@@ -19,7 +19,7 @@ EVERYONE = keptstate.MEMBERS
 
 
 def run(lab: Lab, report: Report) -> None:
-    keptstate.PREVIOUS.restore(lab, report)
+    keptstate.RELEASE_0_3.restore(lab, report)
     upgrade_leader_and_rotate(lab, report)
 
 

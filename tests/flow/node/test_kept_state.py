@@ -39,17 +39,19 @@ SAVED = {
     "d75afd2": datetime(2026, 12, 24, 2, 21, tzinfo=UTC),
     "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
     "3da32d68": datetime(2026, 12, 26, 18, 50, tzinfo=UTC),
+    "496b4358": datetime(2026, 12, 28, 9, 45, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
     "d75afd2": r"/(pinned|nonces)$",
     "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
     "3da32d68": r"/(pinned|copies/lived)$",
+    "496b4358": r"/(pinned|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of an old root, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody"}
 MEMBERS = "abc"
-SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b"}
+SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b", "496b4358": "a"}
 
 
 def warned(found):
