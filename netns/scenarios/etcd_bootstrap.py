@@ -195,11 +195,15 @@ def runs(lab: Lab, unit: str) -> bool:
 
 
 def two_tends(lab: Lab, report: Report) -> None:
-    """A second tend pass on c exits with status 5 while one is running."""
-    argv = ["flock", "/run/keel/tend.lock", "keel", "mesh", "etcd", "tend"]
-    done = lab.exec(C, argv, check=False)
-    output = done.stderr.strip()
-    report.expect(done.returncode == 5, f"c: a second tend exits with status 5: {output}")
+    """A tend on c waits for the lock, which is released only once the tend says that it waits."""
+    script = """
+        exec 9>>/run/keel/tend.lock; flock 9
+        keel mesh etcd tend >/root/tend.log 2>&1 9>&- &
+        until grep -qs 'Waiting for another' /root/tend.log; do kill -0 $!; sleep 0.2; done
+        flock --unlock 9; wait $!
+    """
+    done = lab.exec(C, ["sh", "-euc", script], check=False)
+    report.expect(done.returncode == 0, "c: a second tend waits for the first one")
 
 
 def sandboxes(lab: Lab, report: Report) -> None:

@@ -11,6 +11,9 @@ from keel.outcome import Result, StepResult
 from keel.ports import Host
 from keel.record_types import replace
 
+WAIT_SECONDS = 180.0
+"""Long enough for a pass that restarts etcd."""
+
 
 @reads("keel mesh etcd tend")
 def tend(host: Host) -> Report:
@@ -23,9 +26,12 @@ def tend(host: Host) -> Report:
     The output lists the steps that changed something, are waiting or have failed. Add -v to list
     all steps.
 
-    The exit status is 4 if a step has failed, and 5 if the maintenance is already running.
+    If the maintenance is already running, the command waits up to three minutes for its end, and
+    then runs it again. The exit status is 5 if that wait times out, and 4 if a step has failed.
     """
-    return report_pass(host, retry.run_with_repair(host, lambda: tend_flow.tend(host)))
+    seconds = 0.0 if host.units.woken_by() else WAIT_SECONDS  # A timer tries again anyway.
+    steps = retry.run_with_repair(host, lambda: tend_flow.tend(host, wait_seconds=seconds))
+    return report_pass(host, steps)
 
 
 def report_pass(host: Host, steps: Sequence[StepResult]) -> Report:

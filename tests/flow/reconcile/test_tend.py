@@ -1,6 +1,7 @@
 """A tend runs a list of steps. A step that fails does not stop the other steps."""
 
 import re
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
@@ -11,6 +12,7 @@ from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.unit_names import FAST_TIMER
 from tests.fakes.machine import FakeUnits
+from tests.flow.commands import typed
 from tests.flow.growing import three_voters
 from tests.flow.monitoring.alerting_kit import break_start
 from tests.flow.world import World
@@ -131,6 +133,18 @@ def test_two_passes_never_run_at_once(world):
         pytest.raises(LockHeld),
     ):
         world.tend("a")
+
+
+@pytest.mark.parametrize(
+    ("seconds", "by_timer", "status"), [(20, False, 0), (600, False, 5), (20, True, 5)]
+)
+def test_only_a_typed_tend_waits_for_a_running_pass(world, seconds, by_timer, status):
+    host = world.host("a")
+    host.units.unit(FAST_TIMER).active = by_timer
+    with ExitStack() as running:
+        running.enter_context(host.locks.hold(host.paths.tend_lock, what="the etcd state"))
+        world.net.clock.after(seconds, running.close)
+        assert typed(world, "a", "mesh etcd tend")[0] == status
 
 
 def test_work_that_arrives_at_the_end_of_a_pass_restarts_the_fast_timer(world):
