@@ -15,7 +15,7 @@ from keel.mesh.etcd.local import status as local_status
 from keel.mesh.monitoring import notify
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import tend
-from keel.outcome import Waiting
+from keel.outcome import Plan, Waiting
 from keel.ports import Host
 
 _NO_CHANNEL = (
@@ -50,7 +50,11 @@ def env(host: Host) -> Report:
 
 @changes(
     "keel mesh etcd restart",
-    flag("--hung", "do not check with the other voters if this member's etcd does not respond"),
+    flag(
+        "--hung",
+        "restart an etcd that does not respond, or does not finish its start, without checking with"
+        " the other voters",
+    ),
 )
 def restart(host: Host, *, hung: bool = False) -> Report:
     """Restart etcd on this member, and wait until it serves again.
@@ -63,10 +67,14 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     quorum. So the command waits 30 seconds for a response, and then makes the check unless you add
     --hung.
 
-    The exit status is 4 if etcd was restarted, but is not serving yet.
+    The exit status is 4 if etcd was restarted, but is not serving yet. While etcd is still
+    starting, the command only waits for that start, unless you add --hung.
     """
     with non_member.explaining(host, "start-"), store.between_passes(host):
-        waiting = restart_flow.restart(host, store.require(host), hung=hung)
+        node = store.require(host)
+        if restart_flow.is_starting(host) and not hung:
+            return _wait_for_start(host)
+        waiting = restart_flow.restart(host, node, hung=hung)
     if waiting is restart_flow.NOT_SERVING_YET:
         return report(
             "keel.restart/1",
@@ -79,6 +87,25 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     if waiting is not None:
         raise restart_flow.not_now(waiting)
     return report("keel.restart/1", "Restarted etcd. This member is serving again.", restarted=True)
+
+
+def _wait_for_start(host: Host) -> Report:
+    host.begin(Plan(waiting=(restart_flow.NOT_SERVING_YET,)))
+    text = "etcd was still starting, so it was not restarted."
+    waiting = restart_flow.wait_until_served(host)
+    if waiting is None:
+        return report("keel.restart/1", f"{text} This member is serving now.", restarted=False)
+    return report(
+        "keel.restart/1",
+        f"{text} This member is not serving yet.",
+        restarted=False,
+        waiting=waiting.text,
+        notes=(
+            waiting.text,
+            f"hint: run `keel mesh status`, and follow its hints. {restart_flow.IF_HUNG}",
+        ),
+        exit=Exit.INCOMPLETE,
+    )
 
 
 @changes("keel mesh etcd alert --test", flag("--test", "send a test alert to each channel instead"))

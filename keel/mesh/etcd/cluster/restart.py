@@ -16,6 +16,8 @@ Invariants:
 (S6) etcd is never stopped for a restart if the start guard's local checks would refuse the start.
 (S7) An etcd whose status requests time out, or which rejects keel, may be serving. So it needs the
      same consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
+(S8) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script that
+     repeats the command would keep a slow etcd from ever serving.
 """
 
 from collections.abc import Callable, Sequence
@@ -81,6 +83,11 @@ def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
         host.begin(preview(host, node, hung=hung))
     start_guard.refuse_next_start(host)
     return in_turn(host, node, lambda: _restart(host), what=RESTARTING, hung=hung)
+
+
+def is_starting(host: Host) -> bool:
+    """Whether etcd has been started, and has neither failed nor begun to serve (S8)."""
+    return host.units.state(ETCD_UNIT).comes_up
 
 
 def not_now(waiting: Waiting) -> Refused:
@@ -170,6 +177,10 @@ def _restart(host: Host) -> None:
 
 def _until_served(host: Host, act: Callable[[], None]) -> Waiting | None:
     act()
+    return wait_until_served(host)
+
+
+def wait_until_served(host: Host) -> Waiting | None:
     for _ in attempts(host.clock, SERVES_SECONDS + ALONE_SECONDS, pause=POLL_SECONDS):
         if _serves(host):
             host.files.remove(host.paths.restart)

@@ -135,3 +135,20 @@ def test_apply_reports_a_restart_after_which_etcd_does_not_serve(world):
     change_settings(world)
     changed = document(world, "b", "spec apply")[1]["changed"]
     assert changed[-1].startswith(f"restart {UNIT}:")
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(30, 0), (math.inf, 4)])
+def test_a_restart_only_waits_for_an_etcd_that_is_still_starting(world, seconds, status):
+    before = starts(world)
+    world.net.nodes["b"].units.unit(UNIT).comes_up = True
+    stall(world, seconds)
+    found, result = document(world, "b", RESTART)
+    assert (found, result["restarted"], starts(world)) == (status, False, before)
+
+
+def test_the_operator_can_restart_an_etcd_whose_start_hangs(world):
+    before = starts(world)
+    world.net.nodes["b"].units.unit(UNIT).comes_up = True
+    stall(world, math.inf)
+    assert document(world, "b", f"{RESTART} --hung")[0] == 0
+    assert starts(world) == before + 1
