@@ -10,6 +10,8 @@ Invariants:
 (G5) keel never prints the fingerprint that it asks for. The operator has to read it from the files.
 """
 
+import re
+
 from cryptography import x509
 
 from keel.errors import Refused
@@ -108,7 +110,7 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.Cre
             f"the newest certificate of {name} is not from root g{number}",
             f"run `{COMMAND} {name} --out DIR`, install the new files, and acknowledge them",
         )
-    if fingerprint.rpartition("=")[2].replace(":", "").lower() != certs.fingerprint(root):
+    if _digits_of(fingerprint) != certs.fingerprint(root):
         raise Refused(
             "credential-root",
             f"the given fingerprint is not that of root g{number}",
@@ -116,6 +118,11 @@ def _check_acknowledgement(host: Host, name: str, fingerprint: str) -> files.Cre
             f" `{READ_FINGERPRINT}`",
         )
     return note
+
+
+def _digits_of(fingerprint: str) -> str:
+    """Drop the label and the separators with which openssl, keytool or a browser prints it."""
+    return re.sub(r"sha\W?256|fingerprint|\W", "", fingerprint.rpartition("=")[2].lower())
 
 
 def _remaining_root(record: SigningRecord) -> x509.Certificate:

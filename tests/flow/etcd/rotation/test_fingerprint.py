@@ -5,6 +5,8 @@ import subprocess
 
 import pytest
 
+from keel.errors import Refused
+from keel.mesh.etcd.credentials import gate
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from tests.flow.arranged import given
 from tests.flow.commands import typed
@@ -34,4 +36,9 @@ def test_the_printed_openssl_command_gives_a_fingerprint_that_keel_never_prints(
     (acknowledge,) = re.findall(r"b# keel (.*)", out)
     assert typed(world, "b", acknowledge)[0] == 3
     assert typed(world, "b", acknowledge.replace("FINGERPRINT", fingerprint))[0] == 0
+    spaced = fingerprint.replace(":", " ")
+    for label in ("SHA256: ", "SHA-256 Fingerprint\t", "sha256 Fingerprint=", "\u200e"):
+        gate.acknowledge(world.host("b"), "copies", label + spaced)
+    with pytest.raises(Refused, match="not that of root"):
+        gate.acknowledge(world.host("b"), "copies", f"SHA256: {spaced[:-3]}")
     until(world, RotationPhase.SWITCHED)
