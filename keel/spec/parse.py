@@ -108,8 +108,22 @@ def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, An
             raise SpecError(path, f"{_quote(key)} is not a key. Valid keys: {', '.join(keys)}")
         if key not in keys:
             where = f"{path}.{key}" if path else key
+            if "." in key and any(f"{known}.".startswith(f"{where}.") for known in READERS):
+                raise SpecError(where, _how_to_nest(key))
             raise SpecError(where, f"unknown key. Valid keys: {', '.join(keys)}")
     return value
+
+
+def _how_to_nest(dotted: str) -> str:
+    """Explain a key that is spelled as in the manual. Its value may be secret, and is left out."""
+    *sections, name = dotted.split(".")
+    nested = f"{name}: VALUE"
+    for section in reversed(sections):
+        nested = f"{section}: {{{nested}}}"
+    return (
+        f"a dot in a setting's name stands for one level of nesting. Write `{nested}`, or indent"
+        f" `{name}:` on a line below `{sections[-1]}:`"
+    )
 
 
 def _quote(value: object) -> str:

@@ -158,3 +158,19 @@ def test_no_typing_error_and_no_truncation_ends_in_a_bug(slips, encoding, end):
 def test_a_mail_address_may_name_its_server_by_address(address):
     spec = parse_spec(f'monitor: {{channels: [{{type: mail, to: "{address}"}}]}}'.encode())
     assert spec.monitor.channels[0].to == address
+
+
+@pytest.mark.parametrize(
+    ("text", "nested"),
+    [
+        ("etcd.election_ms: 1500", "`etcd: {election_ms: VALUE}`"),
+        ("network.wireguard.port: 1", "`network: {wireguard: {port: VALUE}}`"),
+        ("network: {wireguard.port: 1}", "`wireguard: {port: VALUE}`"),
+        ("network.wireguard: {port: 1}", "`network: {wireguard: VALUE}`"),
+        ("etcd.election: 1500", "unknown key"),
+    ],
+)
+def test_a_setting_that_is_spelled_with_dots_is_shown_nested(text, nested):
+    with pytest.raises(SpecError) as raised:
+        parse_spec(text.encode())
+    assert nested in raised.value.problem
