@@ -46,9 +46,9 @@ UNUSED = {
     "d75afd2": r"/(pinned|nonces)$",
     "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
     "3da32d68": r"/(pinned|copies/lived)$",
-    "496b4358": r"/(pinned|copies/lived)$",
+    "496b4358": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
-"""Files that a healthy node does not read: those of the first join, of an old root, and a copy."""
+"""Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody"}
 MEMBERS = "abc"
 SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b", "496b4358": "a"}
@@ -134,6 +134,7 @@ def resume(world):
     for name in MEMBERS:
         world.up(name)
         apply.apply(world.host(name))
+    world.find_paths(seconds=60)  # Members that were behind NAT have no endpoint for each other.
     world.timers()
 
 
@@ -252,6 +253,7 @@ def test_the_saved_cluster_continues_after_its_certificates_have_expired(world):
     world.net.clock.leap(timedelta(days=300).total_seconds())
     resume(world)
     world.timers()
+    world.rest(*MEMBERS)  # The disks are in other machines, so etcd may wait for the clone check.
     for name in MEMBERS:
         found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
