@@ -1,14 +1,13 @@
-"""`netns/imagetest` runs the unit tests with Debian 13's Python and packages.
+"""`netns/imagetest` runs tests with Debian 13's Python and packages.
 
-It also checks the line coverage of keel/mesh, and runs zlint on every kind of certificate and CRL.
-Branch coverage doubles the time, and is left to `make coverage`.
-
-`make check-rest` runs these tests in parallel with everything else. The tests outlast the
-scenarios, so they run in two processes, which keep both cores busy until the end.
+By default it runs the unit and flow tests that `make test` leaves out, and zlint on every kind of
+certificate and CRL. With --coverage it runs the quick tests and `lives` instead, and checks the
+line coverage of keel/mesh. Branch coverage doubles the time, and is left to `make coverage`.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import sys
 import tempfile
@@ -17,22 +16,29 @@ from pathlib import Path
 from netns import image, sources
 from netns.sandbox import SandboxFailed, run_in_layers
 
-SCRIPT = """
+PREPARE = """
 cp -a /run/source /tmp/source
 cd /tmp/source
 python3 --version
-python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 pytest="python3 -m pytest -n 2 --dist worksteal"
+"""
+SLOWER_TESTS = """
+python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
+$pytest -m "not tools and (slow or fuzz or ((lives or programs) and not (long or exhaustive)))" \\
+    --durations=20 tests
+"""
+COVERAGE = """
 COVERAGE_CORE=sysmon $pytest --cov --cov-config=tests/coveragerc \\
     --cov-report=term-missing:skip-covered \\
-    -m "not tools and not slow and not fuzz and not long and not exhaustive" tests || failed=1
-$pytest -m "not tools and (slow or fuzz)" tests || failed=1
-exit "${failed:-0}"
+    -m "not tools and not slow and not fuzz and not long and not exhaustive" tests
 """
 
 
 def main() -> int:
     """Return 0 if all tests passed."""
+    parser = argparse.ArgumentParser(prog="netns/imagetest", description=__doc__)
+    parser.add_argument("--coverage", action="store_true", help="check the line coverage")
+    script = PREPARE + (COVERAGE if parser.parse_args().coverage else SLOWER_TESTS)
     if os.geteuid() != 0:
         sys.stderr.write("netns/imagetest: error: the lab requires root\n")
         return 77
@@ -41,8 +47,8 @@ def main() -> int:
         try:
             run_in_layers(
                 image.roots("test"),
-                SCRIPT,
-                what="zlint and the tests",
+                script,
+                what="the tests",
                 binds={Path(scratch): "/run/source"},
             )
         except SandboxFailed as error:

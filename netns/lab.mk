@@ -21,8 +21,12 @@ etcd-test: lab-deps venv ## test keel's settings, certificates and client with r
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: image-test
-image-test: lab-deps ## run the coverage, slow and fuzz tests with Debian 13's Python
+image-test: lab-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
 	netns/imagetest
+
+.PHONY: image-coverage
+image-coverage: lab-deps ## run `test` and `lives` with Debian 13's Python, and check the coverage
+	netns/imagetest --coverage
 
 .PHONY: lint-ansible
 lint-ansible: lab-deps ## check the Ansible collection with ansible-lint

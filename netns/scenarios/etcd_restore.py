@@ -18,7 +18,6 @@ from netns.topology import names
 NAME = "etcd_restore"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 EVERYONE = names(3)
 A, B, C = EVERYONE

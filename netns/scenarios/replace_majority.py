@@ -17,7 +17,6 @@ from netns.writer import Writer
 NAME = "replace_majority"
 LINK = "5ms,0ms,0%"
 MEMBERS = 6
-LONG = True
 
 A, B, C, D, E, F = names(6)
 DURING_THE_RESET = "Applying etcd's log"
