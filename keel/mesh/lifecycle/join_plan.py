@@ -12,7 +12,7 @@ from keel.mesh.invite.checks import NEW_INVITE, SET_CLOCK
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.invite.token import Token
-from keel.mesh.lifecycle import create
+from keel.mesh.lifecycle import create, join_mode
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node
@@ -57,13 +57,21 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
 
 
 def plan(
-    host: Host, spec: Spec, token: Token, node: Node | None, discarded: tuple[str, ...]
+    host: Host,
+    spec: Spec,
+    token: Token,
+    node: Node | None,
+    discarded: tuple[str, ...],
+    *,
+    no_etcd: bool = False,
 ) -> Plan:
     """Return the remaining steps of the join. `node` is None unless this node is in the mesh."""
     inviter = node.view.by_key(token.inviter) if node else None
     whom = inviter.display if inviter else "the inviter"
     pending = load_pending_join(host, token.mesh)
     begun = pending is not None and pending.invite == token.invite
+    answer = pending.admitted if pending and begun else None
+    turn_off = join_mode.check(host, node, answer) if no_etcd else Plan()
     bring_up = create.bring_up_step(spec)
     confirm = (True, "confirm", whom, f"confirm the join with {whom}")
     if node is not None and begun:
@@ -72,8 +80,7 @@ def plan(
         why = f"check that {whom} accepts this node as a member, and use the invite only if not"
         return Plan.of(bring_up, (True, "say-hello", whom, why))
 
-    admitted = begun and pending is not None and pending.admitted is not None
-    redeems = node is not None or not admitted
+    redeems = node is not None or answer is None
     if redeems and host.dry_run:  # in a real join, the inviter checks the time
         _refuse_by_clock(token, host.clock.now())
         host.wireguard.show(spec.network.wireguard.interface)  # refuses a foreign interface
@@ -93,6 +100,7 @@ def plan(
         (capable and redeems, "make-request", "etcd", "create a request for an etcd certificate"),
         (redeems, "first-contact", endpoints or "the inviter", f"{contact} through WireGuard"),
         (redeems, "redeem", f"invite {token.invite}", redeem),
+        turn_off,
         (True, "become-member", f"mesh {token.mesh}", become),
         bring_up,
         confirm,

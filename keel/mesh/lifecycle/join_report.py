@@ -29,6 +29,7 @@ STARTS_WITH_THIRD = "etcd starts when the mesh has three members that can run et
 WAITS_FOR_ETCD = "This node is waiting to be added to the etcd cluster."
 JOINS_SOON = "keel adds this node to the etcd cluster in the background."
 CATCHES_UP = "etcd is copying the cluster's data to this node, which then becomes a voter."
+NO_ETCD = "This node runs no etcd, and does not vote."
 _NORMAL_QUEUE = (NEXT_TEND, ONE_AT_A_TIME, NONE_RESPONDS)
 """The signer's reasons that every join can meet. They come from the signer's last pass, which may
 have run before this node could respond."""

@@ -40,7 +40,7 @@ from keel.mesh.invite import messages
 from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
-from keel.mesh.lifecycle import create, join_contact, join_plan
+from keel.mesh.lifecycle import create, join_contact, join_mode, join_plan
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
@@ -78,14 +78,24 @@ class Joined(Struct, frozen=True, kw_only=True):
 
 
 def join(
-    host: Host, spec: Spec, token: Token, etcd: EtcdSteps, *, discard: bool, attended: bool = False
+    host: Host,
+    spec: Spec,
+    token: Token,
+    etcd: EtcdSteps,
+    *,
+    discard: bool,
+    attended: bool = False,
+    no_etcd: bool = False,
 ) -> Done[Joined]:
-    """Join the mesh. If a person is watching (`attended`), wait longer for `keel mesh accept`."""
+    """Join the mesh. If a person is watching (`attended`), wait longer for `keel mesh accept`.
+
+    With `no_etcd`, `spec` must come from `join_mode.without_etcd`.
+    """
     with locked(host):
         with store.locked(host):
             before = store.load(host)
             others = join_plan.check(host, before, token, discard=discard)
-            host.begin(join_plan.plan(host, spec, token, before, others))
+            host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)
             if before is None:
@@ -105,6 +115,8 @@ def join(
             # A refused first contact leaves only the unused keys, which the next attempt takes.
             with after_change(changed=bool(others)), taking_back():
                 admitted, heard_at = _first_contact(host, spec, token, before, etcd, attended=waits)
+        if before is None:
+            spec = join_mode.follow_admission(host, spec, admitted, no_etcd=no_etcd)
         node = _save_membership(host, spec, token, admitted, heard_at)
         _bring_up(host, spec, node)
         etcd.before_confirmation(node, admitted.etcd)
