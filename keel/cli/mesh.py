@@ -11,6 +11,7 @@ from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import (
     create as create_flow,
+    join_mode,
     join_report,
     joiner,
     leave as leave_flow,
@@ -117,12 +118,18 @@ def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
         "--discard-pending",
         "cancel this node's unfinished join; with --token-file, then join with the new token",
     ),
+    flag("--no-etcd", "join as a member that runs no etcd, and does not vote"),
 )
-def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report:
+def join(
+    host: Host, *, token_file: str | None, discard_pending: bool, no_etcd: bool = False
+) -> Report:
     """Join a mesh, with a token that `keel mesh invite` printed on one of its members.
 
     The command asks for the token, unless you give --token-file. The token is never an argument,
     because every user of this host could read it there.
+
+    Use --no-etcd for a further machine at a site that has a voter, so that etcd survives the loss
+    of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml.
 
     If the inviter does not respond, the command prints a `keel mesh accept` command, with which an
     inviter behind NAT connects to this node. On a terminal the join then keeps trying for ten
@@ -138,13 +145,18 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
     if discard_pending and token_file is None:
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
+    if no_etcd:
+        spec = join_mode.without_etcd(spec)
     steps = etcd_hooks.JoinSteps(host, spec, token)
     attended = sys.stderr.isatty()
     done = retry.run_with_repair(
         host,
-        lambda: joiner.join(host, spec, token, steps, discard=discard_pending, attended=attended),
+        lambda: joiner.join(
+            host, spec, token, steps, discard=discard_pending, attended=attended, no_etcd=no_etcd
+        ),
     )
     joined = done.value
+    spec = spec_file.load(host)  # The join may have turned etcd off.
     if reconnect.awaits_replacement(joined):
         return invite.join_for_replacement(host, spec, joined, _node_fields(joined.node))
     etcd = join_report.EtcdNews()
@@ -154,6 +166,8 @@ def join(host: Host, *, token_file: str | None, discard_pending: bool) -> Report
             etcd = join_report.after_join(host, joined.etcd, outcome)
         else:
             etcd = join_report.EtcdNews(notes=outcome.notes)
+    elif no_etcd or host.overlay.installed():
+        etcd = join_report.EtcdNews(join_report.NO_ETCD)
     notes = [f"etcd: {note}" for note in etcd.notes]
     if spec.node.name not in (None, joined.node.name):
         notes.append(f"hint: set node.name in {host.paths.spec} to {joined.node.name}")

@@ -36,7 +36,16 @@ from keel.outcome import Done
 from keel.ports import Deadline, Host
 from keel.record_types import public_record, replace
 from keel.spec.model import Spec
-from keel.types import Endpoint, Fingerprint, InviteId, NodeName, Nonce, Secret, SigningKey
+from keel.types import (
+    Capability,
+    Endpoint,
+    Fingerprint,
+    InviteId,
+    NodeName,
+    Nonce,
+    Secret,
+    SigningKey,
+)
 from keel.unit_names import PASSES_UNIT
 
 NTP_SECONDS = 3600.0
@@ -257,6 +266,9 @@ def redeem_request(
             return messages.seal_answer(refusal, raw, frame.keys, pair, mesh=mesh, now=now)
         claim = state.claim
         if claim is None:
+            if state.successor and not _ran_etcd(node, state.successor.replaces):
+                # A replacement must not add a voter. The new node follows its admission.
+                request = replace(request, capability=Capability.NONE, enrolment=None)
             claim = _new_claim(node, request, now)
             files.save_invite(host, replace(state, phase=InvitePhase.CLAIMED, claim=claim))
             host.units.start(PASSES_UNIT, block=False)  # preload the worker for the confirmation
@@ -368,6 +380,12 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
             f"the inviter, {node.name}, has a pending network change",
             "run the same command again in two minutes. The invite is still open",
         )
+
+
+def _ran_etcd(node: Node, key: SigningKey) -> bool:
+    from keel.mesh.etcd.cluster import member_removal  # an idle sync must stay cheap
+
+    return member_removal.was_capable(node, key)
 
 
 def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Claim:
