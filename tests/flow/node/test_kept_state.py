@@ -252,8 +252,8 @@ def test_the_saved_certificates_are_renewed_in_time(world):
 def test_the_saved_cluster_continues_after_its_certificates_have_expired(world):
     world.net.clock.leap(timedelta(days=300).total_seconds())
     resume(world)
-    world.timers()
-    world.rest(*MEMBERS)  # The disks are in other machines, so etcd may wait for the clone check.
+    # On another machine, etcd waits five minutes for the clone check.
+    world.timers(rounds=6)
     for name in MEMBERS:
         found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
