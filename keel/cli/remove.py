@@ -1,21 +1,23 @@
 """The command `keel mesh remove`."""
 
 import sys
+from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
 from keel.cli import prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.cli.help_text import special
-from keel.errors import Exit, Refused
+from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcd.cluster import quorum_policy
-from keel.mesh.lifecycle import removal_policy, remove as remove_flow
+from keel.mesh.lifecycle import removal_policy, remove as remove_flow, stolen as stolen_flow
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.recovery import key as recovery_key
 from keel.outcome import Incomplete, Plan
 from keel.ports import Host
+from keel.remedy import documents
 
 CONSENTS = (
     flag(
@@ -45,6 +47,11 @@ CONSENTS = (
             )
         ),
     ),
+    flag(
+        "--stolen",
+        "remove NODE at once, even if that cuts members off or stops etcd; needs --key and"
+        " --confirm",
+    ),
     *CONSENTS,
     argument("--confirm", "NAME", "repeat the member's name to confirm"),
 )
@@ -54,8 +61,10 @@ def remove(
     member: str,
     vote: bool,
     lost: bool,
+    stolen: bool,
     key: Path | None,
     confirm: str | None,
+    as_json: bool,
     **consents: bool,
 ) -> Report:
     """Remove a member from the mesh and from etcd, and revoke its certificates.
@@ -66,7 +75,11 @@ def remove(
 
     The command refuses if etcd would lose its quorum, the majority that it needs to work. If NODE
     is the signer, the member that issues etcd's certificates, first run `keel mesh etcd signer move
-    NAME` on NODE. If the signer is dead or was stolen, add --confirm NODE instead.
+    NAME` on NODE. If the signer is dead, add --confirm NODE instead.
+
+    If NODE was stolen or broken into, add --stolen. The removal then takes effect at once and is
+    never undone, even if NODE is the signer, the only relay, or needed for the quorum. The command
+    names the members that it could not reach, and prints the next commands.
 
     Exit status 4 means that you must confirm the change, because it could cut off your SSH session
     or no other member responds. Run `keel network confirm` within 120 seconds, or the change is
@@ -83,9 +96,13 @@ def remove(
 
     In all other cases a command without --key only blocks NODE, and exits with status 6. A block
     disconnects this node from NODE, but NODE stays in the mesh. On a terminal, the command asks
-    first, unless you add --confirm NODE. If NODE or this node leads etcd, the leadership is first
-    transferred to a voter that both reach. `keel mesh unblock NODE` lifts a block.
+    first, unless you add --confirm NODE or --json. If NODE or this node leads etcd, the leadership
+    is first transferred to a voter that both reach. `keel mesh unblock NODE` lifts a block.
     """
+    if stolen:
+        if vote or lost:
+            raise UsageError("--stolen cannot be used with --vote or --lost")
+        return _remove_stolen(host, member, key, confirm)
     modes = removal_policy.Mode
     mode = modes.LOST if lost else modes.VOTE if vote else modes.PLAIN
     consent = quorum_policy.Override(**consents)
@@ -95,7 +112,7 @@ def remove(
         node = store.require(host)
         recovery = recovery_key.unlock(host, node, key).signing
         recovery_key.refuse_older_members(host, node, store.others(node))
-    ask = partial(_confirm_block, host) if sys.stdin.isatty() else None
+    ask = partial(_confirm_block, host) if sys.stdin.isatty() and not as_json else None
     outcome = remove_flow.remove(
         host,
         spec,
@@ -108,10 +125,45 @@ def remove(
     )
     if isinstance(outcome, Incomplete):
         return report_pending(outcome)
-    removed = outcome.value
+    text = removal_text(outcome.value, changed=bool(outcome.changed))
+    return _report(outcome.value, text, removal_notes(outcome.value))
+
+
+def _remove_stolen(host: Host, member: str, key: Path | None, confirm: str | None) -> Report:
+    spec, node = spec_file.load(host), store.require(host)
+    if key is None:
+        raise stolen_flow.without_key(node, member)
+    recovery = recovery_key.unlock(host, node, key).signing
+    done = stolen_flow.remove_stolen(host, spec, member, recovery, key_file=key, typed=confirm)
+    removed = done.value
+    text = f"{removed.name} is already removed from the mesh."
+    if done.changed:
+        text = removal_text(removed, changed=True)
+    return _report(removed, text, (*removal_notes(removed), *_theft_notes(removed)))
+
+
+def _theft_notes(removed: remove_flow.Removed) -> Iterator[str]:
+    if removed.not_told:
+        yield (
+            "warning: the thief can still reach a member that lacks the removal, and may write to"
+            " etcd there. If keel on such a member has no --stolen, upgrade keel there first"
+        )
+    if removed.next_commands:
+        lines = ["run these commands in order, unless you already follow another member's list:"]
+        for number, one in enumerate(removed.next_commands, 1):
+            where = ", if ".join((f"on {one.on}", *map(str, one.only_if)))
+            lines += [f"  {number}. {where}: {one.command}", f"     ({one.why})"]
+        yield "\n".join(lines)
+    yield (
+        "hint: check `keel mesh status` for members that you do not know, and change every secret"
+        " that was stored in etcd"
+    )
+
+
+def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Report:
     return report(
         "keel.remove/1",
-        removal_text(removed, changed=bool(outcome.changed)),
+        text,
         member=removed.name,
         address=removed.address,
         means=removed.means,
@@ -123,7 +175,8 @@ def remove(
         etcd=removed.etcd or None,
         enforced=removed.enforced.holds,
         not_yet=render.waiting_rows(removed.enforced.waiting),
-        notes=removal_notes(removed),
+        next=documents(removed.next_commands),
+        notes=notes,
         exit=exit_status(removed),
     )
 

@@ -14,6 +14,8 @@ from tests.records import replace
 VIEW = RemovalView(
     is_self=False,
     name="b",
+    exact_name="b",
+    replace_command="keel mesh replace b",
     right=Right.NONE,
     is_signer=False,
     answers=False,

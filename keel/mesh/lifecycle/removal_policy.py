@@ -20,8 +20,10 @@ from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
 from keel.mesh.node.pending_change import WINDOW_SECONDS, Means
 from keel.outcome import Plan
+from keel.remedy import Case, Remedy, run, when
 
 TELL = "tell-members"
+WITH_KEY = "with the recovery key in FILE"
 
 
 class Mode(StrEnum):
@@ -43,6 +45,8 @@ class RemovalView(Struct, frozen=True, kw_only=True):
     listed: bool  # the member is in the etcd cluster
     has_recovery_key: bool = False  # then votes do not count
     admitter: str = ""
+    exact_name: str  # cannot mean an earlier member of that name
+    replace_command: str
 
 
 def decide(view: RemovalView, mode: Mode) -> Means:
@@ -55,49 +59,79 @@ def decide(view: RemovalView, mode: Mode) -> Means:
         )
     if view.right is Right.RECOVERY_KEY:
         return Means.REMOVAL  # even the signer, whose keys the recovery key can restore
-    move_signer = (
-        f"run `keel mesh etcd signer move NAME` on {name}, where NAME is the member that becomes"
-        " the signer"
-    )
     if view.is_signer and view.answers and mode is Mode.LOST:
         raise Refused(
             "remove-holder",
             f"cannot remove {name} as lost: {name} is responding, and is the signer",
-            f"to remove {name} anyway, {move_signer}. Then remove {name}",
+            or_stolen(view, _retire_signer(view)),
         )
     if view.is_signer and mode is not Mode.LOST:
         raise Refused(
             "remove-holder",
             f"cannot remove {name}: {name} is the signer, which issues etcd's certificates",
-            f"{move_signer}. Then run this command again. If {name} is permanently lost, run"
-            f" `{replace_command(name, view.has_recovery_key)}` instead",
+            or_stolen(view, Remedy.of(_retire_signer(view), _replace_if_lost(view))),
         )
     if mode is Mode.LOST and view.answers:
-        other_way = "--key FILE " if view.has_recovery_key else "--vote "
-        option = other_way if view.right is Right.NONE else ""
+        anyway = when(Case.UNWANTED, (name,), run(_remove_command(view)))
         raise Refused(
             "lost-answers",
             f"cannot remove {name} as lost: {name} is responding",
-            f"check the name. To remove {name} anyway, run `keel mesh remove {option}{name}`",
+            Remedy.of("check the name", anyway),
         )
     if view.right is not Right.NONE and not view.is_signer:
         return Means.REMOVAL
     if mode is Mode.PLAIN:
         return Means.BLOCK
     if view.has_recovery_key:
-        command = f"keel mesh remove {name} --key FILE"
-        if view.is_signer:
-            command = replace_command(name, has_recovery_key=True)
+        with_key = when(
+            Case.UNWANTED, (name,), run(f"keel mesh remove {name} --key FILE", WITH_KEY)
+        )
         raise Refused(
             "vote-recovery-key",
             f"cannot vote on {name}: votes do not count in a mesh that has a recovery key",
-            f"run `{command}`, where FILE is the recovery key",
+            _replace_if_lost(view) if view.is_signer else with_key,
         )
     return Means.VOTE
 
 
-def replace_command(name: str, has_recovery_key: bool) -> str:
-    return f"keel mesh replace {name}{' --key FILE' if has_recovery_key else ''}"
+def _remove_command(view: RemovalView) -> str:
+    other_way = "--key FILE " if view.has_recovery_key else "--vote "
+    return f"keel mesh remove {other_way if view.right is Right.NONE else ''}{view.name}"
+
+
+def _retire_signer(view: RemovalView) -> Remedy:
+    move = run("keel mesh etcd signer move NAME", "to make NAME the signer", on=view.name)
+    return when(Case.TRUSTED, (view.name,), move, run(_remove_command(view)))
+
+
+def _replace_if_lost(view: RemovalView) -> Remedy:
+    return when(Case.LOST, (view.name,), run(view.replace_command))
+
+
+def another_relay_first(view: RemovalView, command: str) -> Remedy:
+    """Return the ways to remove a relay without which this node loses other members."""
+    add_relay = when(
+        Case.TRUSTED,
+        (view.name,),
+        "first add another relay, which is a machine with a public address",
+        run("keel mesh invite", on=view.name),
+        run("keel mesh join", on=None),
+        run(command),
+    )
+    return or_stolen(view, add_relay)
+
+
+def or_stolen(view: RemovalView, remedy: Remedy) -> Remedy:
+    """Add the way for a stolen member, which only a mesh with a recovery key has."""
+    return Remedy.of(remedy, if_stolen(view.exact_name)) if view.has_recovery_key else remedy
+
+
+def if_stolen(name: str) -> Remedy:
+    return when(Case.STOLEN, (name,), run(stolen_command(name)))
+
+
+def stolen_command(name: str) -> str:
+    return f"keel mesh remove {name} --stolen --key FILE --confirm {name}"
 
 
 def require_typed_name(name: str, typed: str | None) -> None:

@@ -9,6 +9,8 @@ keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, i
 4. Send the record to the other members.
 5. If the removal counts, remove the member from etcd and revoke its certificates.
 
+keel.mesh.lifecycle.stolen has the removal that skips the check and the confirmation.
+
 Invariants:
 (V1) A signed record cannot be taken back. So nothing is signed until the pending change is
      confirmed. The recovery key signs earlier, but its record stays in the pending change until
@@ -22,12 +24,12 @@ Invariants:
 """
 
 import contextlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
-from keel.errors import KeelError, Refused, after_change
+from keel.errors import KeelError, Refused, after_change, taking_back
 from keel.mesh.channel import broadcast, exchange, rpc
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer
 from keel.mesh.etcd.cluster import leadership, member_removal
@@ -36,18 +38,19 @@ from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
-from keel.mesh.membership import dsse, members, record_builder
+from keel.mesh.membership import commands, dsse, members, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import Admission, Genesis
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import removed, store
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
+from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
 from keel.record_types import replace
+from keel.remedy import NextCommand
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
@@ -68,6 +71,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     is_signer: bool = False  # then that right does not apply
     majority_possible: bool = True  # enough members are left to remove it by votes
     has_recovery_key: bool = False  # then votes do not count
+    next_commands: tuple[NextCommand, ...] = ()
 
 
 def remove(
@@ -116,9 +120,10 @@ def remove(
 
     def check() -> tuple[tuple[str, ...], Member | None]:
         """Return the warnings, and the voter that is to take over the leadership."""
-        notes = member_removal.check_removal(
-            host, node, member, consent, command=command, means=means
-        )
+        with _offering_stolen(view):
+            notes = member_removal.check_removal(
+                host, node, member, consent, command=command, means=means
+            )
         if means is Means.REMOVAL or view.blocked:
             return notes, None
         return notes, leadership.successor_for_block(host, spec, node, member)
@@ -136,11 +141,49 @@ def remove(
     # With that consent, the check has already removed the member from etcd.
     with after_change(changed=consent is not None and consent.one_voter):
         if not view.blocked:
-            return _drop_peer(host, spec, removing)
+            again = f"{command} --confirm {typed}" if typed else command
+            with _explaining_undo(view, reached_through(host, spec, node, member.key), again):
+                return _drop_peer(host, spec, removing)
         # The peer is already gone, so there is no network change to confirm.
         with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
         return _announce(host, spec, node, removing, records)
+
+
+def reached_through(host: Host, spec: Spec, node: Node, relay: SigningKey) -> tuple[Member, ...]:
+    """Return the members that this node reaches through that relay."""
+    device = host.wireguard.show(spec.network.wireguard.interface)
+    paths = paths_of_peers(host, node, device.peers if device else ())
+    return tuple(member for member in others(node) if paths[member.key].relay == relay)
+
+
+@contextlib.contextmanager
+def _offering_stolen(view: RemovalView) -> Iterator[None]:
+    """A refusal that protects the quorum must not leave a thief in the mesh."""
+    try:
+        yield
+    except Refused as refusal:
+        refusal.advice = removal_policy.or_stolen(view, refusal.advice)
+        raise
+
+
+@contextlib.contextmanager
+def _explaining_undo(
+    view: RemovalView, dependents: Collection[Member], command: str
+) -> Iterator[None]:
+    """Say how to continue if the removal of a relay is undone, because a retry would be too."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.rule != "window-unconfirmed" or not dependents:
+            raise
+        names = join_names(member.display for member in dependents)
+        with taking_back():
+            raise Refused(
+                refusal.rule,
+                f"{refusal.summary()}. This node reaches {names} through {view.name}",
+                removal_policy.another_relay_first(view, command),
+            ) from None
 
 
 def _transfer_leadership(host: Host, node: Node, successor: Member) -> None:
@@ -159,7 +202,7 @@ def _signer_notice(view: RemovalView) -> str:
     name = view.name
     advice = f"If the disk of {name} is readable, consider starting another machine from it instead"
     if view.has_recovery_key:
-        advice = f"After the removal, run `{removal_policy.replace_command(name, True)}`"
+        advice = f"After the removal, run `{view.replace_command}`"
     return (
         f"{name} is the signer. Until the signer is replaced, no etcd certificate can be issued,"
         f" renewed or revoked, and etcd fails when its certificates expire. {advice}"
@@ -221,6 +264,8 @@ def _observe(host: Host, node: Node, member: Member, mode: Mode, *, with_key: bo
         voted=record_builder.current_vote(node.roster, node.key, member.key) is not None,
         listed=member.address in member_removal.recorded(State(host)),
         admitter=_admitter_name(node, member.key),
+        exact_name=succession.of(node.view, member.key).exact_name,
+        replace_command=commands.replace(node.view, (member.key,)),
     )
 
 
@@ -324,19 +369,12 @@ def _admitter_name(node: Node, subject: SigningKey) -> str:
 
 def _already_removed(host: Host, node: Node, text: str) -> Removed | None:
     """Return the result for a removed member, unless `text` also names a current member."""
-    if any(text in (m.display, m.key, m.address.compressed, *m.names) for m in node.view.members):
+    key = succession.find(node.roster, node.view, text)
+    if key not in node.view.removed:
         return None
-    founding = node.roster.founding
-    bodies = (founding.genesis, *(entry.body for entry in node.roster.entries.values()))
-    for body in bodies:
-        if isinstance(body, Admission | Genesis) and body.ed25519 in node.view.removed:
-            key = body.ed25519
-            name = body.name
-            address = founding.address_of(key)
-            if text in (name, key, address.compressed):
-                gone = PeerRemoval(subject=key, name=name, address=address, means=Means.REMOVAL)
-                return _result(host, node, gone)
-    return None
+    address = node.roster.founding.address_of(key)
+    gone = PeerRemoval(subject=key, name=node.name_of(key), address=address, means=Means.REMOVAL)
+    return _result(host, node, gone)
 
 
 _DONE = {

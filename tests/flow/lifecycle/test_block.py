@@ -6,7 +6,7 @@ import pytest
 
 from tests.cli.typed import Typed
 from tests.flow.arranged import given
-from tests.flow.commands import document
+from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
 
 world = given(three_in_a_cluster)
@@ -59,23 +59,29 @@ def test_the_leadership_stays_without_a_voter_that_both_members_reach(world):
 def test_a_terminal_is_asked_and_a_no_changes_nothing(world, monkeypatch):
     world.etcd.lead("c")
     monkeypatch.setattr("sys.stdin", Typed("n\n"))
-    status, error = document(world, "b", BLOCK)
-    assert (status, error.get("rule")) == (3, "block-not-confirmed")
+    status, _, (error, remedy) = typed(world, "b", BLOCK)
+    assert status == 3
+    assert "the block of c was not confirmed" in error
     assert (leader(world), roots(world)["c"]) == ("c", "none")
-    hint = re.findall("`keel (.*?)`", error["remedy"])[-1]
-    assert document(world, "b", hint)[0] == 6
+    hint = re.findall("`keel (.*?)`", remedy)[-1]
+    assert typed(world, "b", hint)[0] == 6
+
+
+def test_json_on_a_terminal_asks_nothing(world, monkeypatch):
+    monkeypatch.setattr("sys.stdin", Typed("n\n"))
+    assert document(world, "b", BLOCK)[0] == 6
 
 
 def test_a_yes_on_a_terminal_blocks(world, monkeypatch):
     world.etcd.lead("c")
     monkeypatch.setattr("sys.stdin", Typed("y\n"))
-    assert document(world, "b", BLOCK)[0] == 6
+    assert typed(world, "b", BLOCK)[0] == 6
     assert (leader(world), roots(world)["c"]) == ("a", "blocked")
 
 
 def test_a_member_with_the_right_is_not_asked(world, monkeypatch):
     monkeypatch.setattr("sys.stdin", Typed("n\n"))
-    assert document(world, "a", BLOCK)[1]["mesh_wide"]
+    assert typed(world, "a", BLOCK)[1] == "Removed c from the mesh."
 
 
 def test_the_hint_of_the_warning_unblocks_and_grants_no_trust(world):

@@ -43,6 +43,7 @@ def test_a_removal_is_reported_in_json(world):
             "etcd": None,
             "enforced": [],
             "not_yet": [],
+            "next": [],
         },
     )
     again = typed(world, "a", "mesh remove b")

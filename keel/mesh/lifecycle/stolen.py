@@ -1,0 +1,232 @@
+"""`keel mesh remove --stolen`: locks a member out at once, whatever that costs.
+
+An ordinary removal protects the quorum and the paths between the members. The stolen machine may be
+needed for both, so this removal protects neither, and names the commands that repair them.
+
+Invariants:
+(T1) The removal is the first change, and is no pending network change. So nothing undoes it. If the
+     command is killed, the next sync drops the peer and passes the removal on.
+(T2) The stolen member cannot prevent the removal, and can delay it by LAST_CALL_SECONDS at most.
+(T3) A member that is already removed gets no second removal, because that record would make the
+     thief's admissions since the first removal count (keel.mesh.membership.resolver, S2).
+(T4) The command for the other members names the stolen member with digits of its key, because its
+     successor gets the same name. While that successor is new, the plain name is refused.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+
+from keel.errors import PkiRejected, Refused, after_change
+from keel.mesh.channel import broadcast
+from keel.mesh.etcd.backup import daily
+from keel.mesh.etcd.cluster import member_removal, quorum_policy
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.invite.invite_state import LIFE
+from keel.mesh.lifecycle import removal_policy, remove
+from keel.mesh.lifecycle.remove import Removed
+from keel.mesh.membership import commands, dsse, record_builder, succession
+from keel.mesh.membership.key_pairs import SigningPair
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.records import RECOVERY_KEY, SignerRecord, SigningRecord
+from keel.mesh.node import removed, store, units
+from keel.mesh.node.pending_change import Means
+from keel.mesh.node.store import Node
+from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.outcome import Done, Plan, Waiting
+from keel.ports import Host
+from keel.remedy import Case, NextCommand, Remedy, run, when
+from keel.spec.model import Spec
+from keel.types import SigningKey
+
+LAST_CALL_SECONDS = 3.0
+"""The time for sending the removal through a stolen relay, before its peer is dropped."""
+
+
+def without_key(node: Node, text: str) -> Refused:
+    """Return the error for --stolen without --key."""
+    if node.view.recovery_key is None:
+        return Refused(
+            "no-recovery-key",
+            "--stolen needs a recovery key, and this mesh has none",
+            Remedy.of(
+                run(f"keel mesh remove {text}"),
+                "SECURITY.md says what a thief can do in a mesh without a recovery key",
+            ),
+        )
+    return Refused(
+        "stolen-needs-key",
+        "--stolen needs the recovery key",
+        run(removal_policy.stolen_command(text), removal_policy.WITH_KEY),
+    )
+
+
+def remove_stolen(
+    host: Host, spec: Spec, text: str, recovery: SigningPair, *, key_file: Path, typed: str | None
+) -> Done[Removed]:
+    """Remove the member that `text` names. Running this again sends the removal again."""
+    node = store.require(host)
+    removed.refuse_removed(host, node)
+    subject = _find(host, node, text)
+    name, is_member = node.name_of(subject), subject not in node.view.removed
+    if is_member and not host.dry_run and typed != text:
+        removal_policy.require_typed_name(name, typed)
+    dependents = remove.reached_through(host, spec, node, subject) if is_member else ()
+    host.begin(_plan(node, subject, dependents))
+    records = _lock_out(host, spec, subject, recovery, dependents)
+    if is_member:
+        host.console.say(f"Disconnected this node from {name} permanently.")
+    with after_change():
+        node = store.require(host)
+        told = _tell(host, node, records)
+        untold = [one for one in node.view.members if one.key != node.key and one not in told]
+        result = Removed(
+            name=name,
+            address=node.roster.founding.address_of(subject),
+            means=Means.REMOVAL,
+            counts=True,
+            told=tuple(sorted(member.display for member in told)),
+            not_told=tuple(sorted(member.display for member in untold)),
+            enforced=_enforce(host, node, subject, told, is_new=is_member),
+            has_recovery_key=True,
+            next_commands=tuple(_next_commands(State(host), subject, untold, key_file)),
+        )
+    return Done(value=result, changed=(f"member/{name} removed",) if is_member else ())
+
+
+def _find(host: Host, node: Node, text: str) -> SigningKey:
+    """Return the key of the stolen member, which may be removed already."""
+    key = succession.find(node.roster, node.view, text)
+    member = node.view.by_key(key)
+    if member is None:
+        return key
+    if member.key == node.key:
+        raise Refused(
+            "remove-self",
+            f"cannot remove {member.display}: {member.display} is this node",
+            "check the name. If this machine was stolen, the thief can now read the recovery key."
+            ' See "A stolen recovery key" in SECURITY.md',
+        )
+    line = succession.of(node.view, key)
+    is_new = host.clock.now() - member.admission.time < LIFE
+    if line.predecessors and text == line.name and is_new:  # T4
+        old, new = succession.of(node.view, line.predecessors[-1]).exact_name, line.exact_name
+        raise Refused(
+            "member-ambiguous",
+            f"the old {text} ({old}) is already removed, and a new {text} ({new}) has just joined",
+            Remedy.of(removal_policy.if_stolen(old), removal_policy.if_stolen(new)),
+        )
+    return member.key
+
+
+def _plan(node: Node, subject: SigningKey, dependents: Sequence[Member]) -> Plan:
+    name, is_member = node.name_of(subject), subject not in node.view.removed
+    cut_off = join_names(member.display for member in dependents) or "other members"
+    sign = f"remove {name} from the mesh at once. The removal is never undone"
+    accept = f"disconnect {name}, even if that cuts off {cut_off} or costs etcd its quorum"
+    leave_etcd = f"remove {name} from etcd and revoke its certificates, as soon as that is possible"
+    return Plan.of(
+        (is_member, "sign-removal", name, sign),
+        (is_member, "accept-outage", name, accept),
+        (True, removal_policy.TELL, name, "send the removal to the other members"),
+        (member_removal.was_capable(node, subject), "etcd-member", name, leave_etcd),
+    )
+
+
+def _lock_out(
+    host: Host, spec: Spec, subject: SigningKey, recovery: SigningPair, dependents: Sequence[Member]
+) -> tuple[bytes, ...]:
+    """Store the removal and drop the peer (T1). Return the records to send."""
+    with store.locked_node(host) as node:
+        if subject not in node.view.removed:  # T3
+            own, now = node.identity.signing, host.clock.now()
+            signed = record_builder.new_key_removal(node.roster, own, recovery, subject, now=now)
+            node, _ = store.merge_locked(host, node, (dsse.encode(signed),))
+    if subject not in node.view.removed:
+        raise Refused(
+            "stolen-not-removed",
+            f"the removal of {node.name_of(subject)} does not count, because the recovery key has"
+            " just been replaced, or because the mesh has too many such removals",
+            "test your key with `keel mesh recovery-key --check FILE`, and see SECURITY.md",
+        )
+    records = tuple(node.roster.raws[record] for record in node.view.removed[subject])
+    try:
+        # A relay can neither read nor change this message. No answer is expected, because the
+        # receiver drops the relay's peer first.
+        broadcast.push_records(host, node, dependents, records, timeout_seconds=LAST_CALL_SECONDS)
+    finally:
+        with store.locked_node(host) as node:
+            tunnel.update_peers(host, spec, node)
+    if subject in node.suspended:  # An ordinary removal of the member is pending, and now needless.
+        commit_confirm.undo(host, spec)
+    return records
+
+
+def _tell(host: Host, node: Node, records: tuple[bytes, ...]) -> list[Member]:
+    """Return the members on which the removal now counts. keel 0.2 only stores the record."""
+    others = store.others(node)
+    reached, _ = broadcast.push_records(host, node, others, records)
+    return [one for one in others if one.display in reached and one.speaks(RECOVERY_KEY)]
+
+
+def _enforce(
+    host: Host, node: Node, subject: SigningKey, told: Sequence[Member], *, is_new: bool
+) -> member_removal.Enforced:
+    """Apply the removal to etcd. Waiting without a quorum would only delay the next commands."""
+    name, listed = node.name_of(subject), set(member_removal.recorded(State(host, node)))
+    if node.roster.founding.address_of(subject) in listed:
+        responding = listed & {node.address, *(member.address for member in told)}
+        if 2 * len(responding) <= len(listed):
+            units.kick_tend(host)
+            why = f"this node reaches only {len(responding)} of etcd's {len(listed)} members"
+            wait = Waiting(what=quorum_policy.removal_of(name), waiting_for="a quorum", why=why)
+            return member_removal.Enforced(waiting=(wait,))
+        if is_new:
+            daily.before_change(host)
+    return member_removal.finish_removal(host, node, subject, name)
+
+
+def _next_commands(
+    state: State, subject: SigningKey, untold: Sequence[Member], key_file: Path
+) -> Iterator[NextCommand]:
+    """Yield what is left to do, from the other members to the successor and a new root."""
+    node = state.node
+    line = succession.of(node.view, subject)
+    name = line.name
+    exact = f"{name}~{subject[:4]}" if line.exact_name == name else line.exact_name  # T4
+    authors = {node.roster.entries[record].signer for record in node.view.removed[subject]}
+    for other in sorted(member.display for member in untold if member.key not in authors):
+        why = f"to lock {name} out there too, unless you have already done that"
+        command = run(removal_policy.stolen_command(exact), why, on=other)
+        yield from when(Case.RUNNING, (other,), command).commands
+    signer_is_lost = signer.lost(state) is not None
+    is_listed = node.roster.founding.address_of(subject) in member_removal.recorded(state)
+    if signer_is_lost or is_listed or not line.successors:
+        yield NextCommand(
+            on=node.name,
+            command=commands.replace(node.view, (subject,), ("--key", str(key_file))),
+            why=f"to repair the mesh and add a new {name}. Follow the steps that it prints",
+        )
+    if _has_root_key(state, subject):
+        current = signer.signer_member(state)
+        on = current.display if current else node.name  # `replace` makes this node the signer.
+        yield NextCommand(
+            on=on,
+            command=f"keel mesh etcd replace-ca-now --confirm {on} --follow",
+            why=f"because the old {name} has the key of etcd's root certificate",
+        )
+
+
+def _has_root_key(state: State, subject: SigningKey) -> bool:
+    """Whether the member is the signer, or has been the signer of a root that is still trusted."""
+    roster = state.node.roster
+    trusted = {certs.fingerprint(root) for root in state.roots}
+    held = [one.generations for one in roster.bodies(SignerRecord) if one.ed25519 == subject]
+    for record in roster.bodies(SigningRecord):
+        if record.ed25519 == subject:
+            with suppress(PkiRejected):  # The thief may have signed anything.
+                held.append(signer.generations(record))
+    return subject == signer.lost(state) or any(one.root in trusted for one in chain(*held))
