@@ -18,6 +18,7 @@ class Case(StrEnum):
 
     LOST = "lost"
     STOLEN = "stolen"
+    TRUSTED = "trusted"
     RUNNING = "running"
     MOVED = "moved"
     UNLISTED = "unlisted"
@@ -30,6 +31,7 @@ class Case(StrEnum):
 _CLAUSES = {
     Case.LOST: "{names} {is} permanently lost",
     Case.STOLEN: "{names} {is} stolen",
+    Case.TRUSTED: "{names} {is} running and in your hands",
     Case.RUNNING: "{names} {is} running",
     Case.MOVED: "{names} {has} a new address",
     Case.UNLISTED: "`keel mesh status --long` on {names} does not list this node's address",

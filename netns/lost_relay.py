@@ -77,8 +77,11 @@ class Disaster:
         self.writers = [Writer(lab, name) for name in survivors]
         for writer in self.writers:
             replacing.wait_for_a_write(lab, writer)
-        lab.kill(A)
-        report.note("a is dead")
+        self.lose_relay()
+
+    def lose_relay(self) -> None:
+        self.lab.kill(A)
+        self.report.note("a is dead")
 
     def hinted_command(self, name: Name) -> str:
         """Bring the recovery key, and return the `replace` command of the status."""

@@ -133,6 +133,11 @@ class Command(Struct, frozen=True, kw_only=True):
         """Whether `run` takes `dry_run` and prints its own preview."""
         return "dry_run" in self.run.__code__.co_varnames
 
+    @property
+    def heeds_json(self) -> bool:
+        """Whether `run` takes `as_json`, because --json changes more than its output."""
+        return "as_json" in self.run.__code__.co_varnames
+
 
 def reads(
     example: str, *arguments: Argument, **fields: Any

@@ -157,7 +157,7 @@ def join(
     )
     joined = done.value
     spec = spec_file.load(host)  # The join may have turned etcd off.
-    if reconnect.awaits_replacement(joined):
+    if reconnect.awaits_replacement(host, spec, joined):
         return invite.join_for_replacement(host, spec, joined, _node_fields(joined.node))
     etcd = join_report.EtcdNews()
     if self_record.is_capable(host, spec):

@@ -94,6 +94,8 @@ def _watching_changes(host: Host) -> Iterator[Host]:
 def _execute(call: parser.Invocation, host: Host) -> Iterable[Report]:
     command = call.command
     options = dict(call.options)
+    if command.heeds_json:
+        options["as_json"] = call.json
 
     def reports(host: Host) -> Iterable[Report]:
         answer = command.run(host, **options)

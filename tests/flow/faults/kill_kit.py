@@ -32,6 +32,7 @@ from tests.flow.faults import (
     stories_rotate_key,
     stories_rotation,
     stories_signer,
+    stories_stolen,
     stories_window,
 )
 from tests.flow.faults.kill import Story, tolerate
@@ -492,5 +493,6 @@ STORIES = {
     **stories_replace.STORIES,
     **stories_reset.STORIES,
     **stories_signer.STORIES,
+    **stories_stolen.STORIES,
     **stories_window.STORIES,
 }
