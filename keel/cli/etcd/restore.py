@@ -1,7 +1,6 @@
 """The commands `keel mesh etcd restore` and `keel mesh etcd compare`."""
 
 import os
-import shlex
 import sys
 from itertools import islice
 from pathlib import Path
@@ -12,8 +11,9 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.cli.values import UNSET_VARIABLE
 from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow, snapshots
-from keel.mesh.etcd.backup.restore import LEASED, Request, Survey, count_of
-from keel.mesh.etcd.backup.restore_record import Scope
+from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Request, Survey, count_of
+from keel.mesh.etcd.backup.restore_protection import MAX_PREFIX_BYTES
+from keel.mesh.etcd.backup.restore_record import Begun, Scope, undo_command
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
@@ -22,7 +22,6 @@ from keel.ports.etcd import KeyValue
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
 CONTEXT_BYTES = 10
-MAX_PREFIX_BYTES = 4096
 
 
 @reads("keel mesh etcd compare b", argument("name", "NAME", "the member to compare with"))
@@ -107,6 +106,10 @@ def restore(
     Keys that are not in the snapshot are deleted. On a terminal, the command asks before it deletes
     keys. Keys with a lease, such as locks, are neither restored nor deleted without --leased-keys.
 
+    Keys with a protected prefix do not change, unless --prefix begins with that prefix.
+    /service/keel/ is protected, because old keys of Patroni can cost commits of PostgreSQL. To
+    protect another prefix, store it as the value of a key below /keel/protected/.
+
     To restore only a part of the data, use --prefix, --only-missing or both. All other keys keep
     their current values, so programs that write only those keys may keep running.
 
@@ -134,7 +137,7 @@ def restore(
     with non_member.explaining(host, snapshots.NOT_A_VOTER):
         if dry_run:
             return render.plan_report(restore_flow.plan(host, request))
-        return _restored(restore_flow.restore(host, request, confirm), request)
+        return _restored(host, restore_flow.restore(host, request, confirm), request)
 
 
 def _ask(host: Host, survey: Survey) -> None:
@@ -148,7 +151,7 @@ def _ask(host: Host, survey: Survey) -> None:
         )
 
 
-def _restored(result: restore_flow.Restored, request: Request) -> Report:
+def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Report:
     counts, scope = result.survey.counts, request.scope
     totals: dict[str, Any] = {kind: counts[kind] for kind in ("back", "changed", "deleted")}
     if result.survey.writes:
@@ -156,6 +159,9 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
             f"Restored the snapshot: recreated {count_of(totals['back'])},"
             f" reverted {count_of(totals['changed'])} and deleted {count_of(totals['deleted'])}."
         )
+    elif result.survey.protected:
+        leased = " and keys with a lease" if counts[LEASED] else ""
+        text = f"Nothing to do: only protected keys{leased} differ from the snapshot."
     elif counts[LEASED]:
         text = "Nothing to do: only keys with a lease differ from the snapshot."
     elif scope.only_missing:
@@ -165,19 +171,24 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
         text = "Nothing to do: no key with the prefix differs from the snapshot."
     else:
         text = "Nothing to do: the cluster already has the snapshot's data."
-    notes = []
+    notes = [f"left {keys} unchanged" for _, keys in result.survey.kept()]
+    if result.survey.changes_protected:
+        notes.append(f"restored protected keys. {OLD_STATE}")
     if counts[LEASED]:
         skipped = count_of(counts[LEASED])
         notes.append(f"skipped {skipped} with a lease. Add --leased-keys to restore such keys")
     if result.interrupted:
         notes.append(f"saved the data from after the interruption in {result.interrupted}")
-    if result.survey.writes or result.interrupted:
-        notes.append(_how_to_undo(result, request))
+    if result.undo and (result.survey.writes or result.interrupted):
+        notes.append(_how_to_undo(result.undo, request, is_readable=result.can_undo))
+    notes += (_still_unfinished(host, begun) for begun in result.unfinished)
     return report(
         "keel.restore/1",
         text,
         **totals,
         skipped=counts[LEASED],
+        protected=result.survey.protected.total(),
+        unfinished=len(result.unfinished),
         before=result.undo,
         prefix=compare_flow.printable(scope.prefix) or None,
         only_missing=scope.only_missing,
@@ -185,22 +196,25 @@ def _restored(result: restore_flow.Restored, request: Request) -> Report:
     )
 
 
-def _how_to_undo(result: restore_flow.Restored, request: Request) -> str:
-    if not result.can_undo:
-        return f"{result.undo} has the data from before the restore, but keel cannot read that file"
+def _how_to_undo(undo: Path, request: Request, *, is_readable: bool) -> str:
+    if not is_readable:
+        return f"{undo} has the data from before the restore, but keel cannot read that file"
     scope = request.scope
-    options = f" --prefix={_shell_word(scope.prefix)}" if scope.prefix else ""
-    options += " --leased-keys" if request.leased_keys else ""
-    hint = f"hint: to undo the restore, run `keel mesh etcd restore {result.undo}{options}`"
+    command = undo_command(undo, scope, leased_keys=request.leased_keys)
+    hint = f"hint: to undo the restore, run `{command}`"
     if scope.only_missing:  # programs may have kept running, and the undo is an ordinary restore
         keys = "a key with the prefix" if scope.prefix else "any key"
         hint += f". That command also reverts every later write to {keys}"
     return hint
 
 
-def _shell_word(raw: bytes) -> str:
-    """Quote any bytes for a shell, in printable characters."""
-    text = os.fsdecode(raw)
-    if text.isprintable():
-        return shlex.quote(text)
-    return "$'" + "".join(f"\\x{byte:02x}" for byte in raw) + "'"
+def _still_unfinished(host: Host, begun: Begun) -> str:
+    text = f"the interrupted restore of {begun.source} is still unfinished"
+    undo = host.paths.snapshots / begun.undo
+    if not host.files.exists(undo):
+        return text
+    command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)
+    return (
+        f"{text}. If that restore was a mistake, run `{command}`, which also reverts later writes."
+        " Then run this command again"
+    )

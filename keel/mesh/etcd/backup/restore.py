@@ -18,6 +18,7 @@ Invariants:
 (R6) Only one restore runs on a member at a time.
 (R7) With --prefix, no other key changes. With --only-missing, no existing key changes: etcd checks
      that in the transaction, because a program may create the key after the comparison.
+(R8) Keys with a protected prefix do not change (keel.mesh.etcd.backup.restore_protection).
 
 The order of the steps keeps these invariants: check, confirm, protect the source file, read the
 cluster's revision, take the snapshot, record it, write, and remove the record.
@@ -43,7 +44,14 @@ from keel.mesh.etcd.backup import (
 )
 from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_line, printable
 from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
-from keel.mesh.etcd.backup.restore_record import Scope
+from keel.mesh.etcd.backup.restore_protection import (
+    DECLARATIONS,
+    PATRONI_STEPS,
+    Declared,
+    Protection,
+    declared,
+)
+from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
 from keel.mesh.etcd.backup.restore_writes import Batch
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -60,6 +68,7 @@ LOSSES = {
 }
 """The kinds of change that lose newer data, each with the action and the text of its plan step."""
 RECREATED = {"back": ("write-back", "recreate {keys} (deleted after the snapshot)")}
+OLD_STATE = f"Their program may act on the old values. For Patroni, follow {PATRONI_STEPS}"
 
 
 class Request(Struct, frozen=True, kw_only=True):
@@ -80,6 +89,10 @@ class Survey(Struct):
     """The restore is limited by --prefix or --only-missing."""
     counts: Counter[str] = field(default_factory=Counter)
     examples: dict[str, list[str]] = {}
+    protected: Counter[bytes] = field(default_factory=Counter)
+    """For each protected prefix, the number of keys that differ. `counts` omits these keys."""
+    overrides: bool = False
+    """--prefix selects protected keys."""
 
     def add(self, kind: str, key: bytes) -> None:
         self.counts[kind] += 1
@@ -90,10 +103,24 @@ class Survey(Struct):
     def writes(self) -> int:
         return self.counts.total() - self.counts[LEASED]
 
+    @property
+    def changes_protected(self) -> bool:
+        return self.overrides and self.writes > 0
+
+    def kept(self) -> Iterator[tuple[str, str]]:
+        """Yield the protected prefixes whose keys differ, each with a phrase for those keys."""
+        ordered = sorted(self.protected.items())
+        for prefix, count in ordered[:MAX_SHOWN]:
+            name = printable(prefix)
+            yield name, f"{count_of(count)} with the protected prefix {one_line(name)}"
+        if more := sum(count for _, count in ordered[MAX_SHOWN:]):
+            yield "other prefixes", f"{count_of(more)} with other protected prefixes"
+
     def plan(self) -> Plan:
         """The plan lists the changes that lose newer data first. The plan of a partial restore also
         names the keys to recreate, because the operator is looking for certain keys."""
-        rows: list[Row] = []
+        override = f"restore protected keys, because --prefix selects them. {OLD_STATE}"
+        rows: list[Row] = [(self.changes_protected, "override", "protected keys", override)]
         named = LOSSES | RECREATED if self.is_partial else LOSSES
         for kind, (action, text) in named.items():
             for name in self.examples.get(kind, ()):
@@ -107,6 +134,7 @@ class Survey(Struct):
         if leased := self.counts[LEASED]:
             text = f"skip {count_of(leased)} with a lease (see --leased-keys)"
             rows.append((True, "skip", count_of(leased, "leased key"), text))
+        rows += ((True, "keep", prefix, f"leave {keys} unchanged") for prefix, keys in self.kept())
         return Plan.of(*rows)
 
 
@@ -119,6 +147,8 @@ class Restored(Struct, frozen=True, kw_only=True):
     """The snapshot of the partly restored data, if this run continued an interrupted restore."""
     can_undo: bool
     """False if keel cannot read `undo`."""
+    unfinished: tuple[Begun, ...]
+    """The interrupted restores that this restore has not settled."""
 
 
 def count_of(count: int, noun: str = "key") -> str:
@@ -128,13 +158,14 @@ def count_of(count: int, noun: str = "key") -> str:
 def plan(host: Host, request: Request) -> Plan:
     """Return the steps that `restore` would take. Raises Refused if `restore` would (R1)."""
     node = store.require(host)
-    with _opened(host, request) as snapshot:
-        if undo := restore_record.unfinished(host, node.mesh, request.file, request.scope):
+    with _opened(host, request) as (snapshot, declarations):
+        order = _order(host, node, request, declarations)
+        if undo := restore_record.announce(host, order):
             host.console.say(
                 f"An earlier restore of this file was interrupted. The snapshot {undo} has the"
                 " data from before that restore."
             )
-        return _check(host, node, request, snapshot).plan()
+        return _check(host, node, request, snapshot, declarations).plan()
 
 
 def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> Restored:
@@ -144,11 +175,18 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
     operator, and raises an error to cancel the restore.
     """
     node = store.require(host)
-    with _opened(host, request) as snapshot:
-        earlier = restore_record.unfinished(host, node.mesh, request.file, request.scope)
-        expected = _confirmed(partial(_check, host, node, request, snapshot), confirm)
-        if expected.is_partial and not expected.writes and not earlier:
-            return Restored(survey=expected, undo=None, interrupted=None, can_undo=False)
+    with _opened(host, request) as (snapshot, declarations):
+        earlier = restore_record.announce(host, _order(host, node, request, declarations))
+        expected = _confirmed(partial(_check, host, node, request, snapshot, declarations), confirm)
+        # A program may have declared a prefix while the operator read the question.
+        order = _order(host, node, request, declarations)
+        begun = restore_record.unfinished(host, node.mesh)
+        unfinished = tuple(one for one in begun if not order.settles(one))
+        has_work = expected.writes > 0 or unfinished != begun
+        if expected.is_partial and not has_work:
+            return Restored(
+                survey=expected, undo=None, interrupted=None, can_undo=False, unfinished=unfinished
+            )
         host.begin()
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
@@ -158,18 +196,18 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
         undo = earlier or current
-        done = Survey()
+        done = Survey(overrides=expected.overrides)
         if expected.writes:
             if not request.without_undo and (problem := _problem(host, current, undo)):
                 snapshots.protect(host, protected)
                 raise _no_undo(problem)
-            restore_record.begin(host, node.mesh, request.file, request.scope, undo)
+            restore_record.begin(host, order, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
             changes = _compare(host, request, snapshot, revision, "Restoring the keys")
-            for batch in _batches(request, changes, done):
+            for batch in _batches(order, changes, done):
                 restore_writes.write(host, snapshot, batch)
-        if earlier or expected.writes:
-            restore_record.complete(host, undo, current)
+        if has_work:
+            restore_record.complete(host, order, undo, current)
         else:
             snapshots.protect(host, protected)
     survey = done if expected.writes else expected
@@ -178,6 +216,22 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         undo=undo,
         interrupted=current if earlier else None,
         can_undo=not _problem(host, undo),
+        unfinished=unfinished,
+    )
+
+
+def _order(host: Host, node: Node, request: Request, in_snapshot: Declared) -> Order:
+    """Combine the request with the declarations. The cluster's replace the snapshot's."""
+    # This comes first, because it explains why etcd would reject the read.
+    restore_checks.refuse_alarms(snapshots.etcd_status(host))
+    etcd = host.etcd_at(LOCALHOST)
+    in_cluster = read_all(etcd, etcd.count_keys().revision, prefix=DECLARATIONS, or_newer=True)
+    return Order(
+        mesh=node.mesh,
+        source=request.file.name,
+        scope=request.scope,
+        leased_keys=request.leased_keys,
+        protection=Protection(in_snapshot | declared(in_cluster), request.scope.prefix),
     )
 
 
@@ -211,15 +265,19 @@ def _confirmed(check: Callable[[], Survey], confirm: Callable[[Survey], bool]) -
     return survey
 
 
-def _check(host: Host, node: Node, request: Request, snapshot: SnapshotContent) -> Survey:
-    restore_checks.refuse_alarms(snapshots.etcd_status(host))
+def _check(
+    host: Host, node: Node, request: Request, snapshot: SnapshotContent, declarations: Declared
+) -> Survey:
+    order = _order(host, node, request, declarations)
     for old in snapshots.require_room(host, keep=request.file):
         host.console.say(f"The disk is almost full, so the restore deletes the old snapshot {old}.")
-    survey = Survey(is_partial=request.scope != Scope())
+    survey = Survey(
+        is_partial=request.scope != Scope(), overrides=bool(order.protection.overridden)
+    )
     demand = restore_checks.Demand()
     revision = host.etcd_at(LOCALHOST).count_keys().revision
     changes = _compare(host, request, snapshot, revision, "Comparing the snapshot with the cluster")
-    for batch in _batches(request, changes, survey):
+    for batch in _batches(order, changes, survey):
         demand.add(batch)
     if survey.writes:
         restore_checks.require(host, node, demand)
@@ -238,15 +296,17 @@ def _compare(
     return (change for change in changes if change.now is None or not scope.only_missing)
 
 
-def _batches(request: Request, changes: Iterator[Change], survey: Survey) -> Iterator[Batch]:
-    wanted = _wanted(request, changes, survey)
-    return restore_writes.batches(wanted, only_missing=request.scope.only_missing)
+def _batches(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator[Batch]:
+    wanted = _wanted(order, changes, survey)
+    return restore_writes.batches(wanted, only_missing=order.scope.only_missing)
 
 
-def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:
-    """Yield the changes to write (R3). `survey` counts all changes, including the skipped ones."""
+def _wanted(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:
+    """Yield the changes to write (R3, R8). `survey` also counts the skipped changes."""
     for change in changes:
-        if change.leased and not request.leased_keys:
+        if prefix := order.protection.against(change):
+            survey.protected[prefix] += 1
+        elif change.leased and not order.leased_keys:
             survey.add(LEASED, change.key)
         else:
             survey.add(change.restored, change.key)
@@ -254,8 +314,9 @@ def _wanted(request: Request, changes: Iterator[Change], survey: Survey) -> Iter
 
 
 @contextmanager
-def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
-    """Take the restore lock (R6), and open the snapshot. It has only the keys with the prefix."""
+def _opened(host: Host, request: Request) -> Iterator[tuple[SnapshotContent, Declared]]:
+    """Take the restore lock (R6), and open the snapshot. Yields the keys with the request's prefix,
+    and the snapshot's declarations of protected prefixes."""
     file = request.file
     with ExitStack() as stack:
         lock = host.locks.hold(host.paths.restore_lock, what="restoring a snapshot")
@@ -270,12 +331,13 @@ def _opened(host: Host, request: Request) -> Iterator[SnapshotContent]:
                 "if the file is the member/snap/db of a stopped etcd, add --without-checksum."
                 " Such a file may lack the last writes",
             )
+        declarations = declared(snapshot.with_prefix(DECLARATIONS))
         if prefix := request.scope.prefix:
             snapshot.keep_only(prefix)
             if not len(snapshot):
                 name = one_line(printable(prefix))
                 host.console.say(f"The snapshot has no key that begins with '{name}'.")
-        yield snapshot
+        yield snapshot, declarations
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Records the snapshot that undoes a restore, and protects that snapshot from deletion.
+"""Records each unfinished restore, and protects the snapshot that undoes it from deletion.
 
 Invariants:
 (U1) The snapshot that undoes a restore is recorded on disk before the restore's first write.
@@ -7,22 +7,31 @@ Invariants:
      interrupted one. Another member may have completed the interrupted restore, and the cluster may
      have been in use since.
 (U3) The snapshot that undoes a restore is never deleted before a later restore has completed.
+(U4) An interrupted restore keeps its record, its file and the snapshot that undoes it, until a
+     restore completes that leaves none of its keys half restored (`Order.settles`).
 
 `begin` protects the snapshot before it writes the record, so a record never names a snapshot that
 keel may delete.
 """
 
+import os
+import re
+import shlex
+from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
 
-from msgspec import field
+from msgspec import Struct, field, structs
 
 from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.backup.restore_protection import PATRONI_STEPS, Protection
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
+
+TIME_IN_NAME = re.compile(r"\d{8}T\d{6}Z")
 
 
 class Scope(StateRecord, frozen=True, kw_only=True):
@@ -33,7 +42,9 @@ class Scope(StateRecord, frozen=True, kw_only=True):
     """Only the keys that the cluster lacks."""
 
 
-class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
+class Begun(StateRecord, frozen=True, kw_only=True):
+    """A restore that may have written some of its keys."""
+
     mesh: MeshId
     undo: str
     """The name of the snapshot that has the data from before the first write."""
@@ -41,11 +52,47 @@ class UnfinishedRestore(StateRecord, frozen=True, kw_only=True):
     """The name of the file that was being restored."""
     time: datetime
     scope: Scope = field(default_factory=Scope)
+    leased_keys: bool = False
+    protects: bool = False
+    """False in a record of keel 0.4 or earlier, which knew no protected prefixes."""
 
 
-def unfinished(host: Host, mesh: MeshId, source: Path, scope: Scope) -> Path | None:
-    """Return the snapshot that undoes an interrupted restore of `source`. Returns None if there is
-    no such restore (U2)."""
+class UnfinishedRestore(Begun, frozen=True, kw_only=True):
+    """The file's content. The newest restore is at the top level, where keel 0.4 expects it."""
+
+    earlier: tuple[Begun, ...] = ()
+
+
+class Order(Struct, frozen=True, kw_only=True):
+    """The restore that is running now, and how it relates to an interrupted restore."""
+
+    mesh: MeshId
+    source: str
+    scope: Scope
+    leased_keys: bool
+    protection: Protection
+
+    def continues(self, begun: Begun) -> bool:
+        """Whether this is the same restore again (U2)."""
+        return (self.source, self.scope) == (begun.source, begun.scope) and self.settles(begun)
+
+    def settles(self, begun: Begun) -> bool:
+        """Whether this restore completes, undoes or overwrites all work of the other (U4)."""
+        prefix = begun.scope.prefix
+        if not prefix.startswith(self.scope.prefix) or self.protection.prefix_of(prefix):
+            return False
+        if begun.leased_keys and not self.leased_keys:
+            return False
+        if self.scope.only_missing:
+            return begun.scope.only_missing and self.source == begun.source
+        # A later snapshot has the half restored data itself, and so may a file of unknown age.
+        taken = TIME_IN_NAME.search(self.source)
+        is_from_before = taken is not None and taken[0] + snapshots.DATA <= begun.undo
+        return is_from_before or self.source == begun.source
+
+
+def unfinished(host: Host, mesh: MeshId) -> tuple[Begun, ...]:
+    """Return this mesh's unfinished restores, oldest first. Refuses a damaged record."""
     path = host.paths.unfinished_restore
     try:
         record = host.load(UnfinishedRestore, path)
@@ -58,47 +105,120 @@ def unfinished(host: Host, mesh: MeshId, source: Path, scope: Scope) -> Path | N
             f" Then run `mv {path} {path}.damaged`, and retry the restore",
         ) from error
     if record is None or record.mesh != mesh:
-        return None
-    undo = host.paths.snapshots / record.undo
-    if not host.files.exists(undo):
-        host.console.say(
-            f"An earlier restore was interrupted. The snapshot {undo} had the data from before"
-            " that restore, but is missing."
-        )
-        return None
-    if (record.source, record.scope) != (source.name, scope):
-        what = "with other options" if record.source == source.name else f"of {record.source}"
-        host.console.say(
-            f"A restore {what} started at {codec.format_time(record.time)} and was"
-            f" interrupted. The snapshot {undo} has the data from before that restore."
-        )
-        return None
-    return undo
+        return ()
+    fields = structs.asdict(record)
+    return (*fields.pop("earlier"), Begun(**fields))
+
+
+def announce(host: Host, order: Order) -> Path | None:
+    """Mention the interrupted restores. If `order` continues one of them, return the snapshot that
+    undoes it (U2)."""
+    continued = None
+    for begun in unfinished(host, order.mesh):
+        undo = host.paths.snapshots / begun.undo
+        if not host.files.exists(undo):
+            host.console.say(
+                f"An earlier restore was interrupted. The snapshot {undo} had the data from before"
+                " that restore, but is missing."
+            )
+        elif order.continues(begun):
+            continued = continued or undo
+        else:
+            stays = "" if order.settles(begun) else " This command does not finish that restore."
+            host.console.say(
+                f"{_started(begun)} and was interrupted. The snapshot {undo} has the data from"
+                f" before that restore.{stays}"
+            )
+        if not begun.protects:
+            host.console.say(
+                "An older keel began the interrupted restore, and may have reverted protected keys."
+                f" If you use Patroni, follow {PATRONI_STEPS}."
+            )
+    return continued
 
 
 def describe_unfinished(host: Host, mesh: MeshId) -> str | None:
-    """Describe the restore that is running on this node, or that was interrupted."""
+    """Describe the restores that are running on this node, or that were interrupted."""
     try:
-        record = host.load(UnfinishedRestore, host.paths.unfinished_restore)
-    except StateCorrupt:
+        restores = unfinished(host, mesh)
+    except Refused:
         return "The record of that restore is damaged"
-    if record is None or record.mesh != mesh:
-        return None
-    return (
-        f"The restore of {record.source} started at {codec.format_time(record.time)}. The snapshot"
-        f" {host.paths.snapshots / record.undo} has the data from before that restore"
+    texts = (
+        f"{_started(begun)}. The snapshot {host.paths.snapshots / begun.undo} has the data from"
+        " before that restore"
+        for begun in restores
     )
+    return ". ".join(texts) or None
 
 
-def begin(host: Host, mesh: MeshId, source: Path, scope: Scope, undo: Path) -> None:
+def refuse_leaving(host: Host, mesh: MeshId) -> None:
+    """No other member has the record, so the warning would leave with this node (U4)."""
+    if restores := describe_unfinished(host, mesh):
+        raise Refused(
+            "leave-restore-unfinished",
+            f"cannot leave: a restore on this node has not finished. {restores}",
+            "repeat or undo that restore. To keep etcd's data as it is, run"
+            f" `rm {host.paths.unfinished_restore}`. Then run this command again",
+        )
+
+
+def _started(begun: Begun) -> str:
+    words = begun.source + _options(begun.scope, leased_keys=begun.leased_keys)
+    return f"The restore of {words} started at {codec.format_time(begun.time)}"
+
+
+def undo_command(undo: Path, scope: Scope, *, leased_keys: bool) -> str:
+    """The command never has --only-missing, because it must delete the recreated keys."""
+    options = _options(Scope(prefix=scope.prefix), leased_keys=leased_keys)
+    return f"keel mesh etcd restore {undo}{options}"
+
+
+def _options(scope: Scope, *, leased_keys: bool) -> str:
+    options = f" --prefix={_shell_word(scope.prefix)}" if scope.prefix else ""
+    options += " --only-missing" if scope.only_missing else ""
+    return options + (" --leased-keys" if leased_keys else "")
+
+
+def _shell_word(raw: bytes) -> str:
+    """Quote any bytes for a shell, in printable characters."""
+    text = os.fsdecode(raw)
+    if text.isprintable():
+        return shlex.quote(text)
+    return "$'" + "".join(f"\\x{byte:02x}" for byte in raw) + "'"
+
+
+def begin(host: Host, order: Order, undo: Path) -> None:
     """Record the restore. Call this before the first write (U1)."""
     snapshots.protect(host, {*snapshots.protected(host), undo.name})
-    now = host.clock.now().replace(microsecond=0)
-    record = UnfinishedRestore(mesh=mesh, undo=undo.name, source=source.name, time=now, scope=scope)
+    restores = unfinished(host, order.mesh)
+    begun = Begun(
+        mesh=order.mesh,
+        undo=undo.name,
+        source=order.source,
+        time=host.clock.now().replace(microsecond=0),
+        scope=order.scope,
+        leased_keys=order.leased_keys,
+        protects=all(one.protects for one in restores if order.continues(one)),
+    )
+    _save(host, [*(one for one in restores if not order.continues(one)), begun])
+
+
+def complete(host: Host, order: Order, *kept: Path) -> None:
+    """After the last write, remove the records that the restore has settled (U4).
+
+    Only the `kept` snapshots and those of the recorded restores stay protected (U3).
+    """
+    restores = unfinished(host, order.mesh)
+    remaining = [one for one in restores if not order.settles(one)]
+    needed = {one.undo for one in restores} | {one.source for one in remaining}
+    snapshots.protect(host, needed | {snapshot.name for snapshot in kept})
+    _save(host, remaining)
+
+
+def _save(host: Host, restores: Sequence[Begun]) -> None:
+    if not restores:
+        host.files.remove(host.paths.unfinished_restore)
+        return
+    *earlier, newest = restores
+    record = UnfinishedRestore(**structs.asdict(newest), earlier=tuple(earlier))
     host.save(host.paths.unfinished_restore, record)
-
-
-def complete(host: Host, *kept: Path) -> None:
-    """Remove the record after the last write. Only the `kept` snapshots stay protected (U3)."""
-    snapshots.protect(host, {snapshot.name for snapshot in kept})
-    host.files.remove(host.paths.unfinished_restore)

@@ -1,5 +1,7 @@
 """Helpers that test_restore.py shares with other tests."""
 
+import itertools
+
 from keel.mesh.etcd.backup import restore, snapshots
 from keel.ports.etcd import KeyValue
 from keel.types import LOCALHOST
@@ -16,6 +18,23 @@ def cluster(world):
 
 def restored(host, file, **options):
     return restore.restore(host, restore.Request(file=file, **options), lambda survey: False)
+
+
+def put(world, keys, lease=0):
+    puts = [KeyValue(key=key, value=value, lease=lease) for key, value in keys.items()]
+    etcd(world).write_keys(puts, ())
+
+
+def delete_all(world):
+    etcd(world).write_keys((), list(cluster(world).data))
+
+
+def interrupt(world, file, on="a", **options):
+    """Kill the restore after its first transaction."""
+    node, seen = world.net.nodes[on], itertools.count(1)
+    node.effects.crash_on = lambda text: text.startswith("etcd txn") and next(seen) > 1
+    assert node.dies(lambda: restored(node.host, file, **options))
+    node.new_life()
 
 
 def fill(world, count=300):

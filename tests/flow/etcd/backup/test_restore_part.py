@@ -1,7 +1,6 @@
 """`keel mesh etcd restore` with --prefix and --only-missing."""
 
 import io
-import itertools
 import re
 import subprocess
 
@@ -11,25 +10,24 @@ from keel.entrypoints.command import main
 from keel.errors import Exit
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_record import Scope
-from keel.ports.etcd import KeyValue
 from tests.flow.arranged import given
 from tests.flow.commands import document
-from tests.flow.etcd.backup.restore_kit import cluster, etcd, fill, restored, snapshot
+from tests.flow.etcd.backup.restore_kit import (
+    cluster,
+    delete_all,
+    etcd,
+    fill,
+    interrupt,
+    put,
+    restored,
+    snapshot,
+)
 from tests.flow.growing import three_in_a_cluster
 
 world = given(three_in_a_cluster)
 
 THEN = dict.fromkeys(b"app app/changed app/gone app0 other/changed other/gone".split(), b"old")
 NOW = dict.fromkeys(b"app/changed app/new other/changed other/new".split(), b"new")
-
-
-def put(world, keys, lease=0):
-    puts = [KeyValue(key=key, value=value, lease=lease) for key, value in keys.items()]
-    etcd(world).write_keys(puts, ())
-
-
-def delete_all(world):
-    etcd(world).write_keys((), list(cluster(world).data))
 
 
 def run(world, *words):
@@ -44,14 +42,6 @@ def type_hint(world, notes):
     (command,) = re.findall("`keel (.*)`", notes)
     words = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"])
     return run(world, *words.decode(errors="surrogateescape").split("\0")[:-1])[0]
-
-
-def interrupt(world, file, **options):
-    """Kill the restore after its first transaction."""
-    node, seen = world.net.nodes["a"], itertools.count(1)
-    node.effects.crash_on = lambda text: text.startswith("etcd txn") and next(seen) > 1
-    assert node.dies(lambda: restored(node.host, file, **options))
-    node.new_life()
 
 
 @pytest.fixture

@@ -1,0 +1,58 @@
+"""Decides which keys a restore leaves alone, because they describe the present.
+
+Patroni's key `sync` is the example. It has no lease, and the host that it names may promote itself.
+An old value therefore promotes a host that lacks the newest commits.
+
+A program declares such keys in etcd, so that every member and every snapshot has the declaration:
+the value of each key below DECLARATIONS is a protected prefix. An empty value protects nothing.
+
+Invariants:
+(P1) A restore changes no key with a protected prefix, unless its --prefix begins with that prefix.
+(P2) No restore changes or deletes a declaration, whatever its options are.
+(P3) A declaration that only the snapshot has counts too, and is recreated like any missing key,
+     because the cluster may be new, or may have lost all its keys.
+(P4) The playbook's prefix is always protected, because older installations have declared nothing.
+"""
+
+from collections.abc import Iterable
+
+from keel.mesh.etcd.backup.compare import Change
+from keel.ports.etcd import KeyValue
+
+DECLARATIONS = b"/keel/protected/"
+PLAYBOOK = b"/service/keel/"
+MAX_PREFIX_BYTES = 4096
+PATRONI_STEPS = '"When etcd goes back in time" in docs/postgresql.md'
+BEFORE_A_RESET = f"If you use Patroni, first follow {PATRONI_STEPS}"
+"""A reset cannot protect a prefix, because the newer values are lost."""
+
+
+Declared = dict[bytes, bytes]
+"""The prefix that each declaration names, by the declaration's key."""
+
+
+def declared(declarations: Iterable[KeyValue]) -> Declared:
+    """A prefix that is too long is cut, and so protects more keys instead of none."""
+    return {one.key: one.value[:MAX_PREFIX_BYTES] for one in declarations}
+
+
+class Protection:
+    """The protected prefixes, as they apply to a restore with the --prefix `selected`."""
+
+    def __init__(self, declarations: Declared, selected: bytes) -> None:
+        prefixes = {PLAYBOOK, *declarations.values()} - {b""}
+        self.overridden = frozenset(filter(selected.startswith, prefixes))
+        self._in_force = prefixes - self.overridden
+        # A search by length stays fast with any number of declarations.
+        self._lengths = sorted(set(map(len, self._in_force)), reverse=True)
+
+    def prefix_of(self, key: bytes) -> bytes | None:
+        """Return the longest prefix that protects the key (P1)."""
+        starts = (key[:length] for length in self._lengths)
+        return next((start for start in starts if start in self._in_force), None)
+
+    def against(self, change: Change) -> bytes | None:
+        """Return the prefix that forbids the change, or None if the restore may make it."""
+        if change.key.startswith(DECLARATIONS):
+            return None if change.now is None else DECLARATIONS  # P2, P3
+        return self.prefix_of(change.key)
