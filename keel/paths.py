@@ -68,7 +68,7 @@ class Paths:
         self.restoring = self.snapshots / "restoring"
         """Names the snapshots that an unfinished restore needs, or that undo the last restore."""
         self.unfinished_restore = self.snapshots / "unfinished-restore.json"
-        """Exists from before a restore's first write until a restore completes."""
+        """Exists from before a restore's first write until that restore is completed or undone."""
         self.salvaged_data = self.snapshots / "salvaged"
         """A copy of a member's data, from which a snapshot is created (keel.mesh.etcd.backup)."""
         self.copies = self.mesh / "copies"

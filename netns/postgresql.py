@@ -34,6 +34,13 @@ def connection() -> str:
     return " ".join(found.split())
 
 
+def script_with(text: str) -> str:
+    """Return the manual's only block of commands that has this text."""
+    blocks = re.findall(r"^```\n(.*?)^```$", MANUAL.read_text(), re.M | re.S)
+    (script,) = (block for block in blocks if text in block)
+    return str(script)
+
+
 def sql(lab: Lab, name: Name, statement: str) -> str:
     """Run a statement on the primary, from any host, and return the rows. Raises ExecFailed."""
     argv = [*AS_POSTGRES, "psql", "-v", "ON_ERROR_STOP=1", "-qAt", connection()]

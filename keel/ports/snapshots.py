@@ -50,6 +50,9 @@ class SnapshotContent(Protocol):
     def __iter__(self) -> Iterator[KeyValue]:
         """Every key, in order."""
 
+    def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
+        """The keys that begin with `prefix`, in order. No other value is read."""
+
     def keep_only(self, prefix: bytes) -> None:
         """Forget the keys that do not begin with `prefix`."""
 

@@ -64,8 +64,12 @@ class SnapshotKeys:
 
     def __iter__(self) -> Iterator[KeyValue]:
         """Yield every key, in order."""
+        return self.with_prefix(b"")
+
+    def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
+        """Yield the keys that begin with `prefix`, in order."""
         with _errors(self._name):
-            for key in sorted(self._places):
+            for key in sorted(key for key in self._places if key.startswith(prefix)):
                 yield _key_value(self._database.read(*self._places[key]))
 
     def keep_only(self, prefix: bytes) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from netns import etcdcluster, etcdoptions, postgresql, repository
 from netns.lab import Lab
 from netns.laptop import LOG, Laptop
-from netns.postgresql import PATRONICTL, Writer
+from netns.postgresql import PATRONICTL, Writer, script_with
 from netns.process import PATIENCE_SECONDS
 from netns.scenario import Report
 from netns.topology import Name, names
@@ -60,13 +60,6 @@ def run(lab: Lab, report: Report) -> None:
         report.expect(not lost, f"{writer.name}: {len(writer.acknowledged)} commits, lost {lost}")
     two_hosts_lost(lab, report, laptop)
     all_hosts_lost(lab, report, laptop)
-
-
-def script_with(text: str) -> str:
-    """Return the manual's only block of commands that has this text."""
-    blocks = re.findall(r"^```\n(.*?)^```$", postgresql.MANUAL.read_text(), re.M | re.S)
-    (script,) = (block for block in blocks if text in block)
-    return str(script)
 
 
 def refusals(lab: Lab, report: Report, laptop: Laptop) -> None:
@@ -209,7 +202,7 @@ def two_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
         erase(lab, name)
     time.sleep(1.5 * SHORT_TTL)
     report.expect("leader" not in postgresql.roles(lab, C).values(), "c is not promoted by itself")
-    lab.exec(C, ["sh", "-ec", script_with("failover")], input="y\ny\n")
+    lab.exec(C, ["sh", "-ec", script_with("failover keel")], input="y\ny\n")
     laptop.play("postgresql")
     is_back = postgresql.wait_for_primary(lab, EVERYONE) == C
     report.expect(is_back and postgresql.sql(lab, A, count) == rows, f"c leads with {rows} rows")
@@ -219,7 +212,7 @@ def all_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
     for name in (B, C):
         erase(lab, name)
     lab.exec(A, ["sh", "-ec", f"systemctl stop patroni; rm -r {DATA}"])
-    lab.exec(A, ["bash", "-ec", script_with("etcdctl del")])
+    lab.exec(A, ["bash", "-ec", script_with("etcdctl del --prefix")])
     waits = lab.journal(A, "-u", "patroni").count(NO_LEADER)
     lab.exec(A, ["systemctl", "start", "patroni"])
     lab.wait(

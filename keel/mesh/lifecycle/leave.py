@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from keel.errors import Refused, after_change
 from keel.mesh.channel import broadcast
+from keel.mesh.etcd.backup import restore_record
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate.state import State
@@ -133,6 +134,8 @@ def check_may_leave(host: Host) -> Node:
                 " the signer. In that case, run `keel mesh invite` on that member and `keel mesh"
                 " join` on this node. The join tells this node about the removal. Then leave",
             )
+        if not node.is_removed and _members_to_notify(node):
+            restore_record.refuse_leaving(host, node.mesh)
     return node
 
 

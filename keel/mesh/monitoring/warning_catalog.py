@@ -320,7 +320,8 @@ KINDS: Mapping[str, WarningKind] = {
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "restore-unfinished": _warning(
         "a restore has not finished, so etcd may have a mixture of old and new data. {detail}",
-        "unless that restore is still running, repeat it on this node with the same options. If"
+        "unless that restore is still running, repeat it on this node with the same options. If it"
+        " was a mistake, restore the snapshot from before it instead, with the same --prefix. If"
         " another member has completed the restore, or to keep the data as it is, run"
         " `rm {subject}`",
     ),

@@ -22,6 +22,7 @@ from msgspec import Struct
 from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast
+from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.signer import catch_up, export, record as signer_record
@@ -192,7 +193,7 @@ def plan(found: Survey) -> Plan:
         *_steps("sign-removal", found.dead, "remove {} from the mesh, permanently"),
         (found.signer_files is not None, "sign", "this node", take_over),
         (found.needs_new_root, "make-root", "this node", new_root),
-        (found.needs_reset, "reset", "etcd", restart),
+        (found.needs_reset, "reset", "etcd", f"{restart}. {BEFORE_A_RESET}"),
         *_steps("etcd-member", capable, "remove {} from etcd, and revoke its certificates"),
         *_token_steps(found.awaited),
     )

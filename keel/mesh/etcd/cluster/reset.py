@@ -30,6 +30,7 @@ from keel.errors import (
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
+from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca.health_probe import probe_capable
@@ -71,7 +72,8 @@ SWITCH = Plan.of(
         True,
         "set-data-aside",
         "/var/lib/keel-etcd/data",
-        "move the old data aside, and install the data of the new cluster",
+        "move the old data aside, and install the data of the new cluster. That data may lack the"
+        f" newest writes. {BEFORE_A_RESET}",
     ),
     (True, "start-etcd", ETCD_UNIT, "start etcd as the only member of the new cluster"),
 )

@@ -12,6 +12,7 @@ Invariants:
 from collections.abc import Collection, Iterable, Mapping
 
 from keel.errors import Refused
+from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.mesh.etcdstate.signer import lost_refusal, signer_member, signer_of
@@ -80,7 +81,7 @@ def refuse_logs(
             "cannot reset the cluster: no member that responds has etcd's data",
             "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
             " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
-            " FILE is the snapshot. Then run this command on the same member",
+            f" FILE is the snapshot. Then run this command on the same member. {BEFORE_A_RESET}",
         )
     if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
         return
