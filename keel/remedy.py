@@ -26,6 +26,14 @@ class Case(StrEnum):
     INTERRUPTED = "interrupted"
     EXPORT = "export"
     NO_EXPORT = "no-export"
+    WANTED = "wanted"
+    SIGNER = "signer"
+    CLOCK_RIGHT = "clock-right"
+    DATA_MISPLACED = "data-misplaced"
+    DATA_DAMAGED = "data-damaged"
+    DATA_LOST = "data-lost"
+    MOST_DATA_LOST = "most-data-lost"
+    NO_NEWER_DISK = "no-newer-disk"
 
 
 _CLAUSES = {
@@ -39,6 +47,14 @@ _CLAUSES = {
     Case.INTERRUPTED: "the replacement of {names} was interrupted",
     Case.EXPORT: "you have an export or the disk of {names}",
     Case.NO_EXPORT: "you have neither an export nor the disk of {names}",
+    Case.WANTED: "{names} {is} still needed",
+    Case.SIGNER: "the other members show {names} as the signer",
+    Case.CLOCK_RIGHT: "this node's clock was right",
+    Case.DATA_MISPLACED: "/var/lib/keel-etcd was moved or is not mounted",
+    Case.DATA_DAMAGED: "the log shows damaged data (see etcd-down in docs/trouble.md)",
+    Case.DATA_LOST: "the data of {names} is lost",
+    Case.MOST_DATA_LOST: "the data of too many voters is permanently lost",
+    Case.NO_NEWER_DISK: "there is no newer copy",
 }
 
 
@@ -92,10 +108,10 @@ class Remedy(Struct, frozen=True):
     def of(cls, *parts: Remedy | NextCommand | str) -> Remedy:
         """Join the parts in order. A string is a remark, and an empty part is left out."""
         steps: list[NextCommand | Remark] = []
-        for part in filter(None, parts):
+        for part in parts:
             if isinstance(part, Remedy):
                 steps += part.steps
-            else:
+            elif part:
                 steps.append(Remark(text=part) if isinstance(part, str) else part)
         return cls(tuple(steps))
 
@@ -107,9 +123,13 @@ class Remedy(Struct, frozen=True):
         return bool(self.steps)
 
     def __str__(self) -> str:
+        return self.text()
+
+    def text(self, between: str = " ") -> str:
         """Like every hint, the text begins in lower case and has no final period."""
         sentences = list(self._sentences())
-        return ". ".join([*sentences[:1], *(one[0].upper() + one[1:] for one in sentences[1:])])
+        later = (sentence[0].upper() + sentence[1:] for sentence in sentences[1:])
+        return f".{between}".join((*sentences[:1], *later))
 
     def _sentences(self) -> Iterator[str]:
         # "on this node" is needed only if the reader is also sent to another machine.

@@ -11,6 +11,7 @@ from keel.record_types import fields_of
 from keel.remedy import documents
 
 MAX_TEXT = 1000
+MAX_COMMANDS_IN_LINE = 2
 DRY_RUN = "Dry run: nothing was changed."
 _RESET = "\x1b[0m"
 _CLEAR_SCREEN = "\x1b[H\x1b[J"
@@ -49,7 +50,8 @@ def error_text(error: KeelError, *, color: bool = False) -> str:
     """Return the two lines of an error: what is wrong, and what to do."""
     label = _paint(Span("error:", Color.RED)) if color else "error:"
     summary = harmless(error.summary())
-    remedy = harmless(error.remedy())
+    is_long = len(error.advice.commands) > MAX_COMMANDS_IN_LINE
+    remedy = harmless(error.advice.text("\n  " if is_long else " "))
     if len(summary) > MAX_TEXT:  # a summary may quote a command line or another program's output
         summary = f"{summary[:MAX_TEXT]}..."
     return f"keel: {label} {summary}\nkeel: hint: {remedy}"

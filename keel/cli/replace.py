@@ -15,6 +15,7 @@ from keel.cli.invite import token_rows
 from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
 from keel.mesh.lifecycle import accept
+from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring import unreachable
 from keel.mesh.node import spec_file, store
@@ -25,11 +26,6 @@ from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.ports import Host
 from keel.remedy import documents
-
-_IF_STUCK = (
-    "hint: if a member has no token, run `keel mesh invite` on the new machine. If a member is"
-    " permanently lost, name it as dead too"
-)
 
 
 @changes(
@@ -209,7 +205,8 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
         yield (
             "The old signer's disk has the key of etcd's root certificate. If that disk is\n"
             "not in your hands, run `keel mesh etcd rotate-ca start --follow` on the signer\n"
-            "after the replacement."
+            "after the replacement. If the machine was stolen, run this command instead:\n"
+            f"  keel mesh etcd replace-ca-now --confirm {found.node.name} --follow"
         )
     if _maybe_running(found):
         yield _doubt(found, order)
@@ -237,8 +234,8 @@ def _doubt(found: Survey, order: Order) -> str:
     """Say why members that are named as dead may be running, and how to keep them."""
     doubted = _maybe_running(found)
     needed = {key for member in doubted for key in found.unreachable[member.key].needs}
-    dead = {found.node.name_of(key) for key in (*needed, *(one.key for one in found.targets))}
-    command = next_commands.again(order, sorted(dead - {member.display for member in doubted}))
+    dead = {*needed, *found.retry.dead} - {member.key for member in doubted}
+    command = commands.replace(found.node.view, dead, order.options)
     names = join_names(member.display for member in doubted)
     advice = f"A removal is permanent. To keep {names}, run this command instead:"
     return f"{_paragraph(*_reasons(found, doubted), advice)}\n  {command}"
@@ -252,7 +249,7 @@ def _already_replaced(found: Survey, order: Order) -> list[str]:
     """With the plain name, the operator may have meant the new machine."""
     return [
         f"the old {one.name} has already been replaced. If the new {one.name} is dead too, name it"
-        f" as {one.newcomer.exact_name}"
+        f" as {succession.of(found.node.view, one.newcomer.key).exact_name}"
         for one in found.targets
         if one.newcomer and not one.member and one.name in order.names
     ]
@@ -260,16 +257,18 @@ def _already_replaced(found: Survey, order: Order) -> list[str]:
 
 def _waiting(result: Replaced, *, waits: bool) -> Report:
     """Report a replacement that needs commands on other machines. The last command is this one."""
-    commands = result.next_commands[:-1] if waits else result.next_commands
-    lines = ["nothing was removed yet. Run these commands:"]
-    for number, one in enumerate(commands, 1):
+    steps = result.next_commands[:-1] if waits else result.next_commands
+    state = "nothing was removed yet" if result.found.dead else "the replacement is not finished"
+    lines = [f"{state}. Run these commands:"]
+    for number, one in enumerate(steps, 1):
         where = one.on or "the new machine"
         if waits and one.on == result.found.node.name:
             where += ", in another terminal"
         lines += [f"  {number}. on {where}: {one.command}", f"     ({one.why})"]
     notes = ["\n".join(lines)]
-    if any(one.on and one.command == next_commands.JOIN for one in commands):
-        notes.append(_IF_STUCK)
+    lost = result.found.lost_relay
+    if lost is not None and (lost.relay.newcomer is None or lost.successor_responds):
+        notes.append(f"hint: {next_commands.if_stuck(result.found, lost)}")
     if waits:
         notes.append("this command then finishes. If you interrupt it, run it again later")
     return _report(result, "", notes, exit=Exit.INCOMPLETE)
@@ -278,7 +277,10 @@ def _waiting(result: Replaced, *, waits: bool) -> Report:
 def _replaced(result: Replaced, order: Order, token_notes: Sequence[str]) -> Report:
     invites = {one.successor.name: one for one in result.invites if one.successor}
     notes = [f"not finished yet: {wait.text}" for wait in result.waiting]
-    notes += _already_replaced(result.found, order)
+    found = result.found
+    has_repaired = found.takes_over or found.needs_reset
+    if not has_repaired:
+        notes += _already_replaced(found, order)
     if invites:
         expires = codec.format_time(min(invite.expires for invite in invites.values()))
         notes.append(
@@ -286,8 +288,9 @@ def _replaced(result: Replaced, order: Order, token_notes: Sequence[str]) -> Rep
             " paste the token of that name"
         )
         notes += token_notes
-    found = result.found
-    joined = join_names({one.name for one in found.targets if one.member and one.newcomer})
+    joined = join_names(
+        {one.name for one in found.targets if one.newcomer and (one.member or has_repaired)}
+    )
     if invites or joined:
         notes.append(
             "a new machine does not inherit the settings for alerts and copies. Add them to its"
@@ -300,8 +303,7 @@ def _replaced(result: Replaced, order: Order, token_notes: Sequence[str]) -> Rep
     ]
     if joined:
         return _report(result, f"Replaced {joined}.", notes)
-    has_repaired = found.signer_files is not None or found.needs_reset
-    return _report(result, "No token is needed." if has_repaired else "Nothing to do.", notes)
+    return _report(result, "Nothing to do.", notes)
 
 
 def _report(result: Replaced, text: str, notes: Sequence[str], *, exit: Exit = Exit.DONE) -> Report:

@@ -24,8 +24,8 @@ def test_every_machine_is_named_if_one_is_not_this_node():
 
 
 @pytest.mark.parametrize("case", Case)
-def test_every_case_names_its_members(case):
-    assert "web-1" in str(when(case, ["web-1"], run("x")))
+def test_every_case_has_a_clause(case):
+    assert str(when(case, ["web-1"], run("x"))).startswith("if ")
 
 
 def test_an_error_has_its_commands_with_all_their_conditions():

@@ -8,7 +8,8 @@ from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import UsageError
 from keel.mesh.etcd.cluster import reset as reset_flow
 from keel.mesh.etcd.signer import catch_up
-from keel.mesh.node import commands, store
+from keel.mesh.membership import commands, succession
+from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import replace
 
@@ -51,6 +52,7 @@ def reset(
     node = store.require(host)
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))
+    gone = [succession.find(node.roster, node.view, name) for name in dead]
     cluster = reset_flow.reset(host, node, dead, catch_up.before_reset)
     keys = (
         ""
@@ -59,7 +61,7 @@ def reset(
     )
     hint = "hint: run `keel mesh etcd status` to follow the progress"
     if dead:
-        command = commands.replace(node, " ".join(dead))
+        command = commands.replace(node.view, gone)
         hint += f". To put new machines in the place of the dead members, run `{command}`"
     return report(
         "keel.reset/1",

@@ -13,12 +13,13 @@ from keel.errors import UsageError
 from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import members
+from keel.mesh.membership import commands, members
 from keel.mesh.monitoring import signer_view
-from keel.mesh.node import commands, store
+from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.ports import Host
 from keel.record_types import fields_of
+from keel.remedy import Case, run, when
 
 ACTS = ("export", "move", "replace")
 
@@ -167,12 +168,13 @@ def _move(host: Host, name: str) -> Report:
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=False)
     node = store.require(host)
-    still_member = signer_member(State(host, node)) is not None
+    member = signer_member(State(host, node))
     previous = signer_export.replace(host, node, source, None if os.path.isdir(source) else ask)
-    command = commands.replace(node, previous)
-    hint = f"if {previous} is permanently lost, run `{command}`"
     text = f"Made this node the signer instead of {previous}."
-    return _report_signer("this node", text, hint if still_member else "")
+    if member is None:
+        return _report_signer("this node", text)
+    if_lost = when(Case.LOST, [previous], run(commands.replace(node.view, [member.key])))
+    return _report_signer("this node", text, str(if_lost))
 
 
 def _report_signer(name: str, text: str, hint: str = "") -> Report:

@@ -1,16 +1,19 @@
 """Determines which member is the signer, and which root signs, as far as this node knows."""
 
+from collections.abc import Iterable
+
 from cryptography import x509
 
 from keel.errors import Refused
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
+from keel.mesh.membership import commands
+from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import Generation, SignerRecord, SigningRecord
-from keel.mesh.node import commands
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.remedy import Case, Place, Remedy, run, when
 from keel.types import SigningKey
 
 MAX_CANDIDATES = 8
@@ -49,9 +52,26 @@ def lost_refusal(state: State) -> Refused | None:
     return Refused(
         "signer-lost",
         f"{_removed_text(state.node, removed)}, so no member can issue certificates",
-        f"run `{commands.replace(state.node, state.node.name_of(removed))}` on a member of the"
-        " etcd cluster to make that member the signer. See `signer-lost` in docs/trouble.md",
+        Remedy.of(replace_signer(state.node.view, removed), "see `signer-lost` in docs/trouble.md"),
     )
+
+
+def replace_signer(view: View, removed: SigningKey) -> Remedy:
+    """Return the remedy for a signer that was removed."""
+    command = commands.replace(view, [removed])
+    return run(command, "to make that member the signer", on=Place.ETCD_MEMBER)
+
+
+def revive_or_replace(view: View, signer: Member, dead: Iterable[Member] = ()) -> Remedy:
+    """Return the remedy for a signer that does not respond. `dead` are to be replaced with it."""
+    names = {member.key: member.display for member in (signer, *dead)}
+    if_lost = when(Case.LOST, names.values(), run(commands.replace(view, names)))
+    return Remedy.of(f"bring {signer.display} online", if_lost)
+
+
+def trust_signer(name: str) -> Remedy:
+    """Return the remedy for a node that cannot verify that this member is the signer."""
+    return when(Case.SIGNER, [name], run(f"keel mesh trust add --root {name}"))
 
 
 def candidates(state: State) -> tuple[Member, ...]:

@@ -6,6 +6,8 @@ Invariants:
      when two commands run at once, the first member that both ask lets exactly one continue.
 (N3) A consent ends when its command releases it, when its node is removed or declared dead, after
      CONSENT_SECONDS, or with a reboot. It can therefore never block a mesh permanently.
+(N4) A command that is refused also releases the consents to an earlier, interrupted run. Its hint
+     may name another member, which would otherwise send the operator back.
 """
 
 from collections.abc import Iterable, Sequence
@@ -18,6 +20,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.invite import invite_state
 from keel.mesh.invite.files import load_invites
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import REPLACEMENT, check_length
 from keel.mesh.node import store
@@ -78,7 +81,8 @@ def check(host: Host, node: Node, sender: SigningKey, asked: AskReplacement) -> 
         name = node.name_of(given.to)
         raise Refused(
             "replace-busy",
-            f"`keel mesh replace` has been started on {name}",
+            f"`keel mesh replace` has been started on {name}, and blocks other members for up to"
+            f" {CONSENT_SECONDS / 60:.0f} minutes",
             f"let that command finish. If it was interrupted, run it again on {name}",
         )
     if gone := [node.name_of(key) for key in asked.dead if key in node.view.removed]:
@@ -88,12 +92,17 @@ def check(host: Host, node: Node, sender: SigningKey, asked: AskReplacement) -> 
             "run the same command again",
         )
     successors = invite_state.open_successors(load_invites(host), host.clock.now())
-    invited = [name for name in asked.names if name in successors]
-    if invited and sender != node.key:
+    invite = next((successors[name] for name in asked.names if name in successors), None)
+    if invite and invite.successor and sender != node.key:
+        dead = invite.successor.predecessors
+        needs_key = any(map(node.view.by_key, dead))
+        command = commands.replace(node.view, dead, None if needs_key else ())
         raise Refused(
             "replace-elsewhere",
-            f"`keel mesh replace` on {node.name} has already created a token for {invited[0]}",
-            f"run `keel mesh replace {invited[0]}` on {node.name} to print that token again",
+            f"`keel mesh replace` on {node.name} has already created a token for"
+            f" {invite.successor.name}",
+            f"run `{command}` on {node.name} to print that token again. If {node.name} refuses,"
+            f" run `keel mesh invite --cancel {invite.invite}` on {node.name}, and try again",
         )
 
 

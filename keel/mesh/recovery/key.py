@@ -22,7 +22,7 @@ from msgspec import Struct
 from keel.errors import BadSignature, BadValue, Internal, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import encryption, key_text
-from keel.mesh.etcdstate.signer import signer_member
+from keel.mesh.etcdstate.signer import revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import KEY_BYTES, SigningPair, WgPair, signing_pair, wg_pair
@@ -32,6 +32,7 @@ from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, seed_offer
 from keel.ports import Host
+from keel.remedy import Remedy
 from keel.types import Secret
 
 _HEADER = "# The recovery key of the keel mesh {mesh}. Keep it outside the mesh.\n"
@@ -185,8 +186,7 @@ def _refuse_without_signer(host: Host, node: Node) -> None:
         raise Refused(
             "recovery-key-no-signer",
             f"the signer {signer.display} is offline, and cannot encrypt its keys to a new key",
-            f"bring {signer.display} online. If it is permanently lost, first run `keel mesh"
-            f" replace {signer.display} --key FILE` with the current recovery key",
+            Remedy.of(revive_or_replace(node.view, signer), "FILE is the current recovery key"),
         )
 
 

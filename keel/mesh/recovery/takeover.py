@@ -24,12 +24,14 @@ from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.mesh.recovery.key import Unlocked
 from keel.ports import Host
+from keel.remedy import Remedy, run
 
 
-def check_behind(state: State, *, may_make_root: bool) -> bool:
+def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
     """Return whether a member that responds follows a newer signing record than this node (T1).
 
     That is refused, unless this node may make a new root and has no record that it could follow.
+    `again` is the operator's command.
     """
     newer = signer_record.find_newer(state)  # a dry run has not followed that record
     epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
@@ -40,7 +42,7 @@ def check_behind(state: State, *, may_make_root: bool) -> bool:
             "signer-newer",
             f"{ahead[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
-            f"run the same command on {ahead[0]}",
+            run(again, on=ahead[0]),
         )
     return bool(ahead)
 
@@ -54,7 +56,7 @@ def find_copy(state: State, keys: Unlocked) -> signer_copy.Opened | None:
     return None
 
 
-def refuse_older_members(state: State) -> None:
+def refuse_older_members(state: State, again: str) -> None:
     """Refuse a new root that a responding member would reject (T3).
 
     A member that does not know the message `recovery-seed` accepts only a trust root's new root.
@@ -62,12 +64,14 @@ def refuse_older_members(state: State) -> None:
     node = state.node
     older = [peer for peer in health_probe.capable_others(node) if not peer.speaks(RECOVERY_SEED)]
     answers = health_probe.probe(state, older)
-    if names := list_names(member for member in answers if not answers[member].trusts_you):
+    untrusting = [member for member in answers if not answers[member].trusts_you]
+    if names := list_names(untrusting):
+        trust = f"keel mesh trust add --root {node.name}"
         raise Refused(
             "signer-not-wanted",
             "no reachable member has a copy of the signer's keys, so a new root is needed. The"
             f" version of keel on {names} accepts a new root only from a trust root",
-            f"run `keel mesh trust add --root {node.name}` on {names}, then run this command again",
+            Remedy.of(*(run(trust, on=one.display) for one in untrusting), run(again, "again")),
         )
 
 

@@ -9,7 +9,6 @@ Invariants:
 
 from collections.abc import Collection, Sequence
 
-from keel.errors import Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.signer import record as signer_record
@@ -17,9 +16,9 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
-from keel.mesh.membership.members import Member, list_names, name_of
+from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SignerRecord, SigningRecord
-from keel.mesh.node import commands
+from keel.mesh.replace import other_ways
 from keel.types import SigningKey
 
 
@@ -50,17 +49,12 @@ def refuse_silent(state: State) -> None:
     signer = None if key is None or key == node.key else node.view.by_key(key)
     if signer is None or broadcast.answered(broadcast.ping(state.host, node, (signer,))):
         return
-    # The plain name may still stand for the machine that the signer has replaced.
-    command = commands.replace(node, signer.exact_name)
-    raise Refused(
-        "replace-no-signer",
-        f"these members have already been replaced, but the signer {signer.display} does not"
-        " respond",
-        f"bring {signer.display} online. If {signer.display} is permanently lost, run `{command}`",
-    )
+    raise other_ways.silent_signer(node, signer)
 
 
-def refuse_without_root(state: State, survivors: Sequence[Member], *, is_futile: bool) -> None:
+def refuse_without_root(
+    state: State, retry: other_ways.Retry, survivors: Sequence[Member], *, is_futile: bool
+) -> None:
     """The signer is dead, and this node cannot take over, because it has no root certificate.
 
     The command may continue if no survivor has a root either, because only the mesh is left then.
@@ -69,33 +63,8 @@ def refuse_without_root(state: State, survivors: Sequence[Member], *, is_futile:
     capable = [member for member in survivors if member.capable]
     answers = health_probe.probe(state, capable)
     if able := [member for member in capable if member in answers and answers[member].root]:
-        raise Refused(
-            "replace-not-in-cluster",
-            "the signer is dead, and this node has no certificate for etcd",
-            f"run the same command on {able[0].display}",
-        )
+        raise other_ways.without_certificate(retry, able[0])
     if is_futile:
-        remedy = "run `keel mesh etcd form` on a member that can run etcd, to create a new cluster"
-        if offline := list_names(set(health_probe.capable_others(state.node)) - set(answers)):
-            remedy = f"bring {offline} online, and run the same command there. Otherwise {remedy}"
-        raise Refused(
-            "replace-no-signer",
-            "the signer is dead, and no member that responds has a certificate for etcd",
-            remedy,
-        )
-
-
-def explain_namesake(refusal: Refused, state: State, names: Collection[str]) -> Refused:
-    """Reword `replace-answers` if the operator may have meant the removed signer of that name."""
-    node, key = state.node, last_signer(state)
-    if refusal.rule != "replace-answers" or key is None or key not in node.view.removed:
-        return refusal
-    name = name_of(node.roster, key)
-    if name not in names or not any(name in member.names for member in node.view.members):
-        return refusal
-    address = node.roster.founding.address_of(key).compressed
-    return Refused(
-        refusal.rule,
-        f"{refusal.summary()}. The name now belongs to a new machine, not to the removed signer",
-        f"to replace the removed signer, run `keel mesh replace {address}` with the same options",
-    )
+        responding = [one.display for one in (state.node.me, *capable) if one and one.capable]
+        offline = set(health_probe.capable_others(state.node)) - set(answers)
+        raise other_ways.without_any_certificate(retry, next(iter(responding), ""), offline)

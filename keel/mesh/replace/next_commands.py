@@ -1,13 +1,14 @@
 """The commands that the operator types after `keel mesh replace`, each with its machine. Pure."""
 
-import shlex
 from collections.abc import Iterator, Sequence
 
 from keel.mesh.invite import fallback
 from keel.mesh.invite.invite_state import InviteState
+from keel.mesh.membership import commands, succession
+from keel.mesh.replace import other_ways
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
-from keel.remedy import NextCommand
+from keel.remedy import Case, Condition, NextCommand, Remedy, run, when
 
 JOIN = "keel mesh join"
 
@@ -28,13 +29,17 @@ def while_cut_off(
         why = "while the join runs, with the public address of the new machine"
         yield NextCommand(on=node.name, command=accept, why=why)
     if successor is not None and not lost.successor_responds:
-        names = [node.name_of(key) for key in (*(one.key for one in found.targets), successor.key)]
-        why = f"only if the new {name} is permanently lost too. Otherwise start that machine"
-        yield NextCommand(on=node.name, command=again(order, names), why=why)
+        yield NextCommand(
+            on=node.name,
+            command=commands.replace(node.view, (*found.retry.dead, successor.key), order.options),
+            why=f"only if the new {name} is permanently lost too. Otherwise start that machine",
+            only_if=(Condition(Case.LOST, (successor.display,)),),
+        )
     else:
         why = f"paste the token that the join on the new {name} prints for this member"
         yield from _reconnect(lost, why)
-    yield NextCommand(on=node.name, command=again(order), why="continue the replacement")
+    again = commands.repeat_replace(order.names, order.options)
+    yield NextCommand(on=node.name, command=again, why="continue the replacement")
 
 
 def after_removal(
@@ -57,20 +62,22 @@ def _reconnect(lost: LostRelay, why: str) -> Iterator[NextCommand]:
 
 def _remove_second_successor(found: Survey) -> Iterator[NextCommand]:
     """Members that were cut off from each other may each have added a new machine."""
-    node, dead = found.node, {target.key for target in found.targets}
-    for name in dict.fromkeys(target.name for target in found.targets):
-        successors = [member for member in node.view.named(name) if member.key not in dead]
-        for extra in sorted(successors, key=lambda member: member.admission.time)[1:]:
-            yield NextCommand(
-                on=node.name_of(extra.remover or node.key),
-                command=f"keel mesh remove {extra.display}",
-                why=f"two new machines have joined as {name}. Switch the later one off first",
-            )
+    node = found.node
+    for name, key in {target.name: target.key for target in found.targets}.items():
+        namesakes = succession.of(node.view, key).namesakes
+        why = f"two new machines have joined as {name}. Switch the later one off first"
+        for extra in [member for member in namesakes if member.key not in found.retry.dead][1:]:
+            removal = other_ways.removal(node, extra, why)
+            yield from when(Case.UNWANTED, [extra.display], removal).commands
 
 
-def again(order: Order, names: Sequence[str] = ()) -> str:
-    """Return the same command, with other `names` if they are given."""
-    return shlex.join(("keel", "mesh", "replace", *(names or order.names), *order.options))
+def if_stuck(found: Survey, lost: LostRelay) -> Remedy:
+    """These are no next commands, because a program may type all of those without a person."""
+    names = [member.display for member in lost.cut_off]
+    return Remedy.of(
+        "if a member has no token, run `keel mesh invite` on the new machine",
+        when(Case.LOST, names, run(found.retry.command(lost.cut_off))),
+    )
 
 
 def _move_signer(found: Survey) -> Iterator[NextCommand]:
@@ -82,7 +89,7 @@ def _move_signer(found: Survey) -> Iterator[NextCommand]:
         # Behind a provider's 1:1 NAT, the new machine does not publish its public address.
         machines = [machine for machine in (target.newcomer, target.member) if machine]
         is_public = any(fallback.public(machine.endpoints) for machine in machines)
-        if is_public and machines[0].capable:
+        if is_public and machines[0].capable and machines[0] != me:
             yield NextCommand(
                 on=me.display,
                 command=f"keel mesh etcd signer move {target.name}",

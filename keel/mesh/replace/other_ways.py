@@ -1,62 +1,220 @@
-"""The refusals of `keel mesh replace` that send the operator another way. Each names that way."""
+"""The refusals of `keel mesh replace` that send the operator another way. Pure.
 
-from collections.abc import Sequence
+Each names that way as data (keel.remedy). The refusals that `replace` shares with a reset are in
+keel.mesh.etcd.cluster.reset_checks.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+
+from msgspec import Struct
 
 from keel.errors import Refused
+from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
-from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.etcdstate.signer import revive_or_replace
+from keel.mesh.membership import commands, record_builder, succession
+from keel.mesh.membership.members import Member, View, join_names, list_names
 from keel.mesh.node.store import Node
+from keel.record_types import replace
+from keel.remedy import Case, Place, Remedy, run, when
+from keel.types import SigningKey
 
-ADD_KEY = "run the same command with `--key FILE`, where FILE is the mesh's recovery key"
+
+class Retry(Struct, frozen=True, kw_only=True):
+    """The refused command, in a form that has the same meaning on every member.
+
+    It has no local paths. It has no --yes either, because the next plan may differ.
+    """
+
+    view: View
+    dead: tuple[SigningKey, ...]
+    has_key: bool
+    has_export: bool
+
+    def command(self, also: Iterable[Member] = ()) -> str:
+        key = commands.KEY_OPTION if self.has_key else ()
+        source = ("--from", "PATH") if self.has_export else ()
+        dead = (*self.dead, *(member.key for member in also))
+        return commands.replace(self.view, dead, (*key, *source))
 
 
-def for_reset(refusal: Refused, names: Sequence[str], offline: Sequence[Member]) -> Refused:
-    """A refusal of the reset, with a hint that names `replace` instead of `reset`."""
-    if refusal.rule != "reset-silent" or not offline:  # The silent member may be blocked.
-        return refusal
-    # If an offline member's name is already on the command line, it meant the previous machine.
-    added = {
-        member.name: member.exact_name if member.name in names else member.display
-        for member in offline
-    }
-    everyone = " ".join(sorted([*(name for name in names if name not in added), *added.values()]))
+# --- the command names the wrong machine
+
+
+def names_this_node(node: Node, retry: Retry) -> Refused:
+    """On a new machine, the operator has probably meant the earlier machine of that name."""
+    meant = (*retry.dead, *succession.of(node.view, node.key).predecessors[-1:])
+    others = tuple(dict.fromkeys(key for key in meant if key != node.key))
     return Refused(
-        refusal.rule,
-        f"etcd has no quorum, and {list_names(offline)} did not respond either",
-        f"bring {list_names(offline)} online. If that is impossible, run"
-        f" `keel mesh replace {everyone}` with the same options",
+        "replace-self",
+        f"this node is {node.name}, and cannot replace itself",
+        Remedy.of(
+            _if_lost(node, replace(retry, dead=others)) if others else "name only dead members",
+            when(Case.UNWANTED, [node.name], run("keel mesh leave", "to retire this machine")),
+        ),
     )
 
 
-def without_signer_files(node: Node, signer: str, *, needs_reset: bool) -> Refused:
-    problem = f"{signer} is the signer, and this node has no copy of its keys"
-    with_export = "if you have an export or the signer's disk, add `--from PATH`"
-    if node.view.recovery_key is not None:
-        return Refused("replace-no-signer", problem, ADD_KEY)
-    if not needs_reset:
-        return Refused(
-            "replace-no-signer",
-            problem,
-            f"{with_export}. Otherwise `keel mesh etcd signer replace` creates a new root"
-            " certificate, and prints the commands for each member. Then run this command again",
+def names_several(refusal: Refused, node: Node, retry: Retry, names: Collection[str]) -> Refused:
+    """Offer each machine that has an ambiguous name, except this node."""
+    ways = [
+        _if_lost(node, replace(retry, dead=(member.key,)))
+        for member in node.view.members
+        if member.name in names and member.key != node.key and not node.view.has_own_name(member)
+    ]
+    return Refused(refusal.rule, refusal.summary(), Remedy.of(*ways) or refusal.advice)
+
+
+def names_living(refusal: Refused, node: Node, retry: Retry, signer: SigningKey | None) -> Refused:
+    """Reword `replace-answers` if another machine has, or had, the name of a named member."""
+    for member in filter(None, map(node.view.by_key, retry.dead)):
+        place = succession.of(node.view, member.key)
+        if new := next((one for one in place.successors if one.key not in retry.dead), None):
+            old = member.display
+            return Refused(
+                refusal.rule,
+                f"{refusal.summary()}. The new machine has already joined as {new.display}",
+                Remedy.of(
+                    when(
+                        Case.UNWANTED,
+                        [new.display],
+                        "switch the new machine off",
+                        removal(node, new),
+                    ),
+                    when(Case.UNWANTED, [old], "switch the old machine off", run(retry.command())),
+                ),
+            )
+        if signer and signer in place.predecessors and signer in node.view.removed:
+            meant = tuple(signer if key == member.key else key for key in retry.dead)
+            return Refused(
+                refusal.rule,
+                f"{refusal.summary()}. The name now belongs to a new machine, not to the removed"
+                " signer",
+                _if_lost(node, replace(retry, dead=meant), "to replace the removed signer"),
+            )
+    return refusal
+
+
+def removal(node: Node, member: Member, why: str = "") -> Remedy:
+    """Remove a new machine. Its inviter needs no recovery key, and no member removes itself."""
+    view = node.view
+    if member.remover and (inviter := view.by_key(member.remover)):
+        return run(commands.remove(view, member.key, ()), why, on=inviter.display)
+    if view.recovery_key is None:
+        return run(commands.remove(view, member.key, ("--vote",)), why, on=Place.MAJORITY)
+    place = Place.ANOTHER if member.key == node.key else node.name
+    return run(commands.remove(view, member.key), why, on=place)
+
+
+def _if_lost(node: Node, retry: Retry, why: str = "") -> Remedy:
+    return when(Case.LOST, map(node.name_of, retry.dead), run(retry.command(), why))
+
+
+# --- more members are silent than the command names
+
+
+def without_quorum(retry: Retry, offline: Sequence[Member]) -> Refused:
+    return Refused(
+        "reset-silent",
+        f"etcd has no quorum, and {list_names(offline)} did not respond either",
+        _revive_or_name(retry, offline),
+    )
+
+
+def too_few(retry: Retry, offline: Sequence[Member]) -> Refused:
+    return Refused(
+        "replace-too-few",
+        "a new signer needs to hear from more than half of the other members that can run etcd",
+        _revive_or_name(retry, offline),
+    )
+
+
+def _revive_or_name(retry: Retry, offline: Sequence[Member]) -> Remedy:
+    names = [member.display for member in offline]
+    return Remedy.of(
+        f"bring {join_names(names)} online", when(Case.LOST, names, run(retry.command(offline)))
+    )
+
+
+def silent_signer(node: Node, signer: Member) -> Refused:
+    return Refused(
+        "replace-no-signer",
+        f"these members have already been replaced, but the signer {signer.display} does not"
+        " respond",
+        revive_or_replace(node.view, signer),
+    )
+
+
+# --- this node cannot repair etcd or the signer
+
+
+def without_data(retry: Retry, voter: Member) -> Refused:
+    return Refused(
+        "replace-not-in-cluster",
+        "etcd has no leader, and this node has none of its data",
+        run(retry.command(), on=voter.display),
+    )
+
+
+def without_certificate(retry: Retry, able: Member) -> Refused:
+    return Refused(
+        "replace-not-in-cluster",
+        "the signer is dead, and this node has no certificate for etcd",
+        run(retry.command(), on=able.display),
+    )
+
+
+def without_any_certificate(retry: Retry, capable: str, offline: Iterable[Member]) -> Refused:
+    """`capable` is a member that responds and can run etcd, or is empty."""
+    form = run("keel mesh etcd form", "to create a new cluster", on=capable or None)
+    remedy = Remedy.of("" if capable else "add a machine that can run etcd", form)
+    if names := sorted(member.display for member in offline):
+        remedy = Remedy.of(
+            f"bring {join_names(names)} online",
+            *(when(Case.RUNNING, [name], run(retry.command(), on=name)) for name in names),
+            when(Case.LOST, names, remedy),
         )
     return Refused(
         "replace-no-signer",
-        f"{problem}. etcd has also lost its quorum",
-        f"{with_export}. Otherwise move the data into a new mesh, by these commands on this node:\n"
-        "  `keel mesh etcd reset --only-snapshot` (prints the file SNAPSHOT)\n"
-        f"  `keel mesh leave {WITHOUT_QUORUM} --confirm {node.name}`\n"
-        "  `keel mesh create --recovery-key FILE`\n"
-        "  `keel mesh invite` (for each of two more machines)\n"
-        "  `keel mesh etcd restore SNAPSHOT`",
+        "the signer is dead, and no member that responds has a certificate for etcd",
+        remedy,
     )
+
+
+def without_signer_files(node: Node, retry: Retry, signer: str, *, needs_reset: bool) -> Refused:
+    problem = f"{signer} is the signer, and this node has no copy of its keys"
+    if node.view.recovery_key is not None:
+        return Refused("replace-no-signer", problem, _with_key(retry))
+    with_export = when(Case.EXPORT, [signer], run(replace(retry, has_export=True).command()))
+    if not needs_reset:
+        new_root = run("keel mesh etcd signer replace", "for the steps to a new root certificate")
+        without = when(Case.NO_EXPORT, [signer], new_root, run(retry.command(), "again"))
+        return Refused("replace-no-signer", problem, Remedy.of(with_export, without))
+    new_mesh = Remedy.of(
+        run("keel mesh etcd reset --only-snapshot", "to save the data in the file SNAPSHOT"),
+        run(f"keel mesh leave {WITHOUT_QUORUM} --confirm {node.name}"),
+        run("keel mesh create --recovery-key FILE", "to start a new mesh"),
+        run("keel mesh invite", "for each of two more machines"),
+        run("keel mesh etcd restore SNAPSHOT"),
+    )
+    return Refused(
+        "replace-no-signer",
+        f"{problem}. etcd has also lost its quorum",
+        Remedy.of(with_export, when(Case.NO_EXPORT, [signer], new_mesh)),
+    )
+
+
+def _with_key(retry: Retry) -> Remedy:
+    return run(replace(retry, has_key=True).command(), "with the mesh's recovery key as FILE")
+
+
+# --- this node may not remove a member
 
 
 def without_right(
     node: Node,
+    retry: Retry,
     foreign: Sequence[Member],
-    dead: Sequence[Member],
     survivors: Sequence[Member],
     *,
     needs_reset: bool,
@@ -65,42 +223,35 @@ def without_right(
     """`foreign` are the dead members that this node may not remove."""
     problem = f"this node has no right to remove {list_names(foreign)} from the mesh"
     if node.view.recovery_key is not None:
-        return Refused("replace-no-right", problem, ADD_KEY)
+        return Refused("replace-no-right", problem, _with_key(retry))
+    dead = list(filter(None, map(node.view.by_key, retry.dead)))
     for survivor in survivors:
         if all(member.remover == survivor.key for member in dead) and not needs_reset:
-            remedy = f"run the same command on {survivor.display}, the inviter"
+            remedy = run(retry.command(), "(the inviter)", on=survivor.display)
             return Refused("replace-no-right", problem, remedy)
+    again = run(retry.command(), "again")
     voters = sorted([node.name, *(member.display for member in survivors)])
     if 2 * len(voters) > record_builder.electorate_size(node.roster, foreign[0].key):
-        option = f" {WITHOUT_QUORUM}" if needs_reset else ""
-        lines = [
-            f"  on {voter}: `keel mesh remove --lost {name}{option} --confirm {name}`"
-            for name in sorted(member.display for member in foreign)
+        options = ("--lost", *WITHOUT_QUORUM.split()) if needs_reset else ("--lost",)
+        votes = [
+            run(commands.remove(node.view, member.key, options, confirm=True), "to vote", on=voter)
+            for member in sorted(foreign, key=lambda member: member.display)
             for voter in voters
         ]
-        remedy = "\n".join(("vote on each member, then run this command again:", *lines))
-        return Refused("replace-no-right", problem, remedy)
+        names = [member.display for member in dead]
+        return Refused("replace-no-right", problem, when(Case.LOST, names, *votes, again))
     senior = record_builder.senior_member(node.roster)
     if senior in (node.key, *(member.key for member in survivors)):
-        remedy = (
-            f"run `keel mesh recovery-key FILE` on {node.name_of(senior)}. Then run this command"
-            " again with `--key FILE`"
-        )
+        create_key = run("keel mesh recovery-key FILE", on=node.name_of(senior))
+        remedy = Remedy.of(create_key, _with_key(retry))
     else:
-        remedy = _gain_majority(dead, needs_reset=needs_reset, needs_signer=needs_signer)
+        take_over = run("keel mesh etcd signer replace --from PATH", "to make this node the signer")
+        grow = "to add machines under new names, until the living members are a majority"
+        remedy = Remedy.of(
+            take_over if needs_signer else "",
+            run(reset_checks.command(dead), "to restart etcd") if needs_reset else "",
+            run("keel mesh invite", grow),
+            again,
+        )
     problem += ", and the surviving members are too few for a vote"
     return Refused("replace-no-right", problem, remedy)
-
-
-def _gain_majority(dead: Sequence[Member], *, needs_reset: bool, needs_signer: bool) -> str:
-    steps = []
-    if needs_signer:
-        steps.append("make this node the signer with `keel mesh etcd signer replace --from PATH`")
-    if needs_reset:
-        options = " ".join(sorted(f"--dead {member.display}" for member in dead))
-        steps.append(f"restart etcd with `keel mesh etcd reset {options}`")
-    steps.append(
-        "add machines under new names with `keel mesh invite`, until the living members are a"
-        " majority"
-    )
-    return ". Then ".join((*steps, "run this command again"))

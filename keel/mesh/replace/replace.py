@@ -32,6 +32,7 @@ from keel.mesh.invite.invite_state import InviteState, Successor
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.records import REPLACEMENT
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync
@@ -78,17 +79,27 @@ def replace(
     If the result has `found.must_wait`, nothing was removed yet (R5). Continue with `wait`.
     """
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
-        found = replace_survey.begin(host, order.names)
+        found = replace_survey.begin(host, order)
         if found.is_finished:
+            _release_earlier_run(host, found.node)
             return Replaced(found=found, next_commands=_commands_after_removal(host, found, ()))
         host.console.waiting("Synchronizing with the other members")
         _synchronize(host, spec, found.node)
-        found = replace_survey.begin(host, order.names)  # The roster may have changed.
+        found = replace_survey.begin(host, order)  # The roster may have changed.
         found = replace_survey.with_keys(host, order, found, earlier)
-        found = _agree(host, spec, order, _once(confirm), found)
-        result = _carry_out(host, spec, order, found)
+        try:
+            found = _agree(host, spec, order, _once(confirm), found)
+            result = _carry_out(host, spec, order, found)
+        except Refused:
+            _release_earlier_run(host, found.node)
+            raise
         consent.release(host, found.node, found.consenting)
     return result
+
+
+def _release_earlier_run(host: Host, node: Node) -> None:
+    """Any member may have consented to an interrupted run (keel.mesh.recovery.consent, N4)."""
+    consent.release(host, node, [one for one in store.others(node) if one.speaks(REPLACEMENT)])
 
 
 def _synchronize(host: Host, spec: Spec, node: Node) -> None:

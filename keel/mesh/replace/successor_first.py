@@ -18,7 +18,8 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member, join_names, name_of, short_list
+from keel.mesh.membership import succession
+from keel.mesh.membership.members import Member, join_names, short_list
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import last_paths, reach_exchange
@@ -67,14 +68,16 @@ def find(
         else:
             cut_off = [one for one in silent if _needed(node, lost.get(one.key), target)]
         if cut_off:
-            responds = target.newcomer in survivors
+            responds = target.newcomer in (*survivors, node.me)
             return LostRelay(relay=target, cut_off=tuple(cut_off), successor_responds=responds)
     return None
 
 
 def _needed(node: Node, path: LastPath | None, target: Target) -> bool:
     """Names are compared, because the path may have led through a successor that has died too."""
-    return path is not None and any(name_of(node.roster, key) == target.name for key in path.needs)
+    return path is not None and any(
+        succession.of(node.view, key).name == target.name for key in path.needs
+    )
 
 
 def may_finish(state: State, lost: LostRelay, survivors: Collection[Member]) -> bool:
@@ -93,8 +96,12 @@ def refuse_useless_successor(host: Host, node: Node, lost: LostRelay) -> None:
     successor = lost.relay.newcomer
     if successor is None or not lost.successor_responds:
         return
-    answer = reach_exchange.ask(host, node, (successor,)).get(successor)
-    if answer is not None and not answer.can_relay:
+    if successor.key == node.key:
+        can_relay = not host.files.exists(host.paths.cannot_relay)
+    else:
+        answer = reach_exchange.ask(host, node, (successor,)).get(successor)
+        can_relay = answer is None or answer.can_relay
+    if not can_relay:
         names = join_names(member.display for member in lost.cut_off)
         raise Refused(
             "replace-no-relay",
@@ -102,18 +109,3 @@ def refuse_useless_successor(host: Host, node: Node, lost: LostRelay) -> None:
             f"give the new {successor.name} Linux 5.16 or later with the module nft_fwd_netdev, and"
             " run `keel mesh sync` there. Then run this command again",
         )
-
-
-def explain_living(refusal: Refused, node: Node, targets: Sequence[Target]) -> Refused:
-    """Reword `replace-answers` if a successor has already joined beside the living member."""
-    twin = next((one for one in targets if one.member and one.newcomer), None)
-    if refusal.rule != "replace-answers" or twin is None or twin.newcomer is None:
-        return refusal
-    inviter = node.name_of(twin.newcomer.remover or node.key)
-    return Refused(
-        refusal.rule,
-        f"{refusal.summary()}. The new machine has already joined as {twin.newcomer.display}",
-        f"to keep the old {twin.name}, switch the new machine off, and run `keel mesh remove"
-        f" {twin.newcomer.display}` on {inviter}. To replace the old {twin.name} anyway,"
-        " switch it off, then run this command again",
-    )

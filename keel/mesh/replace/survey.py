@@ -3,7 +3,7 @@
 The dry run and the real run use the same survey. It changes no member and stops no service.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
 from msgspec import Struct
@@ -30,6 +30,7 @@ from keel.mesh.reach.hints import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover
 from keel.mesh.recovery.key import Unlocked
 from keel.mesh.replace import lost_signer, other_ways, successor_first, targets as replace_targets
+from keel.mesh.replace.other_ways import Retry
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.targets import Target
 from keel.mesh.wireguard import commit_confirm
@@ -61,6 +62,7 @@ class Survey(Struct, frozen=True, kw_only=True):
     node: Node
     """This node, with the dead members left out of `store.others`."""
     targets: tuple[Target, ...]
+    retry: Retry
     survivors: tuple[Member, ...] = ()
     """The other members that respond."""
     keys: Unlocked | None = None
@@ -118,21 +120,27 @@ class Survey(Struct, frozen=True, kw_only=True):
         return consent.AskReplacement(stage=stage, dead=dead, names=names)
 
 
-def begin(host: Host, names: Sequence[str]) -> Survey:
+def begin(host: Host, order: Order) -> Survey:
     """The first part of the survey. It asks only the signer, and only if nothing is left to do."""
     node = store.require(host)
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
     invites, now = load_invites(host), host.clock.now()
-    targets = tuple(replace_targets.resolve(node.roster, node.view, invites, names, now))
-    keys = {target.key for target in targets}
+    has_key, has_export = order.key_file is not None, order.read_export is not None
+    retry = Retry(view=node.view, dead=(), has_key=has_key, has_export=has_export)
+    try:
+        targets = tuple(replace_targets.resolve(node.roster, node.view, invites, order.names, now))
+    except Refused as refusal:
+        if refusal.rule != "member-ambiguous":
+            raise
+        raise other_ways.names_several(refusal, node, retry, order.names) from None
+    retry = replace(retry, dead=tuple(target.key for target in targets))
+    keys = set(retry.dead)
     if node.key in keys:
-        raise Refused(
-            "replace-self",
-            f"this node is {node.name}, and cannot replace itself",
-            "run this command on a surviving member. To retire this machine, run `keel mesh leave`",
-        )
-    found = Survey(node=replace(node, suspended=node.suspended | keys), targets=targets)
+        raise other_ways.names_this_node(node, retry)
+    found = Survey(
+        node=replace(node, suspended=node.suspended | keys), targets=targets, retry=retry
+    )
     state = State(host, node)
     if not found.have_joined or _needs_repair(state, keys):
         return found
@@ -161,7 +169,7 @@ def with_keys(host: Host, order: Order, found: Survey, earlier: Survey | None) -
 
 
 def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) -> Survey:
-    found = begin(host, order.names)
+    found = begin(host, order)
     if found.is_finished:
         return found
     node = found.node
@@ -174,8 +182,10 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
     try:
         found = replace(found, survivors=_ask_members(host, found))
     except Refused as refusal:
-        explained = successor_first.explain_living(refusal, node, found.targets)
-        raise lost_signer.explain_namesake(explained, State(host, node), order.names) from None
+        if refusal.rule != "replace-answers":
+            raise
+        signer = lost_signer.last_signer(State(host, node))
+        raise other_ways.names_living(refusal, node, found.retry, signer) from None
     if found.keys is not None:
         recovery_key.refuse_older_members(host, node, found.survivors)
     unreachable = successor_first.unreachable(host, node, found.survivors)
@@ -204,13 +214,15 @@ def _refuse_without_key(host: Host, found: Survey, order: Order) -> None:
         return
     state = State(host, node)
     if _signer_is_dead(state, found) and order.read_export is None:
-        raise other_ways.without_signer_files(node, _signer_name(state), needs_reset=False)
+        raise other_ways.without_signer_files(
+            node, found.retry, _signer_name(state), needs_reset=False
+        )
     _refuse_without_right(found)
 
 
 def _survey_repairs(host: Host, found: Survey, order: Order) -> Survey:
     """Find out what etcd and the signer need."""
-    found = replace(found, needs_reset=_needs_reset(host, found, order))
+    found = replace(found, needs_reset=_needs_reset(host, found))
     found = _find_signer_files(host, found, order)
     _refuse_without_right(found)
     if found.have_joined and not found.needs_reset and not found.takes_over:
@@ -218,16 +230,16 @@ def _survey_repairs(host: Host, found: Survey, order: Order) -> Survey:
     return replace(found, credentials=_lost_credentials(host, found))
 
 
-def _needs_reset(host: Host, found: Survey, order: Order) -> bool:
+def _needs_reset(host: Host, found: Survey) -> bool:
     """Whether etcd has lost its quorum permanently. Refused if this node cannot reset it."""
     node = found.node
     if not any(member_removal.was_capable(node, target.key) for target in found.targets):
         return False
     state = State(host, node)
     if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):
-        _refuse_outside_cluster(state)
+        _refuse_outside_cluster(state, found.retry)
         return False
-    surveyed = reset.survey(host, node, [member.key for member in found.dead])
+    surveyed = reset.survey(host, node, [member.key for member in found.dead], found.retry.command)
     refusal = surveyed.refusal
     if refusal is None:
         return True
@@ -242,7 +254,9 @@ def _needs_reset(host: Host, found: Survey, order: Order) -> bool:
             f"{list_names(fallen_silent)} responded at first, but did not report the state of etcd",
             "wait a few seconds, then run the same command again",
         )
-    raise other_ways.for_reset(refusal, order.names, _maybe_dead(found))
+    if refusal.rule == "reset-silent" and _offline(found):  # The silent member may be blocked.
+        raise other_ways.without_quorum(found.retry, _maybe_dead(found))
+    raise refusal
 
 
 def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
@@ -302,16 +316,12 @@ def _maybe_dead(found: Survey) -> list[Member]:
     return [member for member in offline if member.key not in found.unreachable] or offline
 
 
-def _refuse_outside_cluster(state: State) -> None:
+def _refuse_outside_cluster(state: State, retry: Retry) -> None:
     """Only a member of the cluster can reset it."""
     answers = health_probe.probe_capable(state)
     voters = [member for member, answer in answers.items() if answer.stage is Stage.FORMED]
     if voters and not any(answer.sees_leader for answer in answers.values()):
-        raise Refused(
-            "replace-not-in-cluster",
-            "etcd has no leader, and this node has none of its data",
-            f"run the same command on {voters[0].display}",
-        )
+        raise other_ways.without_data(retry, voters[0])
 
 
 def _signer_is_dead(state: State, found: Survey) -> bool:
@@ -328,12 +338,14 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     if not _signer_is_dead(state, found):
         return found
     if verified_signer(state) is None or not state.roots:
-        lost_signer.refuse_without_root(state, found.survivors, is_futile=found.have_joined)
+        lost_signer.refuse_without_root(
+            state, found.retry, found.survivors, is_futile=found.have_joined
+        )
         return found  # etcd has died altogether, and only the mesh is left
     # No other member can reset etcd, and a new root brings no replaced root back.
     must_act = found.needs_reset and found.keys is not None and order.read_export is None
     try:
-        is_behind = takeover.check_behind(state, may_make_root=must_act)
+        is_behind = takeover.check_behind(state, found.retry.command(), may_make_root=must_act)
     except Refused:
         # Another operator's command may have made that change just now. Its refusal says so.
         asked = found.request(consent.Stage.CHECK)
@@ -343,14 +355,16 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         found = replace(found, signer_files=order.read_export())
     elif found.keys is not None:
         if is_behind or (opened := takeover.find_copy(state, found.keys)) is None:
-            takeover.refuse_older_members(state)
+            takeover.refuse_older_members(state, found.retry.command())
             found = replace(found, needs_new_root=True)
         else:
             outdated = None if opened.is_newest else opened.record
             found = replace(found, signer_files=opened.state, outdated_copy=outdated)
     else:
         signer = _signer_name(state)
-        raise other_ways.without_signer_files(found.node, signer, needs_reset=found.needs_reset)
+        raise other_ways.without_signer_files(
+            found.node, found.retry, signer, needs_reset=found.needs_reset
+        )
     skip = signer_record.SKIPPED_EPOCHS
     if found.signer_files is None:
         export.next_generation(host, found.node, skip)  # refuses if no number is left
@@ -358,11 +372,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
     offline = _offline(found)
     if not catch_up.is_enough(offline, health_probe.capable_others(found.node)):
-        raise Refused(
-            "replace-too-few",
-            "a new signer needs to hear from more than half of the other members that can run etcd",
-            f"bring {list_names(_maybe_dead(found))} online, or name that member as dead too",
-        )
+        raise other_ways.too_few(found.retry, _maybe_dead(found))
     return found
 
 
@@ -377,8 +387,8 @@ def _refuse_without_right(found: Survey) -> None:
     if foreign := [member for member in rights if rights[member] is record_builder.Right.NONE]:
         raise other_ways.without_right(
             node,
+            found.retry,
             foreign,
-            found.dead,
             found.survivors,
             needs_reset=found.needs_reset,
             needs_signer=found.signer_files is not None,

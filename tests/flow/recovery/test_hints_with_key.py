@@ -35,7 +35,7 @@ def test_a_rotation_names_the_removal_of_a_dead_member(world):
     world.timers()
     world.off("c")
     hint = hint_of(world, "b", "mesh etcd rotate-ca start", "rotation-unhealthy")
-    type_first(world, "b", hint.replace("NAME", "c"), "mesh remove")
+    type_first(world, "b", hint, "mesh remove")
     assert not is_member(world, "c")
 
 

@@ -77,6 +77,16 @@ def with_key(world, line):
     return line.replace("FILE", str(key(world)))
 
 
+def follow_next(world, at, error):
+    """Type all commands of an error that `at` has printed, each on its machine."""
+    assert error["next"], error
+    for step in error["next"]:
+        line = step["command"].removeprefix("keel ").replace("FILE", str(key(world)))
+        confirmed = f"{line} --yes" if line.startswith("mesh replace") else line
+        run(world, at if step["on"] == "this node" else step["on"], confirmed)
+        world.settle()
+
+
 def hint_of(world, at, code):
     return next(one["remedy"] for one in warned(world, at) if one["code"] == code)
 

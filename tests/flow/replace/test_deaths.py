@@ -92,7 +92,10 @@ def test_three_of_five_are_replaced_on_the_survivor_with_the_newest_log(tmp_path
     world = five(tmp_path)
     die(world, "abc", d=1)
     error = refused(world, "d", f"mesh replace a b c --key {key(world)}")
-    assert (error["rule"], error["remedy"]) == ("reset-not-newest", "run this command on e")
+    assert (error["rule"], error["remedy"]) == (
+        "reset-not-newest",
+        "run `keel mesh replace a b c --key FILE` on e",
+    )
     join_all(world, replace(world, "e", "a b c"), "xyz")
     assert_whole(world, "dexyz", "abcde")
 
@@ -223,7 +226,7 @@ def test_a_local_member_names_the_voter_that_can_repair_etcd(tmp_path, dead):
     die(world, dead)
     error = refused(world, "l", f"mesh replace {' '.join(dead)} --key {key(world)}")
     assert error["rule"] == "replace-not-in-cluster"
-    voter = error["remedy"].removeprefix("run the same command on ")
+    voter = error["next"][0]["on"]
     assert list(tokens(replace(world, voter, " ".join(dead)))) == [*dead]
     assert member_names(world, "l") == "".join(living(world))
 

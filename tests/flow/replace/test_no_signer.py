@@ -12,6 +12,7 @@ from tests.flow.replace.replace_kit import (
     command,
     die,
     disk_of,
+    follow_next,
     hint_of,
     join,
     join_line,
@@ -77,7 +78,7 @@ def test_the_old_address_names_the_old_signer(world):
 def test_the_plain_name_is_refused_with_the_name_of_the_old_signer(world):
     error = refused(world, "b", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "replace-answers"
-    run(world, "b", f"{command(error['remedy'], 'mesh replace')} --key {key(world)} --yes")
+    follow_next(world, "b", error)
     assert_whole(world, "bcx", "abc")
 
 

@@ -12,11 +12,11 @@ from tests.flow.replace.replace_kit import (
     command,
     die,
     five,
+    follow_next,
     key,
     member_names,
     refused,
     replace,
-    run,
     signer_dead,
     three,
     tokens,
@@ -64,14 +64,14 @@ def test_a_mesh_with_a_recovery_key_asks_for_that_key(tmp_path, dead, rule):
     die(world, dead)
     error = refused(world, "b", f"mesh replace {dead}")
     assert error["rule"] == rule
-    assert "`--key FILE`" in error["remedy"]
+    assert command(error["remedy"], "mesh replace") == f"mesh replace {dead} --key FILE"
 
 
 def test_a_reset_needs_every_offline_voter_to_be_named(tmp_path):
     world = two_dead(tmp_path)
     error = refused(world, "c", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "reset-silent"
-    run(world, "c", f"{command(error['remedy'], 'mesh replace')} --key {key(world)} --yes")
+    follow_next(world, "c", error)
     assert member_names(world, "c") == "c"
 
 
@@ -82,7 +82,7 @@ def test_a_new_signer_needs_most_of_the_other_members(tmp_path):
     world.net.shut |= {"d", "e"}
     error = refused(world, "b", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "replace-too-few"
-    assert error["remedy"].startswith("bring d, e online")
+    assert error["remedy"].startswith("bring d and e online")
 
 
 def test_a_pending_network_change_comes_first(world):

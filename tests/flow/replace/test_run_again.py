@@ -6,8 +6,8 @@ import pytest
 
 from tests.flow.commands import document, typed
 from tests.flow.replace.replace_kit import (
-    command,
     die,
+    follow_next,
     join,
     join_all,
     key,
@@ -96,7 +96,7 @@ def test_the_hint_tells_a_dead_new_machine_from_the_old_one(tmp_path):
     die(world, "x")
     error = refused(world, "c", f"mesh replace a b --key {key(world)}")
     assert error["rule"] == "reset-silent"
-    run(world, "c", f"{command(error['remedy'], 'mesh replace')} --key {key(world)} --yes")
+    follow_next(world, "c", error)
     assert not is_member(world, "c", "x")
     until_voters(world, "c")
 

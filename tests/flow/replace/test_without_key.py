@@ -13,6 +13,7 @@ from tests.flow.replace.replace_kit import (
     commands,
     die,
     disk_of,
+    follow_next,
     join,
     join_all,
     key,
@@ -30,9 +31,9 @@ pytestmark = pytest.mark.lives
 
 
 def vote_as_printed(world, remedy):
-    lines = re.findall(r"on (\w+): `keel ([^`]+)`", remedy)
+    lines = re.findall(r"`keel ([^`]+)` on (\w+) to vote", remedy)
     assert lines, remedy
-    for at, line in lines:
+    for line, at in lines:
         run(world, at, line)
         world.settle()
 
@@ -47,7 +48,7 @@ def test_the_inviter_replaces_a_member_and_the_others_name_the_inviter(tmp_path)
     die(world, "c")
     error = refused(world, "b", "mesh replace c")
     assert error["rule"] == "replace-no-right"
-    assert error["remedy"] == "run the same command on a, the inviter"
+    assert error["remedy"] == "run `keel mesh replace c` on a (the inviter)"
     join_all(world, replace(world, "a", "c", ""), "x")
     assert_whole(world, "abx", "abc")
 
@@ -65,7 +66,7 @@ def test_the_founder_is_replaced_by_votes_and_an_export(tmp_path):
     passphrase.write_text("four random words are easy\n")
     run(world, "a", f"mesh etcd signer export {export} --passphrase-file {passphrase}")
     die(world, "a")
-    assert "add `--from PATH`" in refused(world, "b", "mesh replace a")["remedy"]
+    assert "`keel mesh replace a --from PATH`" in refused(world, "b", "mesh replace a")["remedy"]
     error = refused(world, "b", f"mesh replace a --from {disk_of(world, 'a')}")
     vote_as_printed(world, error["remedy"])
     result = replace(world, "b", "a", f"--from {export} --passphrase-file {passphrase}")
@@ -77,14 +78,7 @@ def test_the_founder_is_replaced_with_a_new_root(tmp_path):
     world = three_voters(tmp_path)
     die(world, "a")
     new_root = command(refused(world, "b", "mesh replace a")["remedy"], "mesh etcd signer")
-    remedy = document(world, "b", new_root)[1]["remedy"]
-    steps = re.findall(r"`(keel [^`]+)` on (this node|\w+)", remedy)
-    assert [where for _, where in steps] == ["this node", "c"]
-    for at, (lines, _) in zip("bc", steps, strict=True):
-        for line in lines.split(" && "):
-            run(world, at, line.removeprefix("keel "))
-            world.settle()
-    run(world, "b", new_root)
+    follow_next(world, "b", document(world, "b", new_root)[1])
     world.timers(*"bc", seconds=7.0, rounds=8)
     join_all(world, replace(world, "b", "a", ""), "x")
     until_voters(world, "bcx")
@@ -128,11 +122,18 @@ def test_without_a_majority_new_members_make_one(tmp_path):
     world = three_voters(tmp_path)
     die(world, "ab")
     source = f"--from {disk_of(world, 'a')}"
-    take_over, reset, _ = commands(refused(world, "c", f"mesh replace a b {source}")["remedy"])
+    take_over, reset, _, _ = commands(refused(world, "c", f"mesh replace a b {source}")["remedy"])
     run(world, "c", take_over.replace("--from PATH", source))
-    assert commands(refused(world, "c", "mesh replace a b")["remedy"]) == [reset, "mesh invite"]
+    assert commands(refused(world, "c", "mesh replace a b")["remedy"]) == [
+        reset,
+        "mesh invite",
+        "mesh replace a b",
+    ]
     run(world, "c", reset)
-    assert commands(refused(world, "c", "mesh replace a b")["remedy"]) == ["mesh invite"]
+    assert commands(refused(world, "c", "mesh replace a b")["remedy"]) == [
+        "mesh invite",
+        "mesh replace a b",
+    ]
     invite(world, "c", "de")
     until_voters(world, "cde")
     vote_as_printed(world, refused(world, "c", "mesh replace a b")["remedy"])
@@ -145,7 +146,7 @@ def test_without_keys_and_quorum_the_data_moves_into_a_new_mesh(tmp_path):
     die(world, "ab")
     error = refused(world, "c", "mesh replace a b")
     assert error["rule"] == "replace-no-signer"
-    save, leave, create, new_invite, restore = commands(error["remedy"])
+    _, save, leave, create, new_invite, restore = commands(error["remedy"])
     snapshot = run(world, "c", save)
     run(world, "c", leave)
     run(world, "c", create.replace("FILE", str(world.net.nodes["c"].root / "new.key")))

@@ -21,7 +21,13 @@ from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
-from keel.mesh.etcdstate.signer import candidates, is_published, signer_member, why_no_signer
+from keel.mesh.etcdstate.signer import (
+    candidates,
+    is_published,
+    signer_member,
+    trust_signer,
+    why_no_signer,
+)
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import Claim
 from keel.mesh.membership import members
@@ -71,8 +77,14 @@ def enrol(host: Host, node: Node, what: str) -> Waiting | None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
 
     def save(signer: Member, grant: Grant) -> None:
-        with store.locked(host):
-            savereceived.store_grant(host, node, grant, trusted=may_ask(node.trust, signer.key))
+        trusted = may_ask(node.trust, signer.key)
+        try:
+            with store.locked(host):
+                savereceived.store_grant(host, node, grant, trusted=trusted)
+        except Refused as refusal:
+            if refusal.rule != "grant-root-unknown" or trusted:
+                raise
+            raise Refused(refusal.rule, refusal.text, trust_signer(signer.display)) from refusal
 
     errors = _ask_candidates(state, node.key, enrolment(host, node), save)
     return Waiting(what=what, waiting_for=errors[0].member, why=errors[0].text) if errors else None

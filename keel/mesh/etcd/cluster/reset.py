@@ -89,7 +89,9 @@ class Survey(Struct, frozen=True, kw_only=True):
     refusal: Refused | None = None
 
 
-def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
+def survey(
+    host: Host, node: Node, dead: Sequence[str], again: reset_checks.Again | None = None
+) -> Survey:
     """Compare the members' logs, and plan the reset. Nothing is changed."""
     removed.refuse_removed(host, node)
     if _in_progress(host, node) is not None:
@@ -99,6 +101,7 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     if record is None:
         raise _no_cluster(host)
     gone = {find(node.view, name) for name in dead}
+    again = again or (lambda also: reset_checks.command((*gone, *also)))
     host.console.waiting("Checking which members respond")
     answers = probe_capable(State(host, node))
     leaders = member_list.with_leader(host, node, answers)
@@ -109,11 +112,13 @@ def survey(host: Host, node: Node, dead: Sequence[str]) -> Survey:
     states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
     try:
         reset_record.refuse_living(leaders)
-        reset_checks.refuse_blocked(node, [m for m in listed if m not in gone])
-        reset_checks.refuse_answers(me, listed, gone, answers, logs)
+        reset_checks.refuse_blocked(node, [m for m in listed if m not in gone], again)
+        reset_checks.refuse_answers(me, listed, gone, answers, logs, again)
         with_data = {m: log for m, log in logs.items() if log is not None}
         is_replaced = reset_record.is_replaced(State(host, node))
-        reset_checks.refuse_logs(me, with_data, has_log=_has_log(host), is_replaced=is_replaced)
+        reset_checks.refuse_logs(
+            me, with_data, again, has_log=_has_log(host), is_replaced=is_replaced
+        )
         if logs.get(me) is not None:
             salvage.refuse_without_room(host)
         reset_checks.refuse_without_signer(State(host, node), answers, gone)

@@ -9,28 +9,41 @@ Invariants:
      write that is on the disk of a responding member.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from keel.errors import Refused
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
-from keel.mesh.etcdstate.signer import lost_refusal, signer_member, signer_of
+from keel.mesh.etcdstate.signer import (
+    lost,
+    lost_refusal,
+    revive_or_replace,
+    signer_member,
+)
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import RESET
-from keel.mesh.node import commands
 from keel.mesh.node.store import Node
+from keel.remedy import Case, Remedy, run, when
+
+Again = Callable[[Iterable[Member]], str]
+"""Spells the refused `reset` or `replace`, with these members named as dead too."""
 
 
-def refuse_blocked(node: Node, members: Iterable[Member]) -> None:
+def command(dead: Iterable[Member]) -> str:
+    return " ".join(("keel mesh etcd reset", *sorted({f"--dead {m.display}" for m in dead})))
+
+
+def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
     """A blocked member cannot respond, although it may be running and have the newest data."""
     blocked = {block.key for block in node.trust.blocks}
     if name := next((member.display for member in members if member.key in blocked), None):
         raise Refused(
             "reset-silent",
             f"cannot reset the cluster: {name} is blocked on this node, and may be running",
-            f"run `keel mesh unblock {name}`, then run this command again",
+            Remedy.of(run(f"keel mesh unblock {name}"), run(again(()), "again")),
         )
 
 
@@ -40,6 +53,7 @@ def refuse_answers(
     gone: Collection[Member],
     answers: Answers,
     logs: Collection[Member],
+    again: Again,
 ) -> None:
     if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
         raise Refused(
@@ -53,26 +67,32 @@ def refuse_answers(
             f"a member that responds cannot be declared dead: {alive}",
             f"run this command again without --dead for {alive}",
         )
-    if unread := list_names(m for m in listed if m in answers and m not in logs):
+    if unread := [m for m in listed if m in answers and m not in logs]:
+        names = list_names(unread)
+        without = Remedy.of(f"switch {names} off", run(again(unread)))
         raise Refused(
             "reset-unread",
-            f"cannot read etcd's log on {unread}, which may have the newest data",
-            f"run `journalctl -u keel-passes` on {unread} to see why, then run this command again."
-            f" If the data is lost, switch {unread} off and use --dead",
+            f"cannot read etcd's log on {names}, which may have the newest data",
+            Remedy.of(
+                f"fix the cause that `journalctl -u keel-passes` shows on {names}, and try again",
+                when(Case.DATA_LOST, (m.display for m in unread), without),
+            ),
         )
     if silent := [m for m in listed if m not in (me, *answers, *gone)]:
-        options = " ".join(sorted(f"--dead {m.display}" for m in (*gone, *silent)))
         raise Refused(
             "reset-silent",
             f"cannot reset the cluster: {list_names(silent)} did not respond, and may be"
             " temporarily offline rather than lost",
-            "start as many members as you can. etcd recovers automatically once most voters are"
-            f" running. If the members are permanently lost, run `keel mesh etcd reset {options}`",
+            Remedy.of(
+                "start as many members as you can. etcd recovers automatically once most voters are"
+                " running",
+                when(Case.LOST, (m.display for m in silent), run(again(silent))),
+            ),
         )
 
 
 def refuse_logs(
-    me: Member, logs: Mapping[Member, LogAnswer], *, has_log: bool, is_replaced: bool
+    me: Member, logs: Mapping[Member, LogAnswer], again: Again, *, has_log: bool, is_replaced: bool
 ) -> None:
     """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
     if not logs and not has_log:
@@ -92,20 +112,22 @@ def refuse_logs(
         raise Refused(
             "reset-has-quorum",
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
-            f"run `keel mesh etcd tend` on {list_names(alive)} to start etcd, then check"
-            " `keel mesh etcd status`",
+            Remedy.of(
+                *(run("keel mesh etcd tend", on=name) for name in sorted(m.display for m in alive)),
+                run("keel mesh etcd status", "to check that etcd has started"),
+            ),
         )
     if not has_log:
         raise Refused(
             "reset-no-data",
             f"cannot reset the cluster on {me.display}, which has lost etcd's data",
-            f"run this command on {newest.display}",
+            run(again(()), on=newest.display),
         )
     if newest != me:
         raise Refused(
             "reset-not-newest",
             f"cannot reset the cluster on this member: {newest.display} has a newer log",
-            f"run this command on {newest.display}",
+            run(again(()), on=newest.display),
         )
 
 
@@ -117,10 +139,13 @@ def refuse_without_signer(state: State, answers: Answers, gone: Collection[Membe
         "run `keel mesh etcd reset --only-snapshot` to save this member's data. Then create a new"
         " mesh, and run `keel mesh etcd restore` in that mesh"
     )
-    dead = {member.display for member in gone}
-    if (lost := lost_refusal(state)) is not None:
-        dead.add(state.node.name_of(signer_of(state) or state.node.key))
-        raise Refused("reset-no-signer", lost.summary(), _use_replace(state.node, dead))
+    view = state.node.view
+    if (refusal := lost_refusal(state)) is not None:
+        dead = filter(None, (lost(state), *(member.key for member in gone)))
+        remedy = run(commands.replace(view, dead), "instead")
+        if gone:  # Unlike a reset, that command removes them.
+            remedy = when(Case.LOST, (member.display for member in gone), remedy)
+        raise Refused("reset-no-signer", refusal.summary(), remedy)
     if signer is None:
         raise Refused(
             "reset-no-signer",
@@ -131,10 +156,5 @@ def refuse_without_signer(state: State, answers: Answers, gone: Collection[Membe
     raise Refused(
         "reset-no-signer",
         f"cannot reset the cluster: the signer {name} does not respond",
-        f"bring {name} online. If {name} is permanently lost,"
-        f" {_use_replace(state.node, {name, *dead})}",
+        revive_or_replace(view, signer, gone),
     )
-
-
-def _use_replace(node: Node, dead: Collection[str]) -> str:
-    return f"run `{commands.replace(node, ' '.join(sorted(dead)))}` instead"

@@ -26,13 +26,15 @@ from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import Direction
-from keel.mesh.node import commands, store
+from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.record_types import replace
+from keel.remedy import Case, Remedy, run, when
 
 WHAT = "the signing of certificates"
 NEEDS_MAJORITY = (
@@ -154,14 +156,23 @@ def _is_behind(state: State) -> bool:
 
 def _report_unproven(host: Host, node: Node) -> None:
     """Report unproven claims as a failure, although they do not suspend signing."""
-    names = [m.display for m in map(node.view.by_key, stale_signer.load_claims(host)) if m]
-    if names:
+    claimants = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
+    if names := list_names(claimants):
+        has_key = node.view.recovery_key is not None
+        options = ("--stolen", *commands.KEY_OPTION) if has_key else ()
+        removals = (
+            when(
+                Case.STOLEN,
+                [member.display],
+                run(commands.remove(node.view, member.key, options, confirm=has_key)),
+            )
+            for member in claimants
+        )
         raise Refused(
             "memory-unproven",
-            f"{', '.join(names)} reported a certificate or record that the signer does not know,"
-            " and could not prove it",
-            f"inspect {', '.join(names)}. Run `{commands.remove(node)}` only for a member that was"
-            " stolen",
+            f"{names} reported a certificate or record that the signer does not know, and could"
+            " not prove it",
+            Remedy.of(f"inspect {names}", *removals),
         )
 
 

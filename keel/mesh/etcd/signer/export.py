@@ -28,17 +28,25 @@ from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe, signing, stale_signer
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
-from keel.mesh.etcd.signer import passphrase, record as signer_record, state as signer_state
+from keel.mesh.etcd.signer import (
+    passphrase,
+    record as signer_record,
+    state as signer_state,
+    succession,
+)
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import Direction
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.remedy import Case, Place, Remedy, run, when
 from keel.text_input import UnreadableFile, read_file
-from keel.types import Fingerprint, MeshId, Secret, parse_hex
+from keel.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
 EXPORTED_WITHIN = timedelta(days=7)
@@ -104,7 +112,7 @@ def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | No
     With `ask`, which prompts for the passphrase, `source` is an export. Otherwise `source` is a
     copy of the old signer's /var/lib/keel/etcd.
     """
-    previous_name = _require_signer_gone(host, node)
+    previous_name = node.name_of(_require_signer_gone(host, node))
     signer_record.next_epoch(host, node)  # refuses if no epoch is left
     encrypted = read_export(source) if ask else None  # a wrong file is refused before the prompt
     step = f"make this node the signer instead of {previous_name}, with the same root"
@@ -140,8 +148,8 @@ def _announce(host: Host) -> None:
     broadcast.push_records(host, node, store.others(node), (raw,))
 
 
-def _require_signer_gone(host: Host, node: Node) -> str:
-    """Refuse unless another member is the signer and does not respond (X2). Return its name."""
+def _require_signer_gone(host: Host, node: Node) -> SigningKey:
+    """Refuse unless another member is the signer and does not respond (X2). Return its key."""
     state = State(host, node)
     key = signer.verified_signer(state)
     if key is None or not state.roots:
@@ -161,16 +169,16 @@ def _require_signer_gone(host: Host, node: Node) -> str:
             raise Refused(
                 "signer-answers",
                 f"cannot replace the signer: {name} still responds",
-                f"run `keel mesh etcd signer move {node.name}` on {name}",
+                run(f"keel mesh etcd signer move {node.name}", on=name),
             )
-    return name
+    return key
 
 
 def begin_new_root(host: Host, node: Node) -> None:
     """Become the signer with a new root, because the old root's key is lost."""
-    previous_name = _require_signer_gone(host, node)
+    previous = _require_signer_gone(host, node)
     root = f"g{next_generation(host, node)}"
-    _refuse_unwanted(host, node, previous_name)
+    _refuse_unwanted(host, node, previous)
     restart = "restart etcd on one member at a time, so that it trusts both roots"
     wait = "wait for you to retire the old root with `keel mesh etcd rotate-ca drop-old`"
     host.begin(
@@ -220,60 +228,78 @@ def next_generation(host: Host, node: Node, skip: int = 0) -> int:
     return max((epoch + skip, *trusted))
 
 
-def _refuse_unwanted(host: Host, node: Node, name: str) -> None:
-    """Refuse until the other members would accept a new root (X4). `name` is the old signer."""
+def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> None:
+    """Refuse until the other members would accept a new root in place of this signer's (X4)."""
     removed.refuse_removed(host, node)
     state = State(host, node)
-    previous = signer.verified_signer(state)
+    name = node.name_of(previous)
     others = [member for member in health_probe.capable_others(node) if member.key != previous]
     answers = health_probe.probe(state, others)
     epoch = signer.signer_epoch(State(host))
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
+        claimant = succession.claimant(state)
+        fetch = Remedy.of(run("keel mesh sync"), run("keel mesh etcd tend", "to apply that change"))
         raise Refused(
             "signer-newer",
             f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
-            f"run `keel mesh etcd signer` on {newer[0]} to see which member is the signer. To"
-            " accept that signer, run `keel mesh trust add --root NAME` on this node, where NAME"
-            " is that signer",
+            signer.trust_signer(claimant.display) if claimant else fetch,
         )
-    offline = [member.display for member in others if member not in answers]
+    offline = [member for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:
         return
-    option = "--lost" if node.view.recovery_key is None else "--key FILE"
     is_formed = state.cluster.stage is not Stage.IDLE
-    if is_formed and not member_list.with_leader(host, node, answers):
-        option += f" {WITHOUT_QUORUM}"  # Some members may need the new root before they can serve.
-    remove = f"keel mesh remove {option} {name} --confirm {name}"
-    trust = f"keel mesh trust add --root {node.name}"
-    steps = []
-    if previous not in node.view.removed:
-        voted = previous in node.blocked
-        where = "more than half of the members" if voted else "this node"
-        steps.append(f"Run `{remove}` on {where}")
-    if untrusting:
-        steps.append(f"Run `{remove} && {trust}` on {', '.join(untrusting)}")
-    voters = "more than half of the members" if node.view.recovery_key is None else "this node"
-    for other in offline:
-        steps.append(
-            f"Bring {other} online. If {other} is permanently lost, run"
-            f" `keel mesh remove {option} {other} --confirm {other}` on {voters}"
-        )
-    steps.append("Then run this command again")
-    steps.append("If you have a copy of the keys, use `--from PATH` instead")
-    if node.view.recovery_key is not None:
-        steps = [
-            f"Run `keel mesh replace {name} --key FILE`, which needs no other command",
-            "Without the recovery key, continue as follows",
-            *steps,
-        ]
-    remedy = ". ".join(steps)
+    # Some members may need the new root before they can serve.
+    lacks_quorum = is_formed and not member_list.with_leader(host, node, answers)
     raise Refused(
         "signer-not-wanted",
         f"replacing {name} without a copy of its keys needs a new root. {name} must be removed"
         " first, and every other member that can run etcd must be online and trust this node",
-        remedy[0].lower() + remedy[1:],
+        _way_to_new_root(node, previous, untrusting, offline, lacks_quorum=lacks_quorum),
+    )
+
+
+def _way_to_new_root(
+    node: Node,
+    previous: SigningKey,
+    untrusting: list[str],
+    offline: list[Member],
+    *,
+    lacks_quorum: bool,
+) -> Remedy:
+    view, name = node.view, node.name_of(previous)
+    trust = f"keel mesh trust add --root {node.name}"
+    if view.recovery_key is not None:
+        remedy = when(Case.LOST, [name], run(commands.replace(view, [previous]), "instead"))
+        if previous not in view.removed or offline:  # A removal needs the key anyway.
+            return remedy
+        no_key = f"without the recovery key, run `{trust}` on {join_names(untrusting)}"
+        return Remedy.of(remedy, f"{no_key}, and try again")
+    options = ("--lost", *WITHOUT_QUORUM.split()) if lacks_quorum else ("--lost",)
+    steps = []
+    if previous not in view.removed:
+        vote = commands.remove(view, previous, options, confirm=True)
+        voters: list[str] = (
+            [Place.MAJORITY] if previous in node.blocked else [Place.HERE, *untrusting]
+        )
+        steps += [run(vote, on=voter) for voter in voters]
+    steps += [run(trust, on=member) for member in untrusting]
+    revivals = [
+        Remedy.of(
+            f"bring {member.display} online",
+            when(
+                Case.LOST,
+                [member.display],
+                run(commands.remove(view, member.key, options, confirm=True), on=Place.MAJORITY),
+            ),
+        )
+        for member in offline
+    ]
+    return Remedy.of(
+        *revivals,
+        when(Case.LOST, [name], *steps, run("keel mesh etcd signer replace", "again")),
+        "with a copy of the keys, use `--from PATH` instead",
     )
 
 

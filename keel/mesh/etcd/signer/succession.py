@@ -171,6 +171,5 @@ def unconfirmed(state: State) -> Refused | None:
     return Refused(
         "signer-newer",
         f"{name} acts as the signer, but this node has missed changes and cannot verify that",
-        f"check on another member that {name} is the signer. Then run `keel mesh trust add --root"
-        f" {name}` on this node",
+        signer.trust_signer(name),
     )

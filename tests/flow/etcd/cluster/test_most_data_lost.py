@@ -46,8 +46,8 @@ def refusal(world, at, line):
 
 def elsewhere(error):
     """The member on which a refusal says to run the same command."""
-    (name,) = re.findall(r"this command on (\w+)$", error["remedy"])
-    return name
+    (step,) = error["next"]
+    return step["on"]
 
 
 def assert_serving(world, names):

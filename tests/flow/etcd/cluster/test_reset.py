@@ -138,7 +138,7 @@ def test_the_dry_run_compares_the_logs_and_changes_nothing(tmp_path):
     assert f"stop {UNIT}" not in world.net.nodes["b"].effects.done
     other = cli_reset.reset.run(world.host("a"), dead=("c", "d"), dry_run=True)
     assert other.exit is Exit.REFUSED
-    assert "hint: run this command on b" in other.notes
+    assert "hint: run `keel mesh etcd reset --dead c --dead d` on b" in other.notes
 
 
 def test_a_reset_is_refused_unless_most_voters_are_lost_and_declared_dead(world):

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.errors import Refused
-from tests.flow.commands import typed
+from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted
 from tests.flow.etcd.signer.move_and_replace_kit import (
     gone,
@@ -26,20 +26,17 @@ def world(tmp_path):
 
 
 def run(world, name, line):
-    """Run commands that are joined by `&&`, as a hint prints them."""
-    for one in line.split(" && "):
-        status, _, err = typed(world, name, one.removeprefix("keel "))
-        assert status == 0, err
-        world.settle()
+    status, _, err = typed(world, name, line.removeprefix("keel "))
+    assert status == 0, err
+    world.settle()
 
 
 def wanted(world):
     """Run the commands that the refusal of `signer replace` names."""
-    status, _, err = typed(world, "b", REPLACE)
+    status, error = document(world, "b", REPLACE)
     assert status == 3
-    _, here, _, there, *_ = err[-1].split("`")
-    run(world, "b", here)
-    run(world, "c", there)
+    for step in error["next"][:-1]:
+        run(world, step["on"].replace("this node", "b"), step["command"])
     rounds(world, "bc")
 
 
@@ -104,15 +101,15 @@ def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world)
     run(world, "c", "keel mesh remove --lost a --confirm a")
     _, _, err = typed(world, "b", REPLACE)
     assert err[-1].startswith(
-        "keel: hint: run `keel mesh remove --lost a --confirm a && keel mesh trust add --root b`"
-        " on c. Then run this command again"
+        "keel: hint: if a is permanently lost, run `keel mesh trust add --root b` on c. Then run"
+        " `keel mesh etcd signer replace`"
     )
     world.trust("c", "b")
     world.trust("b", "c")
     world.net.cut("b", "c")
     _, _, err = typed(world, "b", REPLACE)
     assert err[-1].startswith(
-        "keel: hint: bring c online. If c is permanently lost, run `keel mesh remove --lost"
+        "keel: hint: bring c online. If c is permanently lost, run `keel mesh remove c --lost"
     )
     world.net.heal()
     assert typed(world, "c", REPLACE)[0] == 0

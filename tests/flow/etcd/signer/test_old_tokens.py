@@ -94,5 +94,5 @@ def test_the_hint_works_if_that_inviter_was_removed(world):
     rounds(world)
     assert failed(world, "d") == ["grant-root-unknown"]
     (hint,) = [one["remedy"] for one in warned(world, "d") if one["code"] == "etcd-failed"]
-    run(world, "d", command(hint, "mesh trust").replace("NAME", "c"))
+    run(world, "d", command(hint, "mesh trust"))
     assert_caught_up(world, "acd", "c")
