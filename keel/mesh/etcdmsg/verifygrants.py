@@ -122,8 +122,8 @@ def check_grant(
             "grant-root-unknown",
             "the certificate comes with an unknown root, which neither the invite nor a trust root"
             " confirms",
-            "on the node that needs the certificate, run `keel mesh trust add --root NAME` with the"
-            " signer's name. Or join that node with a new invite from the signer",
+            "run `keel mesh sync` and `keel mesh etcd tend` on the node that needs the certificate."
+            " Or join that node with a new invite from the signer",
         )
     with rejected_as("grant-chain"):
         intermediate = certs.parse_certificate(grant.intermediate)

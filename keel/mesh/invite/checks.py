@@ -31,7 +31,7 @@ from keel.mesh.invite.messages import (
     open_request,
 )
 from keel.mesh.invite.token import InviteKeys
-from keel.mesh.membership import dsse
+from keel.mesh.membership import commands, dsse
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
 from keel.record_types import replace
@@ -190,7 +190,7 @@ def _check_conflicts(
         )
     if names.get(request.name, key) != key:
         by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
-        raise _name_taken(request.name, by, has_recovery_key=view.recovery_key is not None)
+        raise _name_taken(request.name, by, commands.replace(view, [names[request.name]]))
     if peers.get(request.wireguard, key) != key or request.wireguard == keys.pair.public:
         raise Refused(
             "join-wireguard-key",
@@ -207,7 +207,7 @@ def _check_conflicts(
         )
 
 
-def _name_taken(name: NodeName, invite: InviteId | None, *, has_recovery_key: bool) -> Refused:
+def _name_taken(name: NodeName, invite: InviteId | None, replacement: str) -> Refused:
     """Most often the other node is the same machine, before a reinstall or a discarded join."""
     rename = "set node.name in /etc/keel/spec.yaml to another name, then join again"
     if invite is not None:
@@ -218,12 +218,11 @@ def _name_taken(name: NodeName, invite: InviteId | None, *, has_recovery_key: bo
             f"{rename}. If that node was this machine before a reinstall or a discarded join, run"
             f" `keel mesh invite --cancel {invite}` on the inviter instead",
         )
-    key = " --key FILE" if has_recovery_key else ""
     return Refused(
         "join-name",
         f"the mesh already has a member named {name}",
-        f"{rename}. If this machine takes the place of a dead {name}, run `keel mesh replace"
-        f" {name}{key}` on a member instead, and join with its token",
+        f"{rename}. If this machine takes the place of a dead {name}, run `{replacement}`"
+        " on a member instead, and join with its token",
     )
 
 

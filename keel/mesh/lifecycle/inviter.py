@@ -26,7 +26,7 @@ from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
-from keel.mesh.membership import members, record_builder, roster
+from keel.mesh.membership import members, record_builder, roster, succession
 from keel.mesh.membership.members import join_names, list_names
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import clock_check, removed, self_record, store, units
@@ -240,7 +240,8 @@ def _why_needless(node: Node, state: InviteState, responding: Collection[Signing
         return None
     if any(key in responding for key in successor.predecessors):
         return f"{successor.name} responds again"
-    if any(member.key not in successor.predecessors for member in node.view.named(successor.name)):
+    namesakes = succession.of(node.view, successor.replaces).namesakes
+    if any(member.key not in successor.predecessors for member in namesakes):
         return f"another machine has joined as {successor.name}"
     return None
 

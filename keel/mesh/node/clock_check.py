@@ -33,7 +33,7 @@ def accept_clock(host: Host) -> datetime:
     """Store the operator's confirmation that the clock is right (K2)."""
     verdict = judge_clock(host)
     now = host.clock.now()
-    if verdict.remedy == CORRECT_CLOCK:
+    if verdict.is_proven:
         raise Refused("clock-contradicted", verdict.why, CORRECT_CLOCK)
     why = f"accept the current time, {codec.time_text(now)}, as correct"
     host.begin((True, "accept-clock", codec.time_text(now), why))

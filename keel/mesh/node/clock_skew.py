@@ -50,6 +50,7 @@ class Verdict(Struct, frozen=True, kw_only=True):
     differ: int = 0
     why: str = ""
     remedy: str = ""
+    is_proven: bool = False  # The clock is wrong, whatever the operator says.
 
     @property
     def off(self) -> bool:
@@ -72,7 +73,7 @@ def judge(
     if now < earliest:
         built = codec.format_time(earliest)
         why = f"the clock shows a time before {built}, when this version of keel was built"
-        return Verdict(why=why, remedy=CORRECT_CLOCK)
+        return Verdict(why=why, remedy=CORRECT_CLOCK, is_proven=True)
     if offsets is None or offsets.monotonic > monotonic:
         if damaged:
             why = "clock.json is damaged, and no member has confirmed the time since the boot"
@@ -96,7 +97,7 @@ def judge(
     elif differ == verdict.heard:
         others = f"the clocks of all {differ} members that responded"
     why = f"the clock differs by five minutes or more from {others}"
-    return replace(verdict, why=why, remedy=CORRECT_CLOCK)
+    return replace(verdict, why=why, remedy=CORRECT_CLOCK, is_proven=True)
 
 
 def vouched(verdict: Verdict, *, ntp: bool) -> bool:

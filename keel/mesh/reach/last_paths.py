@@ -17,7 +17,8 @@ Invariants:
 from collections.abc import Collection, Mapping
 
 from keel.mesh.invite.fallback import public
-from keel.mesh.membership.members import Member, name_of
+from keel.mesh.membership import succession
+from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file
@@ -85,14 +86,8 @@ def _direct(node: Node, hints: Hints, member: Member, source: Endpoint | None) -
         return LastPath()
     if node.key not in reachable:
         return LastPath(needs=tuple(sorted(reachable)))
-    predecessors = _predecessors(node)
+    place = succession.of(node.view, node.key)
+    predecessors = {*place.predecessors, *(other.key for other in place.namesakes)}
     if source is None and predecessors and member.key not in predecessors:  # L3
         return LastPath(needs=tuple(sorted((reachable - {node.key}) | predecessors)))
     return LastPath()
-
-
-def _predecessors(node: Node) -> set[SigningKey]:
-    """Return the other machines that have, or had, this node's name."""
-    name = name_of(node.roster, node.key)
-    keys = {*node.view.removed, *(member.key for member in node.view.members)} - {node.key}
-    return {key for key in keys if name_of(node.roster, key) == name}

@@ -24,11 +24,12 @@ from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
 from keel.mesh.etcd.errors import alarm_in
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
-from keel.mesh.node import commands
+from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
 from keel.ports import Host, attempts
 from keel.ports.etcd import Alarm, EtcdStatus
+from keel.remedy import Case, Remedy, run, when
 from keel.spec.model import Spec
 from keel.types import LOCALHOST
 
@@ -163,9 +164,10 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         if status is None or not status.leader:
             summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
             remedy = f"run `keel mesh status` on {name} and follow its hints, then try again"
-            if address != node.address and node.view.by_address(address):
-                remedy += f". If {name} is permanently lost, run `{commands.remove(node, name)}`"
-            raise Refused("space-unhealthy", summary, remedy)
+            if_lost = Remedy()
+            if address != node.address and (peer := node.view.by_address(address)):
+                if_lost = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
+            raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
         databases.append(Database(name=name, address=address, status=status))
     return tuple(sorted(databases, key=lambda db: (db.leads, db.name)))
 

@@ -19,19 +19,20 @@ from datetime import timedelta
 
 from keel.errors import PeerError, Refused, after_change
 from keel.mesh import etcdstate
-from keel.mesh.channel import rpc
+from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import add_learners, disk_age, non_member, replacement_checks
 from keel.mesh.etcd.local import machine_check, status as local_status
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
-from keel.mesh.etcdstate.signer import lost_refusal, signer_member
+from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import clock_check, removed, self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
+from keel.remedy import Remedy, run
 from keel.spec.model import Spec
 from keel.types import SigningKey
 from keel.unit_names import ETCD_UNIT
@@ -176,7 +177,7 @@ def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
         raise Refused(
             "replace-no-holder",
             "cannot replace this member: this node does not know which member is the signer",
-            "run `keel mesh sync`, then run this command again",
+            Remedy.of(run("keel mesh sync"), run("keel mesh etcd recover", "again")),
         )
     if signer.key == node.key:
         return add_learners.replace_member(host, node, signer, dry_run=dry_run)
@@ -189,4 +190,6 @@ def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
     except PeerError as error:
         if error.reason.startswith("replace-"):
             raise Refused(error.reason, error.text, error.remedy()) from error
+        if not broadcast.answered({signer: error}):
+            error.advice = revive_or_replace(node.view, signer)
         raise

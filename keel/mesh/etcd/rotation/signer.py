@@ -39,14 +39,16 @@ from keel.mesh.etcdpki.certs import Algorithm, generation_of
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
-from keel.mesh.node import commands, store, units
+from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, Planned, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.record_types import replace
+from keel.remedy import Case, Remedy, run, when
 
 FAST_RETRY_FOR = timedelta(days=1)  # after that, retries come every five minutes, not seconds
 RESUMES_FOR = timedelta(minutes=10)
@@ -171,12 +173,16 @@ def drop_old(host: Host, node: Node) -> None:
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
-        awaited = ", ".join(sorted({waiting.waiting_for for waiting in status.waiting}))
+        names = {waiting.waiting_for for waiting in status.waiting}
+        awaited = ", ".join(sorted(names))
         detail = f", and is waiting for {awaited}" if awaited else ""
         raise Refused(
             "rotation-not-switched",
             f"cannot drop the old root: the rotation is in phase {status.phase.value}{detail}",
-            f"{SEE_STATE}. If a member is permanently lost, run `{commands.remove(node)}`",
+            Remedy.of(
+                SEE_STATE,
+                _remove_if_lost(node, [m for m in node.view.members if m.display in names]),
+            ),
         )
     restart = "restart etcd on one member at a time, to trust only the new root"
     host.begin(
@@ -298,7 +304,7 @@ def require_ready(state: State) -> None:
     """Refuse unless this node is the signer, and can sign a new record now."""
     if state.authority is None:
         refusal = signing.not_signing(state)
-        raise Refused("rotation-elsewhere", refusal.summary(), refusal.remedy())
+        raise Refused("rotation-elsewhere", refusal.summary(), refusal.advice)
     signing.refuse_unready(state.host)
     signer_record.next_epoch(state.host, state.node)  # refuses if no epoch is left
 
@@ -376,9 +382,17 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
             "rotation-unhealthy",
             f"cannot start a rotation because of {list_names(unhealthy)}. Every member of etcd must"
             " be online, see a leader, and have no alarm and no pending network change",
-            "check `keel mesh etcd status`. If a member is permanently lost, run"
-            f" `{commands.remove(node)}`",
+            Remedy.of("check `keel mesh etcd status`", _remove_if_lost(node, unhealthy)),
         )
+
+
+def _remove_if_lost(node: Node, awaited: list[Member]) -> Remedy:
+    removals = (
+        when(Case.LOST, [peer.display], run(commands.remove(node.view, peer.key)))
+        for peer in awaited
+        if peer.key != node.key
+    )
+    return Remedy.of(*removals)
 
 
 def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberProgress:
