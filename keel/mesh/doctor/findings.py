@@ -7,6 +7,7 @@ from msgspec import Struct
 
 from keel.errors import KeelError, Refused
 from keel.mesh.monitoring.warning_catalog import Note, StatusWarning
+from keel.remedy import NextCommand
 
 FAILED = "the check failed"
 SEE_BELOW = "see below"
@@ -63,6 +64,7 @@ class Finding(Struct, frozen=True, kw_only=True):
     text: str
     evidence: tuple[str, ...]
     remedy: str
+    next: tuple[NextCommand, ...] = ()  # The commands of `remedy`, unless it is only text.
     caused_by: str | None = None  # The code of the finding that explains this finding.
     is_advice: bool = False  # Nothing has failed, and the status does not need attention.
 
@@ -101,6 +103,7 @@ def of_warning(warning: StatusWarning) -> Finding:
         text=warning.text,
         evidence=(f"{FROM_STATUS} {kind}",),
         remedy=warning.remedy,
+        next=warning.next,
         caused_by=warning.caused_by,
     )
 
@@ -123,6 +126,7 @@ def of_error(topic: Topic, error: KeelError) -> Check:
         text=error.summary(),
         evidence=(f"this error stopped the check {topic}",),
         remedy=error.remedy(),
+        next=error.advice.commands,
     )
     return Check(topic, FAILED, (finding,))
 

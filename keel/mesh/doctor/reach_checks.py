@@ -10,13 +10,14 @@ from msgspec import Struct
 from keel.mesh.doctor.findings import Check, Finding, Topic, of_warning
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring import path_warnings, unreachable
+from keel.mesh.monitoring import disaster_advice, path_warnings, unreachable
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.endpoints import published_endpoints
 from keel.record_types import replace
+from keel.remedy import Remedy
 from keel.types import Endpoint
 
 FIX_EARLIER = "fix the findings above first, then run `keel mesh doctor` again"
@@ -60,11 +61,16 @@ class Nat(Struct, frozen=True, kw_only=True):
     seen: Mapping[str, Endpoint]
 
 
+def deferred(warning: StatusWarning, cause: str) -> StatusWarning:
+    """Return the warning as a consequence of a fault that only the doctor finds."""
+    return replace(warning, remedy=FIX_EARLIER, next=(), caused_by=warning.caused_by or cause)
+
+
 def udp(
-    mesh: MeshReport, warnings: Sequence[StatusWarning], now: datetime, *, has_local_cause: bool
+    mesh: MeshReport, warnings: Sequence[StatusWarning], now: datetime, *, local_cause: str | None
 ) -> Check:
-    """`warnings` are those about silent members. `has_local_cause` means that this node's routes or
-    firewall have a finding."""
+    """`warnings` are those about silent members. `local_cause` is the code of a finding about this
+    node's routes or firewall."""
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
     relayed = [member.display for member in up if path_warnings.relay_name(mesh, member)]
     detail = f"{len(up)} of {len(mesh.members)} other members respond"
@@ -73,24 +79,22 @@ def udp(
     reports = {report.member.display: report for report in mesh.members}
     findings = []
     is_silent = not any(report.heard or report.state is Liveness.UP for report in mesh.members)
-    is_explained = has_local_cause or unreachable.members(mesh)
+    is_explained = local_cause or unreachable.members(mesh)
     if is_silent and len(reports) > 1 and mesh.device and not is_explained:
         findings.append(_no_packets(mesh, now))
         warnings = [warning for warning in warnings if warning.code == "all-silent"]
     for warning in warnings:
-        finding = of_warning(warning)
+        finding = of_warning(deferred(warning, local_cause) if local_cause else warning)
         report = reports.get(warning.subject)
         if report is not None:
             finding = replace(finding, evidence=(_describe_peer(mesh, report, now),))
-        if has_local_cause:
-            finding = replace(finding, remedy=FIX_EARLIER)
-        elif report is not None and report.heard and mesh.device:
+        if report is not None and report.heard and mesh.device and not local_cause:
             remedy = (
                 f"run `keel mesh doctor` on {warning.subject}. If that shows no cause, check the"
                 " routers and firewalls between the two machines"
                 f"{_other_endpoint(mesh, report)}"
             )
-            finding = replace(finding, remedy=remedy)
+            finding = replace(finding, remedy=remedy, next=())
         findings.append(finding)
     return Check(Topic.UDP, detail, tuple(findings))
 
@@ -106,6 +110,11 @@ def _other_endpoint(mesh: MeshReport, report: MemberReport) -> str:
 
 
 def _no_packets(mesh: MeshReport, now: datetime) -> Finding:
+    remedy = Remedy.of(
+        "run `keel mesh status` on another member. If the other members are running, check whether"
+        f" this node's router or provider blocks UDP. {path_warnings.needs(mesh)}",
+        disaster_advice.if_moved(mesh),
+    )
     return Finding(
         code="udp-silent",
         text="no UDP packet arrived from any other member during the check",
@@ -113,11 +122,8 @@ def _no_packets(mesh: MeshReport, now: datetime) -> Finding:
             *(_describe_peer(mesh, report, now) for report in mesh.members),
             "the checks of this node's routes and firewall found no cause",
         ),
-        remedy=(
-            "run `keel mesh status` on another member. If the other members are running, check"
-            " whether this node's router or provider blocks UDP."
-            f" {path_warnings.ways_to_connect(mesh)}"
-        ),
+        remedy=str(remedy),
+        next=remedy.commands,
     )
 
 

@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from keel.mesh.doctor.findings import Check, Finding, Topic, in_order, of_note
-from keel.mesh.doctor.reach_checks import FIX_EARLIER
 from keel.mesh.monitoring.warning_catalog import Note
 from keel.record_types import replace
 
@@ -36,10 +35,9 @@ def summarize(
 
 def _with_cause(finding: Finding, problems: Sequence[Finding], local_cause: str | None) -> Finding:
     """The status has marked its own consequences. Add those of what only the doctor finds."""
-    by_code = {problem.code: problem for problem in reversed(problems)}
-    cause = by_code.get(finding.caused_by or "", finding)
-    if cause.remedy == FIX_EARLIER:
+    deferred = {problem.code for problem in problems if problem.caused_by == local_cause}
+    if local_cause and finding.caused_by in deferred:
         return replace(finding, caused_by=local_cause)
-    if finding.code == "clock-off" and "clock-wrong" in by_code:
+    if finding.code == "clock-off" and any(one.code == "clock-wrong" for one in problems):
         return replace(finding, caused_by="clock-wrong")
     return finding

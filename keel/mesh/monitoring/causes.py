@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from keel.mesh.monitoring import unreachable
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.etcd_warnings import has_lost_data, why_silent
-from keel.mesh.monitoring.silent_members import dead_namesakes
+from keel.mesh.monitoring.situation import Situation
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import SILENT_MEMBER, StatusWarning
 from keel.record_types import replace
@@ -25,10 +25,9 @@ NEED_THE_ROOTS = NEED_VOTERS | {"etcd-down", "etcd-voter-silent", "etcd-failed",
 """The warnings of a node that does not know the current root."""
 
 
-def mark(
-    warnings: Sequence[StatusWarning], mesh: MeshReport, etcd: EtcdReport
-) -> tuple[StatusWarning, ...]:
-    marked = [replace(w, caused_by=_cause(w, warnings, mesh, etcd)) for w in warnings]
+def mark(situations: Sequence[Situation]) -> tuple[StatusWarning, ...]:
+    warnings = [seen.warning for seen in situations]
+    marked = [replace(seen.warning, caused_by=_cause_of(seen, warnings)) for seen in situations]
     if any(warning.code == "join-unconfirmed" for warning in warnings):
         return tuple(map(_after_interrupted_join, marked))
     return tuple(marked)
@@ -38,6 +37,14 @@ def _after_interrupted_join(warning: StatusWarning) -> StatusWarning:
     if warning.code in SET_UP_BY_JOIN or warning.caused_by in SET_UP_BY_JOIN:
         return replace(warning, caused_by="join-unconfirmed")
     return warning
+
+
+def _cause_of(seen: Situation, warnings: Sequence[StatusWarning]) -> str | None:
+    if seen.warning.code == "name-twice":
+        return f"member-{seen.concerned()[0].state.value}" if seen.is_down() else None
+    if seen.warning.code in SILENT_MEMBER and seen.new_relay() and not seen.has_no_network():
+        return None  # The member needs a step of its own to find the new relay.
+    return _cause(seen.warning, warnings, seen.mesh, seen.etcd)
 
 
 def _cause(
@@ -52,8 +59,6 @@ def _cause(
         awaited = {wait.waiting_for for wait in etcd.waiting if wait.what == warning.subject}
         down = (w for w in warnings if w.code == "member-down" and w.subject in awaited)
         return next((_cause(w, warnings, mesh, etcd) or w.code for w in down), None)
-    if warning.code == "name-twice":
-        return "member-down" if dead_namesakes(mesh, warning.subject) else None
     if warning.code in SILENT_MEMBER or warning.code == "all-silent":
         return _local_fault(warnings, mesh) or _lost_relay(warning, mesh)
     if warning.code not in NEED_VOTERS or "etcd-no-quorum" not in codes:

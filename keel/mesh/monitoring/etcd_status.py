@@ -34,6 +34,11 @@ from keel.record_types import replace
 from keel.types import EtcdClusterId, FormationId, SigningKey
 
 OPERATOR = "the operator"
+UNFINISHED_RESET = Waiting(
+    what="the etcd cluster",
+    waiting_for=OPERATOR,
+    why="a reset has replaced this node's cluster, but no member that responds runs the new one",
+)
 
 # The kinds of certificate, as JSON and the metrics name them.
 ROOT = "root"
@@ -78,6 +83,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     cluster_id: EtcdClusterId | None = None
     formation: FormationId | None = None
     signer: str | None = None
+    signer_key: SigningKey | None = None  # Also set for a lost signer.
     lost_signer: str | None = None  # The signer's name, if it was removed and has no successor.
     first_expiry: tuple[datetime, str] | None = None  # Set only if the signer is lost.
     successor: str | None = None
@@ -93,6 +99,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     status: EtcdStatus | None = None  # None if this node's etcd does not respond.
     refuses_keel: bool = False
     starting: bool = False
+    obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
     disk_restored: bool = False  # The roster has a higher disk age than this disk.
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
@@ -105,6 +112,12 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     @property
     def in_cluster(self) -> bool:
         return self.phase in (ClusterPhase.VOTER, ClusterPhase.LEARNER)
+
+    @property
+    def root_expiry(self) -> datetime | None:
+        """The time at which the last trusted root expires."""
+        roots = (certificate for kind, certificate in self.certificates if kind == ROOT)
+        return max((root.not_valid_after_utc for root in roots), default=None)
 
     @property
     def voters(self) -> int:
@@ -182,7 +195,11 @@ def collect(
         )
         entries = (*failures.entries, damage) if failures else (damage,)
         return EtcdReport(
-            phase=ClusterPhase.WAITING, roles=roles, waiting=(wait,), failures=entries
+            phase=ClusterPhase.WAITING,
+            roles=roles,
+            waiting=(wait,),
+            failures=entries,
+            obstacle=error.code,
         )
 
 
@@ -206,7 +223,7 @@ def _collect(
     with_etcd = [key for key in roles if roles[key] is not Role.NONE]
     # Before a cluster exists, a lost signer does no harm: a new root can be created.
     gone = lost(state) if with_etcd else None
-    waiting = [*_local_waits(state, local, unit)] if capable else []
+    waiting, obstacle = _local_waits(state, local, unit) if capable else ([], "")
     waiting += enrol.pending_requests(state)
     if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
@@ -228,6 +245,7 @@ def _collect(
         cluster_id=state.cluster.cluster_id,
         formation=state.cluster.formation,
         signer=signer.display if signer else None,
+        signer_key=signer.key if signer else gone,
         lost_signer=node.name_of(gone) if gone else None,
         first_expiry=signer_view.first_expiry(state, with_etcd) if gone else None,
         successor=signer_name if has_successor and host.files.names(host.paths.roots) else None,
@@ -241,6 +259,7 @@ def _collect(
         status=local.status,
         refuses_keel=local.barred,
         starting=stage is Stage.FORMED and unit.comes_up,
+        obstacle=obstacle,
         disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
@@ -313,11 +332,12 @@ def _phase(
             return ClusterPhase.LEARNER if status and status.learner else ClusterPhase.VOTER
 
 
-def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[Waiting, ...]:
+def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[list[Waiting], str]:
+    """Return what this node's etcd waits for, and the rule by which its start is refused."""
     try:
-        return local_etcd.plan(state, local, unit).waiting
+        return list(local_etcd.plan(state, local, unit).waiting), ""
     except Refused as error:
-        return (_wait_for_operator(error),)
+        return [_wait_for_operator(error)], error.rule
 
 
 def _wait_for_operator(error: KeelError) -> Waiting:
@@ -334,7 +354,7 @@ def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str
     from keel.mesh.etcd.cluster import member_place, reset_record, version_policy
 
     if set(roles.values()) == {Role.NONE} and reset_record.is_replaced(state):
-        return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=reset_record.UNFINISHED)
+        return UNFINISHED_RESET
     if phase is ClusterPhase.WAITING and signer_of(state) is None:
         why = "etcd has no root certificate. Run `keel mesh etcd form` to create the cluster"
         return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)

@@ -23,7 +23,7 @@ from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import ALARMS, StatusWarning, of_failure, warn
-from keel.mesh.node import clock_skew, commands
+from keel.mesh.node import clock_skew
 from keel.outcome import Waiting
 from keel.ports.etcd import Alarm
 from keel.record_types import replace
@@ -35,31 +35,16 @@ LOCAL_CAUSES = frozenset({"etcd-down", "etcd-starting", "etcd-unguarded", "etcd-
 """The warnings that explain why the local etcd does not serve."""
 HIDING_CAUSES = frozenset({"member-blocked", "clock-off", "etcd-unknown-here"})
 """These causes hide a voter only from this node. The voter may still be serving."""
-NEED_A_ROOT = frozenset({"etcd-down", "etcd-no-quorum", "etcd-voter-silent"})
-"""An expired root causes these warnings, and only a new root clears them."""
 PROGRAM_SOON = timedelta(days=30)
 """Leaves the operator enough time to install a new certificate on another machine."""
 ROOT_SOON = timedelta(days=730)
 """A rotation takes minutes, but can wait a long time for a member that is offline."""
-BLOCKED_SIGNER = (
-    "to unblock {subject}, run `keel mesh unblock {subject}`."
-    " Only if {subject} is permanently lost, run `keel mesh remove --lost {subject} --confirm"
-    " {subject}` on more than half of the members"
-)
-DAMAGED = (
-    "run `journalctl -u etcd` to see the reason. If the log shows damaged data (see etcd-down in"
-    " docs/trouble.md), run `keel mesh etcd recover`"
-)
-DATA_AND_QUORUM_LOST = (
-    "if /var/lib/keel-etcd was moved or is not mounted, restore it and run `keel mesh etcd tend`."
-    " Otherwise start the other voters, because this node can copy the data only from a quorum."
-    f" {local_plan.MOST_DATA_LOST}"
-)
 AWAIT_LEARNER = "keep the learner online. keel makes it a voter once it has copied the data"
-UNRENEWED = (
-    "replace the signer, because the certificate cannot be renewed without a signer. See"
-    " signer-lost in docs/trouble.md"
-)
+CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
+
+# Values of `StatusWarning.reason`.
+DATA_MISSING = "etcd-data-missing"
+OWN_RENEWAL = "own-renewal"  # This node renews the certificate without the signer.
 
 
 def add_to(
@@ -81,21 +66,15 @@ def add_to(
 
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(mesh, etcd)]
-    if (root_expiry := _root_expiry(etcd)) and root_expiry <= now:
-        remedy = _replace_root(etcd, now)
-        causes = [replace(w, remedy=remedy) if w.code in NEED_A_ROOT else w for w in causes]
     yield from causes
-    waits_are_explained = bool(causes) or (etcd.in_cluster and bool(etcd.silent_voters))
-    if not waits_are_explained:
-        failed = {failure.text for failure in etcd.failures}
-        yield from (_waiting(wait) for wait in etcd.waiting if wait.why not in failed)
-    for failure in etcd.failures:
-        is_reported = any(w.code in LOCAL_CAUSES and failure.text in w.text for w in causes)
-        if not is_reported:
-            yield of_failure(failure)
+    has_failed = any(failure.code == etcd.obstacle for failure in etcd.failures)
+    if not (causes or has_failed or (etcd.in_cluster and etcd.silent_voters)):
+        yield from map(_waiting, etcd.waiting)
+    reported = {warning.reason for warning in causes}
+    yield from (of_failure(failure) for failure in etcd.failures if failure.code not in reported)
     yield from _certificates(etcd, now)
     if etcd.rotation is not None and etcd.signer == mesh.node.name:  # One alert is enough.
-        yield from _rotation(etcd.rotation, mesh, now)
+        yield from _rotation(etcd.rotation, now)
     if etcd.package is not None and etcd.in_cluster:
         yield from _update(etcd.package)
     for setting in etcd.ignored_settings:
@@ -116,8 +95,7 @@ def _update(package: Versions) -> Iterator[StatusWarning]:
 def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
     """Find what stops the cluster or this member, or would stop it after one more failure."""
     if etcd.phase is ClusterPhase.REMOVED:
-        # A node that was removed from the mesh cannot be added to etcd again.
-        return [warn("etcd-removed", remedy=mesh.removed.remedy() if mesh.removed else "")]
+        return [warn("etcd-removed")]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
         return warnings
@@ -137,7 +115,6 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[StatusWarning]:
     if etcd.voters < SAFE_VOTERS:
         detail = "it has only one voter" if etcd.voters == 1 else "it needs both of its two voters"
         remedy = AWAIT_LEARNER if len(etcd.members) > etcd.voters else ""
-        remedy = _lost_signer(mesh, etcd).remedy if etcd.lost_signer else remedy
         warnings.append(warn("etcd-no-fault-tolerance", detail=detail, remedy=remedy))
     return warnings
 
@@ -163,26 +140,21 @@ def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
 
 
 def has_lost_data(etcd: EtcdReport) -> bool:
-    return any(wait.why == local_plan.DATA_MISSING for wait in etcd.waiting)
+    return etcd.obstacle == DATA_MISSING
 
 
 def _why_down(etcd: EtcdReport) -> StatusWarning:
     if etcd.status is not None:
         detail = "it has no contact with the cluster's leader"
-        remedy = (
-            "run `journalctl -u etcd` to see which members are unreachable. Check that no firewall"
-            f" blocks TCP port {PEER_PORT} inside the mesh"
-        )
+        remedy = f"run `journalctl -u etcd` to see which members are unreachable. {CHECK_FIREWALL}"
         return warn("etcd-down", detail=detail, remedy=remedy)
     if local_plan.MASKED in etcd.waiting:
         remedy = "run `systemctl unmask etcd`, then `keel mesh etcd tend`"
         return warn("etcd-down", detail="etcd.service is masked", remedy=remedy)
     if local_plan.CRASHING in etcd.waiting:
-        return warn("etcd-down", detail="it exits after every start", remedy=DAMAGED)
-    if has_lost_data(etcd) and not etcd.known.leader and etcd.spare_voters < 0:
-        return warn("etcd-down", detail=local_plan.DATA_MISSING, remedy=DATA_AND_QUORUM_LOST)
+        return warn("etcd-down", detail="it exits after every start")
     if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
-        return warn("etcd-down", detail=wait.why, remedy=wait.remedy)
+        return warn("etcd-down", detail=wait.why, remedy=wait.remedy, reason=etcd.obstacle)
     if etcd.starting:
         return warn("etcd-starting")
     return warn("etcd-down", detail=f"it does not respond on port {CLIENT_PORT}")
@@ -230,20 +202,7 @@ def _no_quorum(mesh: MeshReport, etcd: EtcdReport) -> StatusWarning:
     names = ", ".join(voter.name for voter in blamed)
     if names:
         detail += f", and {problem} {names}"
-    firewall = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
-    remaining = [voter for voter in blamed if not voter.removed]
-    remedy = ""
-    if mesh.cut_off:
-        remedy = "run `keel mesh status` on another member. The other voters may still be serving"
-    elif not blamed:
-        remedy = f"run `journalctl -u etcd` to see the reason. {firewall}"
-    elif all(why_silent(voter, mesh, etcd)[0] == "etcd-voter-silent" for voter in remaining):
-        where = ", ".join(voter.name for voter in remaining) or "this node"
-        remedy = (
-            f"run `keel mesh status` on {where} to see why etcd is not serving. {firewall}."
-            f" {local_plan.MOST_DATA_LOST}"
-        )
-    return warn("etcd-no-quorum", detail=detail, remedy=remedy)
+    return warn("etcd-no-quorum", detail=detail)
 
 
 def why_silent(voter: ClusterMember, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, str]:
@@ -289,24 +248,19 @@ def _membership(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
 
 def _signer(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
     if etcd.lost_signer:
-        yield _lost_signer(mesh, etcd)
+        yield _lost_signer(etcd)
     if etcd.root_unexported:
         yield warn("signer-unexported", remedy=mesh.recovery.remedy or "")
     if etcd.successor is not None:
         yield warn("signer-moved", subject=etcd.successor)
 
 
-def _lost_signer(mesh: MeshReport, etcd: EtcdReport) -> StatusWarning:
+def _lost_signer(etcd: EtcdReport) -> StatusWarning:
     detail = "No member reported when its certificate expires"
     if etcd.first_expiry is not None:
         when, whose = etcd.first_expiry
         detail = f"The certificate of {whose} expires first, at {codec.format_time(when)}"
-    with_key = (
-        f"run `keel mesh replace {etcd.lost_signer} --key FILE` on an etcd member to make that"
-        " member the signer. FILE is the recovery key"
-    )
-    remedy = with_key if mesh.recovery.recipient else ""
-    return warn("signer-lost", subject=etcd.lost_signer or "", detail=detail, remedy=remedy)
+    return warn("signer-lost", subject=etcd.lost_signer or "", detail=detail)
 
 
 def _waiting(wait: Waiting) -> StatusWarning:
@@ -322,16 +276,18 @@ def _certificates(etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
     for kind, certificate in etcd.certificates:
         expiry = certificate.not_valid_after_utc
         if kind == etcd_status.ROOT:
-            yield from _root(certificate, etcd, now)
+            yield from _root(certificate, now)
         elif expiry - now < CERTIFICATE_SOON:
-            needs_signer = not _renews_locally(kind, expiry, etcd)
-            remedy = _renewal_obstacle(expiry, etcd, now, needs_signer=needs_signer)
-            yield warn("certificate-ends", subject=kind, detail=_expiry(expiry, now), remedy=remedy)
+            reason = OWN_RENEWAL if _renews_locally(kind, expiry, etcd) else ""
+            detail, remedy = _expiry(expiry, now), _if_root_ends(expiry, etcd)
+            yield warn(
+                "certificate-ends", subject=kind, detail=detail, remedy=remedy, reason=reason
+            )
     for program in etcd.programs:
         expiry = program.not_after
         if expiry - now < PROGRAM_SOON:
             code = "certificate-ends" if program.owner else "credential-ends"
-            remedy = _renewal_obstacle(expiry, etcd, now, needs_signer=True)
+            remedy = _if_root_ends(expiry, etcd)
             yield warn(code, subject=program.name, detail=_expiry(expiry, now), remedy=remedy)
 
 
@@ -347,55 +303,23 @@ def _renews_locally(kind: str, expiry: datetime, etcd: EtcdReport) -> bool:
     return expiry < intermediate.not_valid_after_utc
 
 
-def _root_expiry(etcd: EtcdReport) -> datetime | None:
-    """Return the time at which the last trusted root expires."""
-    roots = (certificate for kind, certificate in etcd.certificates if kind == etcd_status.ROOT)
-    return max((root.not_valid_after_utc for root in roots), default=None)
+def _if_root_ends(expiry: datetime, etcd: EtcdReport) -> str:
+    """No certificate outlives its root, so a renewal cannot extend one that expires with it."""
+    return warn("root-ends").remedy if etcd.root_expiry and expiry >= etcd.root_expiry else ""
 
 
-def _renewal_obstacle(
-    expiry: datetime, etcd: EtcdReport, now: datetime, *, needs_signer: bool
-) -> str:
-    """Return the remedy for a certificate that cannot be renewed, or "" if it can be."""
-    if needs_signer and etcd.lost_signer:
-        return UNRENEWED
-    # No certificate outlives its root, so a renewal cannot extend one that expires with the root.
-    root_expiry = _root_expiry(etcd)
-    return _replace_root(etcd, now) if root_expiry and expiry >= root_expiry else ""
-
-
-def _replace_root(etcd: EtcdReport, now: datetime) -> str:
-    """Return the remedy for a root that expires soon or has expired."""
-    if (expiry := _root_expiry(etcd)) and expiry > now:
-        return warn("root-ends").remedy
-    return _replace_root_now(etcd)
-
-
-def _replace_root_now(etcd: EtcdReport) -> str:
-    return warn("root-not-valid", subject=etcd.signer or "NAME").remedy
-
-
-def _root(root: x509.Certificate, etcd: EtcdReport, now: datetime) -> Iterator[StatusWarning]:
-    """A root is never renewed, so a root that was created with a wrong clock stays wrong."""
+def _root(root: x509.Certificate, now: datetime) -> Iterator[StatusWarning]:
     start = root.not_valid_before_utc
     expiry = root.not_valid_after_utc
     if start > now:
-        remedy = (
-            "run `keel mesh doctor` first. If this node's clock is behind, correct the clock."
-            " Otherwise the root was created while a clock was ahead. In that case,"
-            f" {_replace_root_now(etcd)}"
-        )
-        detail = f"is not valid before {codec.format_time(start)}"
-        yield warn("root-not-valid", detail=detail, remedy=remedy)
+        yield warn("root-not-valid", detail=f"is not valid before {codec.format_time(start)}")
     elif expiry <= now:
-        yield warn("root-not-valid", detail=_expiry(expiry, now), remedy=_replace_root_now(etcd))
+        yield warn("root-not-valid", detail=_expiry(expiry, now))
     elif expiry - now < ROOT_SOON:
         yield warn("root-ends", detail=codec.format_time(expiry))
 
 
-def _rotation(
-    rotation: RotationSummary, mesh: MeshReport, now: datetime
-) -> Iterator[StatusWarning]:
+def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[StatusWarning]:
     """Warn about a rotation that the operator has not finished, or that a member delays."""
     since = codec.time_text(rotation.since)
     age = now - rotation.since
@@ -403,10 +327,7 @@ def _rotation(
         if age > timedelta(days=7):
             yield warn("rotation-open", detail=since)
     elif rotation.waits_for and age >= timedelta(hours=1):
-        waits = warn("rotation-waits", subject=", ".join(rotation.waits_for), detail=since)
-        command = commands.replace(mesh.node, "NAME")
-        if_lost = f"If a member is permanently lost, run `{command}` with that member's name"
-        yield replace(waits, remedy=f"{waits.remedy}. {if_lost}")
+        yield warn("rotation-waits", subject=", ".join(rotation.waits_for), detail=since)
 
 
 def _effect_on_quorum(warning: StatusWarning, mesh: MeshReport, etcd: EtcdReport) -> str:
@@ -433,8 +354,6 @@ def _with_effect_on_signing(
     """If the signer is down or blocked, add what stops working and what continues to work."""
     if warning.subject != etcd.signer or warning.code not in ("member-down", "member-blocked"):
         return warning
-    if warning.code == "member-blocked" and mesh.recovery.recipient is None:
-        warning = replace(warning, remedy=BLOCKED_SIGNER.format(subject=warning.subject))
     intermediate = dict(etcd.certificates).get(etcd_status.INTERMEDIATE)
     has_cluster = any(role is not Role.NONE for role in etcd.roles.values())
     if mesh.cut_off or (intermediate is None and not has_cluster):

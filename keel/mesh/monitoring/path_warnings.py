@@ -22,15 +22,19 @@ def relay_name(mesh: MeshReport, member: Member) -> str | None:
     return mesh.node.name_of(relay) if relay else None
 
 
-def ways_to_connect(mesh: MeshReport, name: str = "NAME") -> str:
-    """Return what the mesh needs from the networks, and how to find members that have moved."""
-    needs = "keel needs a member whose UDP port is reachable, and cannot work where UDP is blocked"
+def needs(mesh: MeshReport) -> str:
+    """Return what the mesh needs from the networks."""
+    text = "keel needs a member whose UDP port is reachable, and cannot work where UDP is blocked"
     if not any(public(member.endpoints) for member in mesh.node.view.members):
-        needs += ". No member has published a public address"
-    return (
-        f"{needs}. If a reachable member has a new address, run"
-        f" `keel mesh sync --at {name}=ADDRESS:PORT` on every other member"
-    )
+        text += ". No member has published a public address"
+    return text
+
+
+def only_way_in(mesh: MeshReport) -> str | None:
+    """Return the name of the other member that this node must find, if there is only one."""
+    direct = [report.member for report in mesh.members if report.lost_path is None]
+    candidates = [member for member in direct if public(member.endpoints)] or direct
+    return candidates[0].display if len(candidates) == 1 else None
 
 
 def small_packets_only(mesh: MeshReport, member: Member) -> StatusWarning:

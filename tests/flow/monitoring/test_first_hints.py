@@ -96,6 +96,6 @@ def test_a_dead_member_whose_name_is_used_twice_is_to_be_replaced(keyed):
     keep(keyed, "a", [admit_key(keyed, "a", "b")])
     clashes = [one for one in warned(keyed, "a") if one["code"] == "name-twice"]
     assert [one["caused_by"] for one in clashes] == ["member-down"] * 2
-    (command,) = commands(hint_of(keyed, "a", "name-twice"))
+    command = commands(hint_of(keyed, "a", "name-twice"))[-1]
     assert command.startswith("mesh replace b~")
     assert command == commands(hint_of(keyed, "a", "member-down"))[-1]

@@ -172,7 +172,7 @@ def test_a_node_that_hears_no_member_for_ten_minutes_may_have_been_removed(world
     told = warned(world)[0]
     assert told["code"] == "all-silent"
     assert told["text"].startswith("no packet has arrived from any other member for 11 minutes")
-    assert "does not list this node's address, run `keel mesh invite` there" in told["remedy"]
+    assert "does not list this node's address, run `keel mesh invite` on that" in told["remedy"]
 
 
 def test_all_silent_hides_member_down_in_the_status_but_not_in_the_alerts(world):
@@ -237,13 +237,13 @@ def test_a_voter_whose_mode_was_changed_is_warned_that_it_is_still_a_voter(world
 def test_the_hint_for_a_suspect_member_depends_on_the_age_of_the_handshake(seconds, carries, world):
     suspect(world)
     spec, now = world.spec("a"), world.net.clock.now()
-    seen = status.collect(world.host("a"), spec)
+    seen, etcd = status.collect_all(State(world.host("a")))
     (one,) = seen.members
     assert one.peer is not None
     ended = None if seconds is None else now - timedelta(seconds=seconds)
     peer = replace(one.peer, latest_handshake=ended)
     met = replace(one, heard=True, shut=False, peer=peer)
-    (told,) = status_warnings.mesh_warnings(spec, replace(seen, members=(met,)), now)
+    (told,) = status_warnings.warnings(spec, replace(seen, members=(met,)), etcd, now)
     expected = "run `keel mesh status` again" if carries else "packets from b arrive, but"
     assert told.remedy.startswith(expected)
 

@@ -492,4 +492,6 @@ def test_a_wait_for_the_operator_gives_one_warning_with_reason_and_hint(world):
     failure = Failure(
         code="odd", subject="etcd", text="it is odd", remedy="fix it", since=now, last=now
     )
-    assert told(world, spec, seen, replace(waits, failures=(failure,))) == [("etcd-failed", "")]
+    assert told(world, spec, seen, replace(waits, failures=(failure,), obstacle=failure.code)) == [
+        ("etcd-failed", "")
+    ]

@@ -131,12 +131,12 @@ def test_a_member_behind_nat_is_down_while_the_relay_is_up(world, name):
     assert proposed(world, "b") == {f"keel mesh replace {name} --key FILE"}
 
 
-def test_after_the_removal_of_the_relay_the_hint_names_a_way_back_first(world):
+def test_after_the_removal_of_the_relay_the_hint_names_only_its_replacement(world):
     lose(world, "a")
     run(world, "b", f"mesh remove a --key {key_file(world)} --without-quorum --confirm a")
     (about_c,) = (one for one in warned(world, "b") if one["code"] == "member-down")
     assert about_c["text"].endswith("through a, which was removed")
-    assert re.findall(r"`keel mesh (\w+)", about_c["remedy"]) == ["invite", "join", "replace"]
+    assert proposed(world, "b") == {REPLACE_A}
 
 
 def test_the_page_does_not_call_the_recovery_ready(world):

@@ -50,7 +50,7 @@ def test_without_a_signer_only_the_certificates_from_the_signer_cannot_be_renewe
         if warning.code == "certificate-ends"
     }
     assert hints.keys() == {"intermediate", "server", "member", "client"}
-    need_signer = {kind for kind, hint in hints.items() if "signer-lost" in hint}
+    need_signer = {kind for kind, hint in hints.items() if "`keel mesh replace a" in hint}
     assert need_signer == {"intermediate", "server"}
 
 
