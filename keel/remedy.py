@@ -68,6 +68,8 @@ class Place(StrEnum):
     REACHABLE = "a member whose UDP port is reachable"
     ETCD_MEMBER = "an etcd member"
     SIGNER = "the signer"
+    WITH_DATA = "a member that still has its data"
+    THAT = "that member"  # the member for which the condition holds
 
 
 class Condition(Struct, frozen=True):

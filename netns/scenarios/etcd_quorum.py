@@ -100,7 +100,7 @@ def corrupted(lab: Lab, report: Report) -> None:
         nonlocal hint
         found = mesh.status(lab, B)["warnings"]
         hint = next((one["remedy"] for one in found if one["code"] == "etcd-corrupt"), "")
-        return " on c;" in hint
+        return "recover` on c." in hint
 
     lab.wait(names_c, PATIENCE_SECONDS, "b to name c as corrupt")
     refused = not etcdcluster.put(lab, A, "any", "thing")

@@ -328,23 +328,23 @@ class _Examination:
         network = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
         causes = {finding.code for finding in network}
         if causes:  # The usual hint would suggest that the other voters may be lost.
-            self._refer_to_earlier_findings("etcd-no-quorum")
+            self._refer_to_earlier_findings("etcd-no-quorum", network[0].code)
         is_disk_full = any(one.code == "disk-space" for one in self.checks[Topic.DISK].findings)
         if causes or is_disk_full:
             self.local_cause = network[0].code if network else "disk-space"
-            self._refer_to_earlier_findings("etcd-down")
+            self._refer_to_earlier_findings("etcd-down", self.local_cause)
         if not mesh.members:
             return
         silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
-        has_cause = bool(causes - {firewall_check.LOOPBACK})
+        cause = self.local_cause if causes - {firewall_check.LOOPBACK} else None
         now = self.host.clock.now()
-        self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, has_local_cause=has_cause)
+        self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, local_cause=cause)
         self.checks[Topic.PACKET_SIZE] = reach_checks.packet_size(mesh)
         self._run(Topic.NAT, lambda: self._nat(mesh, etcd))
 
-    def _refer_to_earlier_findings(self, code: str) -> None:
+    def _refer_to_earlier_findings(self, code: str, cause: str) -> None:
         self.warnings = [
-            replace(warning, remedy=reach_checks.FIX_EARLIER) if warning.code == code else warning
+            reach_checks.deferred(warning, cause) if warning.code == code else warning
             for warning in self.warnings
         ]
 

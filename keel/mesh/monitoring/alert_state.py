@@ -16,6 +16,7 @@ from msgspec import Struct, field
 
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
 from keel.record_types import StateRecord, fields_of, replace
+from keel.remedy import NextCommand
 
 REMIND = timedelta(days=1)
 HOLD = timedelta(minutes=5)
@@ -53,6 +54,7 @@ class Alert(StateRecord, frozen=True, kw_only=True):
     severity: Severity
     text: str
     remedy: str
+    next: tuple[NextCommand, ...] = ()
     since: datetime
     at_once: bool | None = None
     over: datetime | None = None
@@ -85,7 +87,7 @@ class Notice(Struct, frozen=True):
 
 def new_alert(warning: StatusWarning, now: datetime) -> Alert:
     fields = fields_of(warning) | {"since": warning.since or now}
-    del fields["caused_by"]  # An alert stands alone.
+    del fields["caused_by"], fields["reason"]  # An alert stands alone.
     return Alert(**fields)
 
 

@@ -25,7 +25,7 @@ from keel import codec
 from keel.errors import KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alert_state, metrics, status, status_warnings
+from keel.mesh.monitoring import alert_state, disaster_advice, metrics, status, status_warnings
 from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alert_watch import (
     NO_QUORUM,
@@ -34,6 +34,7 @@ from keel.mesh.monitoring.alert_watch import (
     load_alerts,
     write_textfile,
 )
+from keel.mesh.monitoring.situation import situations
 from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning, of_failure, task_failed
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
@@ -124,8 +125,10 @@ def _take_status(
         warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
         return [*failed, task_failed("status", error.rule, error.summary(), error.remedy())], None
-    merged = [warning for warning in failed if warning not in warnings]
-    return [*warnings, *merged], list(metrics.gauges(mesh, etcd))
+    shown = {(warning.code, warning.subject) for warning in warnings}
+    merged = [warning for warning in failed if (warning.code, warning.subject) not in shown]
+    found = situations([*warnings, *merged], mesh, etcd, now)
+    return list(map(disaster_advice.advise, found)), list(metrics.gauges(mesh, etcd))
 
 
 def deliver(
@@ -242,7 +245,7 @@ def _send(
 
 def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
     """Return the JSON that a webhook receives as its body, and a command on standard input."""
-    fields = ("code", "subject", "severity", "text", "remedy", "since")
+    fields = ("code", "subject", "severity", "text", "remedy", "next", "since")
     alerts = [
         {"event": notice.event, **{name: getattr(notice.alert, name) for name in fields}}
         for notice in notices

@@ -32,6 +32,7 @@ from keel.mesh.monitoring.warning_catalog import Note, Severity, StatusWarning
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.reach.tolerance import LinkKind
+from keel.remedy import NextCommand
 from keel.spec.model import Spec
 from keel.types import Capability, FormationId, MeshId, Mode
 
@@ -153,6 +154,7 @@ class WarningRow(Struct, frozen=True, kw_only=True):
     severity: Severity
     text: str
     remedy: str
+    next: tuple[NextCommand, ...] = ()
     caused_by: str | None = None  # The code of the warning that explains this warning.
 
 
@@ -226,6 +228,7 @@ def summarize(
                 severity=w.severity,
                 text=w.text,
                 remedy=w.remedy,
+                next=w.next,
                 caused_by=w.caused_by,
             )
             for w in shown_warnings

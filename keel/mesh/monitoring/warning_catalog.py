@@ -15,6 +15,7 @@ from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import Alarm
 from keel.record_types import replace
+from keel.remedy import NextCommand, Remedy
 from keel.spec.model import MIN_MTU
 
 
@@ -26,12 +27,13 @@ class Severity(StrEnum):
 class WarningKind(Struct, frozen=True):
     """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
 
-    `title` is for a subject that names a step of `keel mesh etcd tend`.
+    `title` is for a subject that names a step of `keel mesh etcd tend`. The remedy for a disaster
+    comes from keel.mesh.monitoring.disaster_advice, so a kind that is always one has none here.
     """
 
     severity: Severity
     text: str
-    remedy: str
+    remedy: str = ""
 
 
 class StatusWarning(Struct, frozen=True, kw_only=True):
@@ -39,7 +41,11 @@ class StatusWarning(Struct, frozen=True, kw_only=True):
     severity: Severity
     text: str
     remedy: str
+    next: tuple[NextCommand, ...] = ()
+    """The commands from which `remedy` was rendered. Empty if the remedy is only text."""
     subject: str = ""
+    reason: str = ""
+    """Which of the code's causes this is, usually as the rule of a refusal."""
     since: datetime | None = None
     """When the problem began. If that is unknown, the alert counts from the first detection."""
     at_once: bool | None = None
@@ -61,10 +67,7 @@ _warning = partial(WarningKind, Severity.WARNING)
 
 
 KINDS: Mapping[str, WarningKind] = {
-    "member-down": _critical(
-        "{subject} is down: {detail}",
-        "check that {subject} is running and online. Then run `keel mesh status` on {subject}",
-    ),
+    "member-down": _critical("{subject} is down: {detail}"),
     "member-suspect": _warning(
         "{subject} may be down: {detail}", "run `keel mesh status` again in 30 seconds"
     ),
@@ -91,11 +94,7 @@ KINDS: Mapping[str, WarningKind] = {
         "run `keel mesh remove {subject} --key FILE` on another member, and `keel mesh leave` on"
         " {subject}. Then join {subject} again, which creates new keys",
     ),
-    "name-twice": _warning(
-        "{detail}",
-        "refer to these two members by address in commands. To rename a member, change node.name"
-        " in its spec before it joins again",
-    ),
+    "name-twice": _warning("{detail}"),
     "endpoint-twice": _warning(
         "{subject} has a duplicate endpoint: {detail}",
         "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
@@ -125,15 +124,9 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "all-silent": _critical(
         "no packet has arrived from any other member {detail}. This node may be cut off, it may"
-        " have been removed while it was offline, or all other members may be down",
-        "check this node's network first. Then run `keel mesh status --long` on another member. If"
-        " that member does not list this node's address, run `keel mesh invite` there and `keel"
-        " mesh join` on this node. The join reports that this node was removed, and shows the next"
-        " step",
+        " have been removed while it was offline, or all other members may be down"
     ),
-    "node-removed": _critical(
-        "{detail}", "run `keel mesh leave` on this node. It can then join again with a new invite"
-    ),
+    "node-removed": _critical("{detail}"),
     "mode-kept": _warning(
         "installation.mode is {detail} in the spec, but this node is still a {subject} in the etcd"
         " cluster. Its certificates are not renewed in this mode",
@@ -233,14 +226,9 @@ KINDS: Mapping[str, WarningKind] = {
         " clear the alarm",
     ),
     "etcd-corrupt": _critical(
-        "the etcd data on {subject} is corrupt, so the cluster accepts no writes",
-        "run `keel mesh etcd recover` on {subject}; the signer then clears the alarm",
+        "the etcd data on {subject} is corrupt, so the cluster accepts no writes"
     ),
-    "etcd-removed": _critical(
-        "this node was removed from the etcd cluster",
-        "to add this node again with a copy of the cluster's data, run `keel mesh etcd recover`."
-        " If the removal was intended, run `keel mesh leave` to leave the mesh as well",
-    ),
+    "etcd-removed": _critical("this node was removed from the etcd cluster"),
     "etcd-voter-silent": _warning(
         "etcd on {subject} {detail}",
         "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
@@ -258,14 +246,10 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "restored": _critical(
         "this node's disk was restored from a backup or copied. Other members remember a later"
-        " state of the disk",
-        "restore the newest copy of the disk. If there is no newer copy, run `systemctl stop etcd`"
-        " and then `keel mesh etcd recover`",
+        " state of the disk"
     ),
     "etcd-still-listed": _warning(
-        "{subject} was removed from the mesh, but is still a member of the etcd cluster",
-        "start any other voters that are offline. Then run `keel mesh etcd tend`, or wait for the"
-        " etcd timer, to complete the removal",
+        "{subject} was removed from the mesh, but is still a member of the etcd cluster"
     ),
     "etcd-stranger": _warning(
         "etcd has a member that is not in the mesh: {subject}",
@@ -311,11 +295,7 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "signer-lost": _critical(
         "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
-        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}",
-        "run `keel mesh replace {subject} --from PATH` on an etcd member. Besides replacing"
-        " {subject}, that command makes the member the signer. The mesh has no recovery key, so"
-        " the signer's keys must come from PATH: an export, or /var/lib/keel/etcd from the disk of"
-        " {subject}. If you have neither, omit --from, and the command prints the further steps",
+        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}"
     ),
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "restore-unfinished": _warning(
@@ -343,11 +323,7 @@ KINDS: Mapping[str, WarningKind] = {
     "credential-command": _warning(
         "{detail}", "fix the command. keel retries it every five minutes"
     ),
-    "root-not-valid": _critical(
-        "etcd's root certificate {detail}",
-        "run `keel mesh etcd replace-ca-now --confirm {subject}` on the signer, {subject}, to"
-        " create a new root. Programs on other machines then need new certificates",
-    ),
+    "root-not-valid": _critical("etcd's root certificate {detail}"),
     "root-ends": _warning(
         "etcd's root certificate expires at {detail}. No other certificate is valid after that",
         "run `keel mesh etcd rotate-ca` on the signer to see the steps that replace the root",
@@ -392,11 +368,13 @@ def of_failure(failure: Failure) -> StatusWarning:
 
 
 def task_failed(task: str, error_code: str, text: str, remedy: str) -> StatusWarning:
-    warning = warn("etcd-failed", subject=task, detail=text, remedy=remedy)
+    warning = warn("etcd-failed", subject=task, detail=text, remedy=remedy, reason=error_code)
     return replace(warning, at_once=False) if error_code in TEMPORARY_ERRORS else warning
 
 
-def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") -> StatusWarning:
+def warn(
+    code: str, *, subject: str = "", detail: str = "", remedy: str = "", reason: str = ""
+) -> StatusWarning:
     """Fill in the templates of a warning. `remedy` replaces the default for a specific cause."""
     kind = KINDS[code]
     fields = {"subject": subject, "detail": detail, "title": title_of(subject)}
@@ -406,4 +384,9 @@ def warn(code: str, *, subject: str = "", detail: str = "", remedy: str = "") ->
         text=kind.text.format_map(fields),
         remedy=remedy or kind.remedy.format_map(fields),
         subject=subject,
+        reason=reason,
     )
+
+
+def with_remedy(warning: StatusWarning, remedy: Remedy) -> StatusWarning:
+    return replace(warning, remedy=str(remedy), next=remedy.commands)

@@ -8,6 +8,7 @@ member exchanges rosters with the node.
 from keel.errors import Refused
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.remedy import Remedy, run
 
 
 def refuse_removed(host: Host, node: Node) -> None:
@@ -17,11 +18,14 @@ def refuse_removed(host: Host, node: Node) -> None:
 
 def refusal(host: Host) -> Refused:
     has_root_key = bool(host.files.names(host.paths.roots))
-    warning = ". Keep those files, because they may include the only copy of etcd's root key"
+    warning = "keep those files, because they may include the only copy of etcd's root key"
     return Refused(
         "node-removed",
         "this node was removed from the mesh",
-        "run `keel mesh leave` on this node, then join with a new invite. Leaving moves the keys"
-        " and the state to /var/lib/keel/left and deletes nothing"
-        f"{warning if has_root_key else ''}",
+        Remedy.of(
+            run("keel mesh leave", "on this node"),
+            "then join with a new invite. Leaving moves the keys and the state to"
+            " /var/lib/keel/left and deletes nothing",
+            warning if has_root_key else "",
+        ),
     )

@@ -70,7 +70,7 @@ def test_an_alert_document_names_the_mesh_the_node_and_the_remedy(world):
         world.loaded("a").mesh,
         "a",
     )
-    assert {"event", "code", "subject", "severity", "text", "remedy", "since"} == set(
+    assert {"event", "code", "subject", "severity", "text", "remedy", "next", "since"} == set(
         found["alerts"][0]
     )
 

@@ -6,8 +6,9 @@ The status reports each change until the next sync or `keel spec apply` repairs 
 import pytest
 
 from keel.errors import ProcFailed
-from keel.mesh.monitoring.status import collect
-from keel.mesh.monitoring.status_warnings import mesh_warnings
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring import status_warnings
+from keel.mesh.monitoring.status import collect_all
 from keel.mesh.reconcile import apply
 from keel.types import Secret
 from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
@@ -24,8 +25,8 @@ def world(tmp_path):
 
 
 def warnings(world, name):
-    seen = collect(world.host(name), world.spec(name))
-    return mesh_warnings(world.spec(name), seen, world.net.clock.now())
+    mesh, etcd = collect_all(State(world.host(name)))
+    return list(status_warnings.warnings(world.spec(name), mesh, etcd, world.net.clock.now()))
 
 
 def codes(world, name):

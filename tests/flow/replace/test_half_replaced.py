@@ -44,11 +44,6 @@ def old_name(world):
     return f"a~{world.loaded('a').key[:4]}"
 
 
-def proposed(world, at):
-    lines = (line for one in warned(world, at) for line in commands(one["remedy"]))
-    return {line for line in lines if line.startswith("mesh replace")}
-
-
 def follow(world, at, hint):
     """Type the hint's `replace`, and return its standard output and its other lines."""
     status, out, err = typed(world, at, f"{with_key(world, command(hint, 'mesh replace'))} --yes")
@@ -75,7 +70,8 @@ def test_the_hint_for_a_member_that_is_still_cut_off_leads_to_the_successor(tmp_
     world = successor_joined(tmp_path)
     pass_time(world)
     (about_c,) = (one for one in warned(world, "b") if one["text"].startswith("c is "))
-    assert commands(about_c["remedy"]) == ["mesh invite", "mesh join"]
+    assert commands(about_c["remedy"])[:2] == ["mesh invite", "mesh join"]
+    assert about_c["caused_by"] is None
     run(world, "c", join_line(world, "c", run(world, "x", "mesh invite")))
     pass_time(world)
     follow(world, "b", hint_of(world, "b", "member-down"))
@@ -85,7 +81,9 @@ def test_the_hint_for_a_member_that_is_still_cut_off_leads_to_the_successor(tmp_
 def test_the_successor_does_not_call_a_member_down_that_has_not_reconnected(tmp_path):
     world = successor_joined(tmp_path, "bcde")
     pass_time(world)
-    assert proposed(world, "x") == {f"mesh replace {old_name(world)} --key FILE"}
+    about_a, *others = (one for one in warned(world, "x") if one["code"] == "member-down")
+    assert commands(about_a["remedy"]) == [f"mesh replace {old_name(world)} --key FILE"]
+    assert {commands(one["remedy"])[0] for one in others} == {"mesh invite"}
     reconnect(world, {"c": world.tokens["c"]})
     finish(world, "b")
     pass_time(world)

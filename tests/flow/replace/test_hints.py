@@ -79,7 +79,7 @@ def test_signer_lost_without_a_key_leads_to_replace_with_the_old_disk(tmp_path):
     for voter in "bc":
         run(world, voter, "mesh remove --lost a --confirm a")
     world.timers(*"bc")
-    line = command(hint_of(world, "c", "signer-lost"), "mesh replace")
+    line = command(hint_of(world, "c", "signer-lost"), "mesh replace a --from")
     output = run(world, "c", f"{line.replace('PATH', str(disk_of(world, 'a')))} --yes")
     join(world, "x", output)
     assert_whole(world, "bcx", "abc")

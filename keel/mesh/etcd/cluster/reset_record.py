@@ -49,11 +49,6 @@ from keel.types import FormationId
 
 INSTALL_TIME = timedelta(minutes=1)
 """A survivor that has received its record only saves a few files, and renames two directories."""
-UNFINISHED = (
-    "a reset has replaced this node's cluster, but no member that responds runs the new cluster."
-    " Start the member on which the reset was run. If that member responds or is permanently"
-    " lost, run `keel mesh etcd reset`"
-)
 
 
 def answer(request: Request) -> ResetAnswer:
