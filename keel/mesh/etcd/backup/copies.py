@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from keel import codec
 from keel.errors import DeadlinePassed, KeelError, ProcFailed, Refused
-from keel.mesh.etcd.backup import copy_names, encryption, retention, snapshots
+from keel.mesh.etcd.backup import copy_names, encryption, snapshots
 from keel.mesh.etcd.backup.copy_names import DirectoryRequest, DirectoryResult, Series
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.node import launcher, store
@@ -38,6 +38,11 @@ COPY_SECONDS = 3600.0
 MAX_RESULT_BYTES = 1 << 20
 JOURNAL_TAG = "keel-copy"
 VARIABLE = "KEEL_SNAPSHOT"
+SHORT_PAUSE = timedelta(minutes=2)
+LONG_PAUSE = timedelta(minutes=12)
+SHORT_PAUSES_FOR = timedelta(hours=1)
+"""A failed copy is retried by each run of the etcd timer at first. Later it is retried by every
+third run, because each attempt may send the whole database."""
 REMINDER = timedelta(days=7)
 """How long keel reminds the operator of unencrypted copies at a command destination. keel cannot
 check whether those copies still exist."""
@@ -62,6 +67,13 @@ class Copied(StateRecord, frozen=True, kw_only=True):
     """The last time that a command destination received an unencrypted copy."""
     cluster_id: EtcdClusterId | None = None
     """The cluster that the snapshot is of. keel 0.3 and earlier did not record it."""
+    failing_since: datetime | None = None
+    """The time of the first failure in a row."""
+
+    def may_retry(self, now: datetime) -> bool:
+        """`tried` may be in the future, if the clock was ahead at that time."""
+        has_lasted = self.tried - (self.failing_since or self.tried) >= SHORT_PAUSES_FOR
+        return abs(now - self.tried) >= (LONG_PAUSE if has_lasted else SHORT_PAUSE)
 
 
 class Copies(StateRecord, frozen=True, kw_only=True):
@@ -90,9 +102,9 @@ def settings(wanted: Backup, node: Node) -> Backup:
 
 
 def is_due(host: Host, wanted: Backup, copied: Copies, taken: datetime) -> bool:
-    """Whether a destination lacks this snapshot, and has not failed within the last hour."""
+    """Whether a destination lacks this snapshot, and has not just failed."""
     failed = [last for last in copied.places if last.problem]
-    skip = {last.place for last in failed if not retention.may_retry(last.tried, host.clock.now())}
+    skip = {last.place for last in failed if not last.may_retry(host.clock.now())}
     skip |= {last.place for last in _up_to_date(wanted, copied, taken)}
     return any(_label(target) not in skip for target in wanted.copies)
 
@@ -330,6 +342,7 @@ def _record(
     now = host.clock.now()
     place = _label(target)
     last_unencrypted = next((c.last_unencrypted for c in kept.places if c.place == place), None)
+    failing_since = next((c.failing_since for c in kept.places if c.place == place), None)
     is_command = not isinstance(target, DirectoryCopy)
     if is_command and not wanted.recipient and not result.problem:
         last_unencrypted = now
@@ -342,6 +355,7 @@ def _record(
         unencrypted=result.unencrypted if wanted.recipient else (),
         last_unencrypted=last_unencrypted,
         cluster_id=snapshots.cluster_of(host, taken),
+        failing_since=(failing_since or now) if result.problem else None,
     )
     others = tuple(last for last in kept.places if last.place != place)
     host.save(host.paths.snapshot_copies, replace(kept, places=(*others, this)))

@@ -157,7 +157,7 @@ def test_a_snapshot_dated_in_the_future_does_not_block_later_copies(world, far):
     assert list(far.files()) == [f"{series(world)}-{file.name}"]
 
 
-def test_a_failed_copy_is_reported_and_retried_every_hour(world, far):
+def test_a_failed_copy_is_reported_and_retried_by_the_next_run_of_the_timer(world, far):
     wants(world, f"{{copies: [{COMMAND}, {far.spec}]}}")
     far.status = 1
     step(world)
@@ -169,11 +169,33 @@ def test_a_failed_copy_is_reported_and_retried_every_hour(world, far):
     with pytest.raises(Refused):
         step(world)
     assert copies.load(world.host("a")).places == tried
-    world.net.clock.sleep(3600)
+    world.net.clock.sleep(300)
     with pytest.raises(Refused):
         step(world)
     assert step(world).result is Result.NOTHING
     assert len(far.took) == len(far.files()) == 1
+
+
+def test_a_copy_that_fails_for_an_hour_is_retried_every_quarter_of_an_hour(world, far):
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    far.status = 1
+    step(world)
+    retried = []
+    for _ in range(18):
+        before = copies.load(world.host("a"))
+        world.net.clock.sleep(300)
+        with pytest.raises(Refused):
+            step(world)
+        retried.append(copies.load(world.host("a")) != before)
+    assert retried == [True] * 12 + [False, False, True] * 2
+
+
+def test_backup_now_says_if_no_copy_left_the_machine(world, far):
+    status, path, notes = typed(world, "a", "mesh etcd backup now")
+    assert (status, path) == (Exit.DONE, str(newest(world)))
+    assert "no copy left this machine" in notes[0]
+    wants(world, f"{{copies: [{COMMAND}]}}")
+    assert typed(world, "a", "mesh etcd backup now")[2] == []
 
 
 def test_backup_copy_reports_a_missing_destination_and_a_missing_program(world, far):
