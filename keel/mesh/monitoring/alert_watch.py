@@ -11,16 +11,18 @@ minute.
 
 import json
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.etcd.errors import alarm_in
-from keel.mesh.monitoring import alert_state, warning_catalog
+from keel.mesh.monitoring import alert_state, checks, warning_catalog
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import last_pass, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
+from keel.spec.model import Monitor, Spec
 from keel.types import LOCALHOST
 
 TENDED = "keel_tend_last_success_timestamp_seconds"
@@ -35,6 +37,13 @@ STATUS_SECONDS = 5.0
 
 def load_alerts(host: Host) -> alert_state.Alerts:
     return store.load_anyway(host, alert_state.Alerts, host.paths.alerts) or alert_state.Alerts()
+
+
+def allow_tend(host: Host, spec: Spec) -> None:
+    """Let the tend run if the operator monitors this node. Without etcd, systemd would skip it."""
+    is_monitored = spec.monitor != Monitor() or host.files.exists(host.paths.checks)
+    if is_monitored and not host.files.exists(host.paths.monitored):
+        store.save_hint(host, host.paths.monitored, b"")
 
 
 def wake_tend_if_due(host: Host, node: Node) -> None:
@@ -56,6 +65,9 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     if alert_state.due(alerts, alert_state.JOURNAL, host.clock.now()):
         return True
     if local is not None and _is_leaderless(local) != alert_state.is_raised(alerts, NO_QUORUM):
+        return True
+    known = {one.subject for one in alerts.open if one.code == checks.FAILED and one.over is None}
+    if known != {result.name for result in checks.failing(checks.current(host))}:
         return True
     errors = local.errors if local else ()
     codes = {warning_catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
@@ -104,7 +116,7 @@ def report_silent_tend(host: Host) -> None:
     """If the etcd timer has stopped, replace its stale metrics with the warning `tend-silent`."""
     if last_pass.silent_seconds(host) is not None:
         tended = host.clock.now() - timedelta(seconds=last_pass.seconds_since_tend(host))
-        write_textfile(host, tended, {"tend-silent"})
+        write_textfile(host, tended, [warn("tend-silent")])
 
 
 def gauge(name: str, text: str, value: float, **labels: str) -> Gauge:
@@ -113,16 +125,17 @@ def gauge(name: str, text: str, value: float, **labels: str) -> Gauge:
 
 
 def write_textfile(
-    host: Host, tended: datetime, warning_codes: Collection[str], more: Iterable[Gauge] = ()
+    host: Host, tended: datetime, warnings: Iterable[StatusWarning], more: Iterable[Gauge] = ()
 ) -> None:
     """Write the node exporter's textfile, if its directory exists."""
     if not host.files.exists(host.paths.textfile.parent):
         return
     gauges = [gauge(TENDED, "When keel mesh etcd tend last finished.", tended.timestamp())]
     text = "1 while the warning is active. docs/trouble.md explains each code."
-    for code, kind in warning_catalog.KINDS.items():
-        is_set = code in warning_codes
-        gauges.append(gauge("keel_warning", text, is_set, code=code, severity=kind.severity))
+    series = {(code, kind.severity): False for code, kind in warning_catalog.KINDS.items()}
+    series |= {(warning.code, warning.severity): True for warning in warnings}
+    for (code, severity), is_set in series.items():
+        gauges.append(gauge("keel_warning", text, is_set, code=code, severity=severity))
     families: dict[str, list[str]] = {}
     for name, text, line in (*gauges, *more):
         families.setdefault(name, [f"# HELP {name} {text}", f"# TYPE {name} gauge"]).append(line)

@@ -4,14 +4,22 @@ No label contains a serial number or an address, so the number of time series st
 """
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from keel import VERSION
 from keel.mesh.monitoring.alert_watch import Gauge, gauge
+from keel.mesh.monitoring.checks import CheckResult, CheckState
 from keel.mesh.monitoring.etcd_status import ClusterPhase, EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport, fault_tolerance
 from keel.mesh.reach.messages import PathKind
+
+
+def check_gauges(results: Iterable[CheckResult]) -> Iterator[Gauge]:
+    text = "The state of a check: 0 for ok, 1 for warning, 2 for critical, 3 for unknown."
+    for result in results:
+        number = list(CheckState).index(result.state)
+        yield gauge("keel_check_state", text, number, check=result.name)
 
 
 def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:

@@ -1,0 +1,200 @@
+"""The checks of the operator's services, in the status, the metrics, the alerts and the log."""
+
+import json
+from functools import partial
+
+import pytest
+
+from keel.errors import Exit
+from keel.mesh.monitoring.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
+from keel.ports import Completed
+from keel.unit_names import CHECKS_UNIT
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels
+from tests.flow.monitoring.checks_kit import put_check, run_script
+from tests.monitoring.textfile import exporter_on, gauges
+
+world = given(two_with_alert_channels)
+
+
+def results(world):
+    return [(one["state"], one["text"]) for one in document(world, "a", "mesh checks")[1]["checks"]]
+
+
+def warnings(world):
+    found = document(world, "a", "mesh status")[1]["warnings"]
+    return [(one["severity"], one["text"]) for one in found if one["code"] == "check-failed"]
+
+
+def alerts(world):
+    taken = [json.loads(what) for who, what in world.net.nodes["a"].alerts.taken if who == HOOK]
+    return [(one["event"], one["severity"]) for each in taken for one in each["alerts"]]
+
+
+def runs(world):
+    return sum(call.argv[0] == "systemd-run" for call in world.net.nodes["a"].proc.calls)
+
+
+def syncs(world, minutes):
+    """Only the sync's timer runs, so the sync must start each tend."""
+    for _ in range(minutes):
+        world.sync("a")
+        world.settle()
+        world.tend("b")
+        world.net.clock.sleep(61)
+
+
+@pytest.mark.parametrize(
+    ("script", "severity", "text"),
+    [
+        ("echo 'slow | time=3s'; echo more; exit 1", "warning", "warning: slow"),
+        ("echo down; exit 2", "critical", "critical: down"),
+        ("echo usage >&2; exit 3", "warning", "unknown: usage"),
+        ("exit 4", "warning", "unknown: the check failed with status 4: no output"),
+        (r"printf '`id`\033[2J\377{x}'; exit 1", "warning", "warning: 'id' [2J\ufffd{x}"),
+        ("printf %099999d 0; exit 1", "warning", f"warning: {'0' * MAX_TEXT}..."),
+    ],
+    ids=["warning", "critical", "unknown", "other status", "control characters", "long"],
+)
+def test_a_check_that_is_not_ok_is_a_warning(world, script, severity, text):
+    put_check(world, script)
+    assert typed(world, "a", "mesh checks")[0] == Exit.DIFFERS
+    assert warnings(world) == [(severity, f"the check db has the state {text}")]
+
+
+def test_a_node_without_checks_or_channels_does_nothing_new(world):
+    world.timers("b")
+    assert world.net.nodes["b"].units.unit(CHECKS_UNIT).starts == 0
+    assert not world.host("b").paths.monitored.exists()
+    assert typed(world, "b", "mesh checks")[0] == Exit.DONE
+
+
+def test_a_missing_or_old_result_is_unknown_and_status_and_tend_run_no_check(world):
+    put_check(world, "echo fine")
+    assert "has not run yet" in warnings(world)[0][1]
+    world.sync("a")
+    assert warnings(world) == []
+    world.net.nodes["a"].units.unit(CHECKS_UNIT).masked = True
+    world.net.clock.sleep(OLD_SECONDS)
+    world.timers("a")
+    assert f"unknown: {CHECKS_UNIT} has not run" in warnings(world)[0][1]
+    assert runs(world) == 1
+
+
+def test_a_check_that_hangs_is_unknown(world):
+    put_check(world, "echo fine; sleep 999")
+    world.net.nodes["a"].proc.answers["systemd-run",] = partial(run_script, seconds=0.1)
+    assert results(world) == [("unknown", "the check timed out after 30 s")]
+
+
+@pytest.mark.parametrize(("status", "error"), [(203, b""), (1, b"Failed to start transient unit")])
+def test_a_check_that_systemd_cannot_start_is_unknown(world, status, error):
+    put_check(world, "echo fine")
+    failure = Completed(returncode=status, stdout=b"", stderr=error)
+    world.net.nodes["a"].proc.answers["systemd-run",] = failure
+    assert results(world)[0][0] == "unknown"
+
+
+@pytest.mark.parametrize("place", ["etc/keel", "etc/keel/checks.d", "opt", "opt/plugin"])
+def test_a_check_that_another_user_can_change_is_not_run(world, place):
+    node = world.net.nodes["a"]
+    check = put_check(world, "echo fine")
+    (node.root / "opt").mkdir(mode=0o755)
+    check.symlink_to(check.rename(node.root / "opt/plugin"))
+    assert results(world) == [("ok", "fine")]
+    (node.root / place).chmod(0o775)
+    assert results(world)[0][1].endswith(f"other users can write to {node.root / place}")
+    (node.root / place).chmod(0o755)
+    node.disk.owners[place] = "nobody"
+    assert "is owned by nobody" in results(world)[0][1]
+    assert runs(world) == 1
+
+
+def test_a_file_that_cannot_run_is_reported_and_a_leftover_is_ignored(world):
+    for name in ("db~", ".db.swp", "db.dpkg-old", "db.disabled", "my check"):
+        put_check(world, "echo fine", name)
+    check = put_check(world, "echo fine", "a")
+    check.chmod(0o644)
+    check.with_name("b").symlink_to("nowhere")
+    check.with_name("c").symlink_to("c")
+    causes = ("is not executable", "does not exist", "too many symbolic links", "rename 'my check'")
+    for (state, text), cause in zip(results(world), causes, strict=True):
+        assert state == "unknown"
+        assert cause in text
+
+
+def test_a_file_in_place_of_the_directory_stops_no_pass(world):
+    world.host("a").paths.checks.touch()
+    world.sync("a")
+    assert "not a directory" in warnings(world)[0][1]
+
+
+def test_too_many_checks_are_reported(world):
+    for number in range(MAX_CHECKS + 1):
+        put_check(world, "echo fine", str(number))
+    assert [state for state, _ in results(world)] == ["ok"] * MAX_CHECKS + ["unknown"]
+
+
+def test_a_script_can_wait_for_a_check(world, tmp_path):
+    put_check(world, f"test -e {tmp_path}/up || {{ touch {tmp_path}/up; exit 2; }}")
+    put_check(world, "exit 2", "web")
+    assert typed(world, "a", "mesh checks db --wait 1m")[0] == Exit.DONE
+    assert runs(world) == 2
+    status, _, notes = typed(world, "a", "mesh checks --wait 5s")
+    assert (status, notes) == (Exit.INCOMPLETE, ["keel: timed out while waiting for web"])
+    assert document(world, "a", "mesh checks bd")[1]["rule"] == "check-missing"
+
+
+def test_a_slow_run_does_not_replace_a_newer_result(world):
+    def overtaken(call):
+        done = run_script(call)
+        world.net.clock.sleep(1)
+        put_check(world, "exit 2")
+        results(world)
+        return done
+
+    put_check(world, "echo fine")
+    world.net.nodes["a"].proc.answers["systemd-run",] = overtaken
+    assert results(world) == [("ok", "fine")]
+    assert warnings(world)[0][0] == "critical"
+
+
+def test_the_metrics_and_the_page_show_a_check(world):
+    page = world.host("a").paths.root / "page.html"
+    file = exporter_on(world, "a")
+    put_check(world, "echo '<b>slow'; exit 1")
+    syncs(world, 1)
+    assert gauges(file)["keel_check_state", "db"] == 1
+    assert gauges(file)["keel_warning", "check-failed", "warning"] == 1
+    assert gauges(file)["keel_warning", "check-failed", "critical"] == 0
+    typed(world, "a", f"mesh status --html {page}")
+    assert "&lt;b&gt;slow" in page.read_text()
+
+
+def test_a_check_that_changes_between_bad_states_is_one_alert(world):
+    for status in (1, 3, 1, 3, 1, 3, 2, 3, 2, 0):
+        put_check(world, f"exit {status}")
+        world.timers(seconds=61)
+    assert alerts(world) == [
+        ("raised", "warning"),
+        ("reminder", "critical"),
+        ("closed", "critical"),
+    ]
+
+
+def test_every_member_s_log_has_the_alert_even_after_a_reboot(world):
+    check = put_check(world, "echo down; exit 2")
+    syncs(world, 6)
+    check.unlink()
+    syncs(world, 1)
+    assert alerts(world) == [("raised", "critical"), ("closed", "critical")]
+    world.off("a")
+    assert "keel: could not fetch the alerts of a" in typed(world, "b", "mesh log")[2]
+    world.boot("a")
+    world.settle()
+    for name in "ab":
+        raised, resolved = document(world, name, "mesh log")[1]["events"][-2:]
+        assert raised["text"].startswith("alert raised: the check db has the state critical: down")
+        assert raised["alert"]["since"] < raised["time"] < resolved["time"]
+        assert (resolved["node"], resolved["alert"]["event"]) == ("a", "closed")
