@@ -1,4 +1,4 @@
-"""Delivers alerts by webhook, mail or command.
+"""Delivers alerts by webhook, mail, command or Apprise, and sends the heartbeat.
 
 Invariants:
 (M1) Programs run in transient units, because no mail server would work inside keel's sandbox.
@@ -9,17 +9,23 @@ Invariants:
 (M4) No error quotes a URL or a command's arguments, because they may be secret.
 """
 
+import json
 import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 
+from keel import VERSION
 from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
 from keel.mesh.node.launcher import command_line, is_missing_program
 from keel.ports import Processes
+from keel.ports.alerts import News
 
 SENDMAIL = "/usr/sbin/sendmail"
 """Every mail server in Debian provides this program, even a server that listens on no port."""
+
+APPRISE = ("/usr/bin/python3", "-I", str(Path(__file__).with_name("apprise_program.py")))
 
 CONNECT_SECONDS = 8.0  # for each address of the server; the fourth SYN is sent after 7 s
 _REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report the cause
@@ -66,12 +72,22 @@ class Notifiers:
             yield name, AlertFailed(_no_answer(timeout_seconds))
 
     def webhook(self, url: str, document: bytes, *, timeout_seconds: float) -> None:
+        self._request("POST", url, document, timeout_seconds)
+
+    def heartbeat(self, url: str, *, timeout_seconds: float) -> None:
+        self._request("GET", url, None, timeout_seconds)
+
+    def _request(
+        self, method: str, url: str, document: bytes | None, timeout_seconds: float
+    ) -> None:
         import requests  # imported late, because the import takes longer than most commands
 
-        headers = {"Content-Type": "application/json"}
+        headers = {"User-Agent": f"keel/{VERSION}"}
+        if document is not None:
+            headers["Content-Type"] = "application/json"
         try:  # a Session would use proxies, and would read the body of a redirect
             answer = requests.adapters.HTTPAdapter().send(
-                requests.Request("POST", url, headers, data=document).prepare(),
+                requests.Request(method, url, headers, data=document).prepare(),
                 timeout=(min(CONNECT_SECONDS, timeout_seconds), timeout_seconds),
                 stream=True,
             )
@@ -90,16 +106,11 @@ class Notifiers:
             why = f"the request could not be sent ({type(error).__name__}). Check the URL"
             raise AlertFailed(why) from error
         if not 200 <= answer.status_code < 300:
-            if answer.status_code < 400:
-                hint = "keel does not follow redirects, so use the final URL"
-            elif answer.status_code < 500:
-                hint = "check the URL"
-            else:
-                hint = "check the server's log"
+            hint = _hint_for(answer.status_code)
             raise AlertFailed(f"the server responded with status {answer.status_code} ({hint})")
 
     def mail(self, to: str, subject: str, text: str, *, timeout_seconds: float) -> None:
-        from email.message import EmailMessage  # imported late, as in `webhook`
+        from email.message import EmailMessage  # imported late, as in `_request`
 
         message = EmailMessage()
         message["To"] = to
@@ -110,6 +121,20 @@ class Notifiers:
 
     def command(self, argv: Sequence[str], document: bytes, *, timeout_seconds: float) -> None:
         self._run(argv, document, timeout_seconds, detaches=False)
+
+    def apprise(
+        self, url: str, title: str, body: str, news: News, *, timeout_seconds: float
+    ) -> None:
+        request = json.dumps({"url": url, "title": title, "body": body, "news": news}).encode()
+        launched = self._launcher(APPRISE, timeout_seconds, False)
+        try:
+            done = self._proc.run(launched, stdin=request, timeout_seconds=timeout_seconds)
+        except ProcFailed as error:
+            raise AlertFailed(f"Apprise failed with status {error.returncode}") from error
+        except DeadlinePassed as error:
+            raise AlertFailed(_no_answer(timeout_seconds)) from error
+        if done.stdout:
+            raise AlertFailed(done.stdout.decode(errors="replace"))
 
     def _run(
         self, argv: Sequence[str], stdin: bytes, timeout_seconds: float, *, detaches: bool
@@ -137,6 +162,16 @@ def _send(name: str, send: Callable[[], None], ended: queue.SimpleQueue[_Ended])
         ended.put((name, error))
     else:
         ended.put((name, None))
+
+
+def _hint_for(status: int) -> str:
+    if status < 400:
+        return "keel does not follow redirects, so use the final URL"
+    if status in (400, 415, 422):
+        return "the server expects another format"
+    if status == 429:
+        return "the server limits the rate of requests"
+    return "check the URL" if status < 500 else "check the server's log"
 
 
 def _no_answer(timeout_seconds: float) -> str:

@@ -12,6 +12,7 @@ import pytest
 
 from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Completed
+from keel.ports.alerts import News
 from keel.system.notifiers import MAIL_SERVER, SENDMAIL, Notifiers
 from keel.system.processes import Programs
 
@@ -33,6 +34,11 @@ def server(status):
             self.send_response(status)
             self.send_header("Location", "http://127.0.0.1:1/")
             self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def do_GET(self):
+            taken.append((self.path, b""))
+            self.send_response(status)
             self.end_headers()
 
         def log_message(self, *args):
@@ -70,6 +76,8 @@ def test_a_webhook_gets_the_document_and_ignores_proxy_variables(monkeypatch):
     [
         (300, "keel does not follow redirects, so use the final URL"),
         (302, "keel does not follow redirects, so use the final URL"),
+        (400, "the server expects another format"),
+        (429, "the server limits the rate of requests"),
         (404, "check the URL"),
         (500, "check the server's log"),
     ],
@@ -80,6 +88,24 @@ def test_an_http_error_or_redirect_fails_the_webhook(status, says):
     problem = f"the server responded with status {status} ({says})"
     assert caught.value.summary() == f"cannot deliver an alert: {problem}"
     assert "--test" in caught.value.remedy()
+
+
+def test_a_heartbeat_is_a_get_request_with_the_query_of_the_url():
+    with server(200) as (url, taken):
+        Notifiers(Programs()).heartbeat(url, timeout_seconds=10.0)
+    assert taken == [("/hook?key=s3cret", b"")]
+
+
+def test_a_python_without_apprise_names_the_package_and_no_argument_has_the_url():
+    """The scenario service_checks runs the same program with Debian's Apprise."""
+
+    def without_packages(argv, *_):
+        assert "s3cret" not in " ".join(argv)
+        return (sys.executable, "-S", *argv[1:])
+
+    notifiers = Notifiers(Programs(), launcher=without_packages)
+    with pytest.raises(AlertFailed, match="apt install apprise"):
+        notifiers.apprise("json://127.0.0.1:1/s3cret", "a", "b", News.WARNING, timeout_seconds=60.0)
 
 
 @contextmanager

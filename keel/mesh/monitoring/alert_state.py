@@ -1,6 +1,7 @@
 """The content of alerts.json, and the notices that are due for each alert channel. Pure.
 
-An alert is identified by its code and subject. Its text may change while it is open.
+An alert is identified by its code and subject. Its text may change while it is open. Once it is
+raised, its severity can only rise, which causes a reminder at once.
 
 An alert is raised after five minutes, so that a restart does not cause one. The codes in `AT_ONCE`
 cannot result from a restart, and are raised immediately. A warning's own `at_once` overrides its
@@ -8,7 +9,7 @@ code. Each channel is notified once, then once a day, and once more when the ale
 channel that never accepted an alert is not notified of its resolution.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from enum import StrEnum
 
@@ -35,6 +36,8 @@ AT_ONCE = frozenset(
 )
 JOURNAL = "journal"  # This channel always exists.
 MAX_OPEN = 256
+MAX_HISTORY = 100
+MAX_HISTORY_TEXT_BYTES = 200  # The history must fit into one response on the channel.
 
 
 class Event(StrEnum):
@@ -69,9 +72,22 @@ class Failing(StateRecord, frozen=True, kw_only=True):
     since: datetime
 
 
+class PastEvent(Struct, frozen=True, kw_only=True):
+    """An alert was raised or resolved. This is part of a message, so it gains no field."""
+
+    time: datetime
+    event: Event
+    code: str
+    subject: str
+    severity: Severity
+    since: datetime
+    text: str
+
+
 class Alerts(StateRecord, frozen=True, kw_only=True):
     open: tuple[Alert, ...] = ()
     failing: tuple[Failing, ...] = ()
+    history: tuple[PastEvent, ...] = ()
 
 
 class Notice(Struct, frozen=True):
@@ -103,10 +119,19 @@ def update(
     for old in alerts.open:
         key = old.code, old.subject
         if key in new and old.over is None:
-            kept.append(replace(new.pop(key), since=old.since, told=old.told, extra=old.extra))
+            kept.append(_continued(old, new.pop(key), now))
         elif key not in new and old.told:
             kept.append(replace(old, over=old.over or now) if complete else old)
     return replace(alerts, open=(*kept, *new.values())[:MAX_OPEN])
+
+
+def _continued(old: Alert, new: Alert, now: datetime) -> Alert:
+    alert = replace(new, since=old.since, told=old.told, extra=old.extra)
+    if not old.told or new.severity is old.severity:
+        return alert
+    if new.severity is Severity.CRITICAL:
+        return replace(alert, told=dict.fromkeys(old.told, now - REMIND))
+    return replace(alert, severity=old.severity)  # Otherwise each new rise would be a message.
 
 
 def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
@@ -145,6 +170,27 @@ def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: date
             kept.append(replace(alert, told=told))
     failing = tuple(entry for entry in alerts.failing if entry.channel != channel)
     return replace(alerts, open=tuple(kept), failing=failing)
+
+
+def mark_logged(alerts: Alerts, notices: Sequence[Notice], now: datetime) -> Alerts:
+    """Record that the journal has the notices, and keep them for `keel mesh log`."""
+    events = (_past_event(notice, now) for notice in notices if notice.event is not Event.REMINDER)
+    history = (*alerts.history, *events)[-MAX_HISTORY:]
+    return replace(mark_sent(alerts, JOURNAL, notices, now), history=history)
+
+
+def _past_event(notice: Notice, now: datetime) -> PastEvent:
+    alert = notice.alert
+    text = alert.text.encode(errors="replace")[:MAX_HISTORY_TEXT_BYTES].decode(errors="ignore")
+    return PastEvent(
+        time=now,
+        event=notice.event,
+        code=alert.code,
+        subject=alert.subject,
+        severity=alert.severity,
+        since=alert.since,
+        text=text if text == alert.text else f"{text}...",
+    )
 
 
 def mark_failed(alerts: Alerts, channel: str, text: str, now: datetime) -> Alerts:

@@ -1,4 +1,4 @@
-"""Collects the entries of `keel mesh log`: events from the roster, and commands from the journals.
+"""Collects the entries of `keel mesh log`: the roster's events, the commands, and the alerts.
 
 Commands are logged to the journal, because the journal limits its own size and remains after the
 node has left the mesh.
@@ -6,15 +6,18 @@ node has left the mesh.
 
 import contextlib
 import json
+from collections.abc import Collection
 from datetime import UTC, datetime
 
 from msgspec import Struct
 
-from keel.errors import Exit, KeelError
+from keel import codec
+from keel.errors import Exit, KeelError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import View, name_of
 from keel.mesh.membership.records import (
+    ALERT_LOG,
     TYPED,
     Admission,
     KeyRemoval,
@@ -25,6 +28,8 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
+from keel.mesh.monitoring import alert_state
+from keel.mesh.monitoring.alert_watch import load_alerts
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
 from keel.record_types import fields_of
@@ -50,6 +55,14 @@ class TypedCommand(Struct, frozen=True, kw_only=True):
 
 class TypedAnswer(Struct, frozen=True, kw_only=True):
     commands: tuple[TypedCommand, ...]
+
+
+class AlertLog(Struct, frozen=True, kw_only=True):
+    events: tuple[alert_state.PastEvent, ...]
+
+
+def alert_log(host: Host) -> AlertLog:
+    return AlertLog(events=load_alerts(host).history)
 
 
 def log_command(host: Host, command: str, user: str, status: Exit) -> None:
@@ -80,6 +93,7 @@ class Event(TypedCommand, frozen=True, kw_only=True):
     """An entry of the log. `user` ran `command` on `node`; an unknown field is empty."""
 
     node: str
+    alert: alert_state.PastEvent | None = None
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
@@ -97,6 +111,30 @@ def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
     )
     missing = {member.display for member in others(node)} - logs.keys()
     return tuple(typed), tuple(sorted(missing))
+
+
+def gather_alerts(
+    host: Host, node: Node, *, silent: Collection[str]
+) -> tuple[tuple[Event, ...], tuple[str, ...]]:
+    """Like `gather`, for alerts. The `silent` members are not asked, to save a second timeout."""
+    asked = [m for m in others(node) if m.speaks(ALERT_LOG) and m.display not in silent]
+    answers = rpc.poll(host, node, asked, Ask(), ALERT_LOG, AlertLog)
+    logs = {member.display: answer for member, answer in answers.items()}
+    with contextlib.suppress(StateCorrupt):  # This node is then among those that sent nothing.
+        logs[node.name] = alert_log(host)
+    alerts = (_of_alert(name, past) for name, log in logs.items() for past in log.events)
+    missing = {node.name, *(member.display for member in others(node))} - logs.keys()
+    return tuple(alerts), tuple(sorted(missing))
+
+
+def _of_alert(node: str, past: alert_state.PastEvent) -> Event:
+    if past.event is alert_state.Event.CLOSED:
+        text = f"alert resolved: {past.text} ({past.code})"
+    else:
+        since = codec.time_text(past.since)
+        text = f"alert raised: {past.text} ({past.code}, {past.severity} since {since})"
+    line = " ".join(text.split())
+    return Event(time=past.time, node=node, user="", command="", text=line, alert=past)
 
 
 def events(roster: Roster, view: View) -> tuple[Event, ...]:

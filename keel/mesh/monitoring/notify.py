@@ -22,10 +22,20 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from keel import codec
-from keel.errors import KeelError, Refused
+from keel.errors import AlertFailed, KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alert_state, disaster_advice, metrics, status, status_warnings
+from keel.mesh.monitoring import (
+    alert_state,
+    chat_text,
+    checks,
+    disaster_advice,
+    heartbeat,
+    metrics,
+    status,
+    status_warnings,
+    verdict,
+)
 from keel.mesh.monitoring.alert_state import JOURNAL, Event, Notice
 from keel.mesh.monitoring.alert_watch import (
     NO_QUORUM,
@@ -41,7 +51,14 @@ from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
 from keel.ports import Host
 from keel.record_types import replace
-from keel.spec.model import AlertChannel, CommandTarget, MailChannel, Spec, WebhookChannel
+from keel.spec.model import (
+    AlertChannel,
+    AppriseChannel,
+    CommandTarget,
+    MailChannel,
+    Spec,
+    WebhookChannel,
+)
 from keel.unit_names import ALERT_UNIT
 
 STATUS_INTERVAL_SECONDS = 60.0
@@ -61,7 +78,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     if not is_urgent and _is_status_recent(host, failures):
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
-    warnings, gauges = _take_status(state, failures, now)
+    warnings, gauges, health = _take_status(state, failures, now)
     if leader_lost:
         warnings = [replace(w, at_once=True) if w.code == NO_QUORUM else w for w in warnings]
     with store.locked(host):
@@ -69,17 +86,18 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         alerts = alert_state.update(before, warnings, now, complete=gauges is not None)  # (A4)
         alerts = alert_state.keep_channels(alerts, channels)
         notices = alert_state.due(alerts, JOURNAL, now)
-        alerts = alert_state.mark_sent(alerts, JOURNAL, notices, now)
+        alerts = alert_state.mark_logged(alerts, notices, now)
         if alerts != before:
             store.save_anyway(host, host.paths.alerts, alerts)
     for notice in notices:
         host.console.say(f"alert: {_with_hint(notice, separator='; ')}")
+    heartbeat.note_verdict(host, state.spec, is_well=health is not verdict.Health.CRITICAL)
     unit_failed = False
-    if any(alert_state.due(alerts, key, now) for key in channels):
+    if heartbeat.is_due(host) or any(alert_state.due(alerts, key, now) for key in channels):
         unit_failed = host.units.state(ALERT_UNIT).active == "failed"
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    write_textfile(host, now, {warning.code for warning in warnings}, gauges or ())  # (A3)
+    write_textfile(host, now, warnings, gauges or ())  # (A3)
     if unit_failed:
         raise Refused(
             "alert-not-told",
@@ -113,8 +131,8 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 
 def _take_status(
     state: State, failures: Failures, now: datetime
-) -> tuple[list[StatusWarning], list[Gauge] | None]:
-    """Return the current warnings, and the gauges or None if the status cannot be collected.
+) -> tuple[list[StatusWarning], list[Gauge] | None, verdict.Health]:
+    """Return the warnings, the gauges or None if the status cannot be collected, and the verdict.
 
     A failed step usually raises an alert immediately. So each failure gets its own warning, even if
     the status has merged it into another warning, or if the status cannot be collected.
@@ -124,17 +142,20 @@ def _take_status(
         mesh, etcd = status.collect_all(state, failures)
         warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
     except KeelError as error:
-        return [*failed, task_failed("status", error.rule, error.summary(), error.remedy())], None
+        failed.append(task_failed("status", error.rule, error.summary(), error.remedy()))
+        return failed, None, verdict.Health.CRITICAL
     shown = {(warning.code, warning.subject) for warning in warnings}
     merged = [warning for warning in failed if (warning.code, warning.subject) not in shown]
     found = situations([*warnings, *merged], mesh, etcd, now)
-    return list(map(disaster_advice.advise, found)), list(metrics.gauges(mesh, etcd))
+    gauges = [*metrics.gauges(mesh, etcd), *metrics.check_gauges(checks.current(state.host))]
+    health = verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings).health
+    return list(map(disaster_advice.advise, found)), gauges, health
 
 
 def deliver(
     host: Host, spec: Spec, *, is_trial: bool = False
 ) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
-    """Send the due notices to all channels in parallel. Return the channels that accepted them."""
+    """Send the due notices and the heartbeat in parallel. Return who accepted them."""
     labels = channel_names(spec)
     alerts = load_alerts(host)
     now = host.clock.now()
@@ -147,14 +168,20 @@ def deliver(
             remedy="no action is needed",
         )
         due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
-    if not due:
+    heartbeat_url = spec.monitor.heartbeat if is_trial or heartbeat.is_due(host) else None
+    if not due and not heartbeat_url:
         host.begin(Plan())
         return Done(value=())
     node = store.require(host)
-    texts = {labels[key]: "; ".join(notice.text for notice in due[key]) for key in due}
-    host.begin(*((True, "tell", label, f"notify {label}: {text}") for label, text in texts.items()))
+    texts = {key: "; ".join(notice.text for notice in due[key]) for key in due}
     channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
     sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
+    if heartbeat_url:
+        key = heartbeat.SETTING
+        labels[key] = heartbeat.label(heartbeat_url)
+        texts[key] = "this node is running"
+        sends[key] = partial(host.alerts.heartbeat, heartbeat_url, timeout_seconds=SEND_SECONDS)
+    host.begin(*((True, "tell", labels[k], f"notify {labels[k]}: {texts[k]}") for k in sends))
     accepted = []
     missing = []
     for key, error in host.alerts.at_once(sends, timeout_seconds=SEND_SECONDS):
@@ -162,18 +189,26 @@ def deliver(
             accepted.append(labels[key])
         else:
             missing.append(f"{labels[key]}: {error.problem}")
-        if not is_trial:
-            with store.locked(host):
-                alerts = load_alerts(host)
-                now = host.clock.now()
-                if error is None:
-                    alerts = alert_state.mark_sent(alerts, key, due[key], now)
-                else:
-                    alerts = alert_state.mark_failed(alerts, key, error.problem, now)
-                store.save_anyway(host, host.paths.alerts, alerts)
+        if key == heartbeat.SETTING:
+            heartbeat.note_result(host, error)
+        elif not is_trial:
+            _note_delivery(host, key, due[key], error)
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
     return Done(value=tuple(accepted), changed=tuple(f"notified {label}" for label in accepted))
+
+
+def _note_delivery(
+    host: Host, channel: str, notices: Sequence[Notice], error: AlertFailed | None
+) -> None:
+    with store.locked(host):
+        alerts = load_alerts(host)
+        now = host.clock.now()
+        if error is None:
+            alerts = alert_state.mark_sent(alerts, channel, notices, now)
+        else:
+            alerts = alert_state.mark_failed(alerts, channel, error.problem, now)
+        store.save_anyway(host, host.paths.alerts, alerts)
 
 
 def resolve_all(host: Host, spec: Spec) -> bool:
@@ -191,7 +226,7 @@ def resolve_all(host: Host, spec: Spec) -> bool:
             alerts = alert_state.update(alerts, (), now)
             alerts = alert_state.keep_channels(alerts, channel_names(spec))
             notices = alert_state.due(alerts, JOURNAL, now)
-            alerts = alert_state.mark_sent(alerts, JOURNAL, notices, now)
+            alerts = alert_state.mark_logged(alerts, notices, now)
             store.save_anyway(host, host.paths.alerts, alerts)
         for notice in notices:
             host.console.say(f"alert: {notice.text}")
@@ -217,6 +252,8 @@ def _identify(channel: AlertChannel) -> tuple[str, str]:
     match channel:
         case WebhookChannel(url=url):
             return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
+        case AppriseChannel(url=url):  # Even the host's place in such a URL may have a token.
+            return f"apprise {_short_hash(url)}", f"Apprise to {url.partition(':')[0]}"
         case MailChannel(to=to):
             return f"mail {to}", f"mail to {to}"
         case CommandTarget(argv=argv):
@@ -233,6 +270,11 @@ def _send(
     match channel:
         case WebhookChannel(url=url):
             host.alerts.webhook(url, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
+        case AppriseChannel(url=url):
+            title = chat_text.title(node.name, notices)
+            body = chat_text.body(notices)
+            news = chat_text.worst_news(notices)
+            host.alerts.apprise(url, title, body, news, timeout_seconds=SEND_SECONDS)
         case MailChannel(to=to):
             subject = f"keel on {node.name}: {notices[0].text}"
             if len(notices) > 1:
@@ -251,4 +293,5 @@ def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
         for notice in notices
     ]
     head = {"schema": "keel.alert/1", "mesh": node.mesh, "node": node.name, "time": now}
-    return json.dumps(codec.to_json({**head, "alerts": alerts})).encode()
+    for_chats = chat_text.webhook_fields(node.name, notices)
+    return json.dumps(codec.to_json({**head, "alerts": alerts, **for_chats})).encode()
