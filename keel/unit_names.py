@@ -12,6 +12,7 @@ TEND_UNIT = "keel-mesh-etcd.service"
 FAST_TIMER = "keel-mesh-etcd-fast.timer"
 FAST_UNIT = "keel-mesh-etcd-fast.service"
 ALERT_UNIT = "keel-mesh-alert.service"
+CHECKS_UNIT = "keel-mesh-checks.service"
 RESOLVE_UNIT = "keel-mesh-resolve.service"
 BACKUP_UNIT = "keel-mesh-backup.service"
 ETCD_UNIT = "etcd.service"  # Debian's unit, with a drop-in from keel

@@ -8,6 +8,7 @@ Each layer is named by a hash of its recipe.
     test        on appliance: the tools that run the unit tests with Debian's Python
     build       on appliance: the tools that build and lint packages
     mail        on appliance: a mail server; a scenario installs it from the layer's `repo/`
+    monitoring  on appliance: Apprise and the Monitoring Plugins; installed from the layer's `repo/`
     patroni     on appliance: Debian's Patroni and PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
@@ -125,6 +126,9 @@ BUILD = Recipe(
     ),
 )
 MAIL = Recipe(name="mail", parent=APPLIANCE, packages=("dma",))
+MONITORING = Recipe(
+    name="monitoring", parent=APPLIANCE, packages=("apprise", "monitoring-plugins-basic")
+)
 PATRONI = Recipe(
     name="patroni",
     parent=APPLIANCE,
@@ -178,7 +182,7 @@ OLDER = Recipe(
 )
 _ALL = (
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
-    *(MANAGED, FIREWALLD, LAPTOP, LINTER),
+    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING),
 )
 RECIPES = {one.name: one for one in _ALL}
 

@@ -261,12 +261,13 @@ def log(host: Host) -> Report:
     """Show the history of the mesh.
 
     The history lists who invited and removed which member, changes of etcd's root certificate and
-    signer, and the keel commands that operators ran. The commands come from the journal of each
-    member, so those of an offline member are missing.
+    signer, the keel commands that operators ran, and when alerts were raised and resolved. Each
+    member reports its own commands and alerts, so those of an offline member are missing.
     """
     node = store.require(host)
     commands, missing = command_log.gather(host, node)
-    history = (*command_log.events(node.roster, node.view), *commands)
+    alerts, without_alerts = command_log.gather_alerts(host, node, silent=missing)
+    history = (*command_log.events(node.roster, node.view), *commands, *alerts)
     events = []
     rows = []
     for event in sorted(history, key=lambda event: event.time):
@@ -280,6 +281,7 @@ def log(host: Host) -> Report:
         events=events,
         notes=(
             *(f"could not fetch the commands that were run on {name}" for name in missing),
+            *(f"could not fetch the alerts of {name}" for name in without_alerts),
             "hint: run `journalctl -u 'keel-*' --since yesterday` to see keel's automatic actions",
         ),
     )

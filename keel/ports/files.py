@@ -52,6 +52,9 @@ class Files(Protocol):
     def access(self, path: Path) -> tuple[int, str] | None:
         """The mode and the owner, or None if the path does not exist."""
 
+    def link_target(self, path: Path) -> Path | None:
+        """The path that a symbolic link names, or None if the path is not a link."""
+
     def owner_name(self, owner: str) -> str:
         """How `access` reports this owner, which is a user name or a numeric user ID."""
 

@@ -86,6 +86,11 @@ class WebhookChannel(_Redacted, frozen=True, kw_only=True):
     url: str
 
 
+class AppriseChannel(_Redacted, frozen=True, kw_only=True):
+    type: str = "apprise"
+    url: str
+
+
 class MailChannel(Struct, frozen=True, kw_only=True):
     type: str = "mail"
     to: str
@@ -98,11 +103,16 @@ class CommandTarget(_Redacted, frozen=True, kw_only=True):
     argv: tuple[str, ...]
 
 
-AlertChannel = WebhookChannel | MailChannel | CommandTarget
+AlertChannel = WebhookChannel | AppriseChannel | MailChannel | CommandTarget
 
 
 class Monitor(Struct, frozen=True, kw_only=True):
     channels: tuple[AlertChannel, ...] = ()
+    heartbeat: str | None = None
+
+    def __repr__(self) -> str:
+        """The heartbeat's URL is a secret."""
+        return f"Monitor(channels={self.channels!r}, ...)"
 
 
 class DirectoryCopy(Struct, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from keel.types import MAX_HOST_NAMES, Endpoint, Mode, NodeName, parse_name
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
+_SERVICE_URL = re.compile(r"[a-zA-Z0-9]{1,32}://.+")
 _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
 _ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
 MAX_KEEPALIVE = 25  # a member becomes suspect after 25 s without a packet
@@ -265,12 +266,25 @@ def _argv(value: object, path: str) -> tuple[str, ...]:
     return argv
 
 
-def _url(value: object, path: str) -> str:
+def _url_text(value: object, path: str) -> str:
     text = _word(value, path)
     if any(char.isspace() or not char.isprintable() for char in text):
         raise SpecError(
             path, "the URL contains a space or a control character. Write a space as %20"
         )
+    return text
+
+
+def _apprise_url(value: object, path: str) -> str:
+    """Only Apprise can check the rest. A token may be where other URLs have a host and a port."""
+    text = _url_text(value, path)
+    if not _SERVICE_URL.fullmatch(text):
+        raise SpecError(path, "expected a URL for Apprise, such as ntfys://HOST/TOPIC")
+    return text
+
+
+def _url(value: object, path: str) -> str:
+    text = _url_text(value, path)
     try:
         parts = urlsplit(text)
         port = parts.port
@@ -300,6 +314,7 @@ _channel = partial(
     webhook=(model.WebhookChannel, "url", _url),
     mail=(model.MailChannel, "to", _mail_address),
     command=(model.CommandTarget, "argv", _argv),
+    apprise=(model.AppriseChannel, "url", _apprise_url),
 )
 _copy = partial(
     _tagged,
@@ -318,6 +333,7 @@ READERS: Mapping[str, Reader] = {
     "network.hosts_file": _switch,
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),
+    "monitor.heartbeat": _url,
     "backup.keep": partial(_number, 1, MAX_KEEP),
     "backup.limit_mb": partial(_number, 1, 1 << 30),
     "backup.copies": partial(_list, _copy),

@@ -181,6 +181,10 @@ class DurableFiles:
             except FileNotFoundError:
                 return None
 
+    def link_target(self, path: Path) -> Path | None:
+        with disk_errors(path):
+            return path.parent / path.readlink() if path.is_symlink() else None
+
     def owner_name(self, owner: str) -> str:
         return owner_name(owner)
 

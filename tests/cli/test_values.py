@@ -22,6 +22,7 @@ from tests.flow.growing import three_voters
 
 world = given(three_voters)
 WORDS = {
+    "CHECK",
     "USER",
     "TIME",
     "FINGERPRINT",

@@ -41,7 +41,7 @@ PASSES = {
         *IDLE,
     ),
 }
-MAX_MODULES = {"mesh sync": 154, "mesh etcd tend": 266, "mesh status": 237}
+MAX_MODULES = {"mesh sync": 155, "mesh etcd tend": 275, "mesh status": 243}
 """The number of keel's modules that each command may import. Measure before raising a limit."""
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
+from keel.ports.alerts import News
 from keel.ports.packets import Count, Flow
 from keel.system.locks import Flocks
 from keel.types import Endpoint
@@ -432,6 +433,14 @@ class FakeAlerts:
 
     def command(self, argv: Sequence[str], document: bytes, *, timeout_seconds: float) -> None:
         self._take(argv[0], document.decode())
+
+    def apprise(
+        self, url: str, title: str, body: str, news: News, *, timeout_seconds: float
+    ) -> None:
+        self._take(url, f"{news}\n{title}\n{body}")
+
+    def heartbeat(self, url: str, *, timeout_seconds: float) -> None:
+        self._take(url, "")
 
     def _take(self, whom: str, what: str) -> None:
         self.effects.happen(f"alert {whom}")

@@ -60,6 +60,7 @@ def test_the_declared_dependencies_are_the_imported_packages():
                     imported |= {one.name.partition(".")[0] for one in names}
                 case ast.ImportFrom(module=str(name)):
                     imported.add(name.partition(".")[0])
+    imported.remove("apprise")  # The package only suggests it.
     called = {"nacl": "pynacl", "ruamel": "ruamel.yaml"}
     needed = {called.get(name, name) for name in imported - sys.stdlib_module_names - {"keel"}}
     assert needed == {one.partition(">")[0] for one in PYPROJECT["project"]["dependencies"]}

@@ -198,8 +198,9 @@ def test_services_that_touch_the_machine_wait_for_a_mesh():
             assert genesis in section(path, "Unit")["ConditionPathExists"], path.name
 
 
-def test_the_etcd_services_need_the_overlay_or_a_request_to_relay():
-    either = {f"|{path}" for path in (Paths().capability_marker, Paths().etcd_queue)}
+def test_the_etcd_services_need_the_overlay_or_a_request_to_relay_or_monitoring():
+    paths = Paths()
+    either = {f"|{path}" for path in (paths.capability_marker, paths.etcd_queue, paths.monitored)}
     for path in SYSTEMD.glob("keel-mesh-etcd*.service"):
         assert either <= set(section(path, "Unit")["ConditionPathExists"])
 

@@ -17,6 +17,7 @@ from keel.record_types import replace
 _WITHOUT_LEADER = "etcd has no leader, so the snapshot may lack the cluster's newest writes"
 _COPIED_BEFORE = "Nothing to do: the newest snapshot was already copied to every destination."
 _NEW_COPY_HINT = "hint: run `keel mesh etcd backup now` to take and copy a new snapshot"
+_ONLY_HERE = "no copy left this machine, because backup.copies in the spec has no destination"
 _NO_DESTINATION = "Nothing to do: backup.copies in the spec has no destination."
 
 
@@ -47,6 +48,8 @@ def now(host: Host, *, if_due: bool) -> Report:
     without_leader = note is not None and note.without_leader
     readable = not snapshots.problem_of(host, taken)
     notes = [_WITHOUT_LEADER] if without_leader else []
+    if not (spec.backup.copies or if_due):
+        notes.append(_ONLY_HERE)
     if not readable:
         notes.append(f"hint: {daily.UNREADABLE_HINT}")
     copied = _copy_newest(host)
@@ -106,7 +109,7 @@ def copy(host: Host) -> Report:
     In a directory, keel keeps backup.keep copies from this node and deletes the older ones. Copies
     of another mesh or of an earlier cluster are never deleted.
 
-    The exit status is 4 if a copy fails. keel retries a failed copy every hour.
+    The exit status is 4 if a copy fails. keel retries a failed copy within minutes.
     """
     copied = _copy_newest(host)
     _update_warnings(host)

@@ -12,11 +12,12 @@ from keel.mesh.etcd.cluster import (
     restart as restart_flow,
 )
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.monitoring import notify
+from keel.mesh.monitoring import heartbeat, notify
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import tend
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
+from keel.record_types import replace
 
 _NO_CHANNEL = (
     "hint: add a channel to monitor.channels in /etc/keel/spec.yaml. Without a channel, alerts go"
@@ -116,19 +117,31 @@ def alert(host: Host, *, test: bool) -> Report:
     keel runs this command automatically (keel-mesh-alert.service). Run it with --test to check your
     channels.
 
-    The exit status is 4 if a channel did not accept an alert.
+    The command also requests the URL in monitor.heartbeat, if a request is due or with --test.
+
+    The exit status is 4 if a channel did not accept an alert, or if that request failed.
     """
-    outcome = notify.deliver(host, spec_file.load(host), is_trial=test)
-    has_no_channel = test and not outcome.value
+    spec = spec_file.load(host)
+    outcome = notify.deliver(host, spec, is_trial=test)
+    heartbeats = [name for name in outcome.value if name.startswith(heartbeat.SETTING)]
+    channels = [name for name in outcome.value if name not in heartbeats]
     sent = "a test alert" if test else "the pending alerts"
-    return report(
+    lines = [f"Sent {sent} to {name}." for name in channels] or ["No alert was sent."]
+    notes = outcome.missing
+    if test and not spec.monitor.channels:
+        lines = ["No alert left this machine, because the spec has no channel."]
+        notes += _NO_CHANNEL
+    lines += [f"Sent a request to {name}." for name in heartbeats]
+    result = report(
         "keel.told/1",
-        "\n".join(f"Sent {sent} to {name}." for name in outcome.value) or "No alert was sent.",
-        told=outcome.value,
+        "\n".join(lines),
+        told=channels,
+        heartbeat=bool(heartbeats),
         missing=outcome.missing,
-        notes=outcome.missing or (_NO_CHANNEL if has_no_channel else ()),
+        notes=notes,
         exit=outcome.exit,
     )
+    return replace(result, idle=not (test or channels))
 
 
 @changes("keel mesh etcd leader b", argument("name", "NAME", "the voter to make the leader"))

@@ -33,6 +33,7 @@ from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import call_back
 from keel.mesh.membership.records import (
+    ALERT_LOG,
     CALL_BACK,
     ELECTION,
     PACKAGE,
@@ -48,7 +49,7 @@ from keel.mesh.membership.records import (
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
-from keel.mesh.monitoring.command_log import TypedAnswer
+from keel.mesh.monitoring.command_log import AlertLog, TypedAnswer, alert_log
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
@@ -92,6 +93,7 @@ def kinds() -> Mapping[str, Handler]:
         member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
+        ALERT_LOG: Handler(Ask, _alert_log),
         PACKAGE: Handler(Ask, etcd_package.answer),
         ELECTION: Handler(Ask, election_timeout.answer),
         RESET: Handler(AskReset, _reset, SLOW),
@@ -235,6 +237,10 @@ def _typed(request: Request) -> TypedAnswer:
     """Return the commands that were run on this node. Only the worker can read the journal."""
     reply = request.host.worker(WorkerRequest.TYPED)
     return codec.loads(TypedAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
+
+
+def _alert_log(request: Request) -> AlertLog:
+    return alert_log(request.host)
 
 
 def _rotation_phase(request: Request) -> object:

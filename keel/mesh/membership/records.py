@@ -47,6 +47,7 @@ ROTATION = "rotation"  # asks for a member's progress in a rotation of the root
 ROTATION_PHASE = "rotation-phase"  # asks the signer where a rotation stands
 REFUSED_CLIENTS = "refused-clients"  # asks which clients a member's etcd has refused
 TYPED = "typed"  # asks for a member's log of commands
+ALERT_LOG = "alert-log"  # asks when a member raised and resolved alerts
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 ELECTION = "election"  # asks for the election timeout of a member's etcd
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
@@ -404,6 +405,7 @@ _MESSAGES = (
     ROTATION_PHASE,
     REFUSED_CLIENTS,
     TYPED,
+    ALERT_LOG,
     PACKAGE,
     ELECTION,
     RECOVERY_FILE,

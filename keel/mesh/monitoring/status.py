@@ -18,7 +18,14 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import etcd_status, liveness, liveness_file, recovery_status
+from keel.mesh.monitoring import (
+    checks,
+    etcd_status,
+    heartbeat,
+    liveness,
+    liveness_file,
+    recovery_status,
+)
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import (
@@ -262,6 +269,8 @@ def _local_warnings(
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     yield from _unfinished_commands(host, node, change)
+    yield from heartbeat.warnings(host, spec)
+    yield from checks.warnings(checks.current(host))
 
 
 def _unfinished_commands(

@@ -172,6 +172,14 @@ KINDS: Mapping[str, WarningKind] = {
         "fix that problem, then run `keel mesh sync`. If keel must not change the file, set"
         " network.hosts_file: off in /etc/keel/spec.yaml, and run `keel spec apply`",
     ),
+    "check-failed": _critical(  # The check's state sets the severity.
+        "the check {subject} has the state {detail}",
+        "fix the cause, then run `keel mesh checks`. The checks are in /etc/keel/checks.d",
+    ),
+    "heartbeat-failed": _warning(
+        "the last request to monitor.heartbeat failed: {detail}",
+        "fix the cause, then run `keel mesh etcd alert --test`",
+    ),
     "disk-space": _warning(
         "the disk that holds {subject} is full or almost full",
         "run `df -h {subject}` to find the file system, and free some space on it",

@@ -1,4 +1,4 @@
-"""Starts the commands that an operator configures: copies, alerts and `credentials --run`.
+"""Starts the commands that an operator configures: copies, alerts, checks and `credentials --run`.
 
 Each command runs in a transient unit outside keel's sandbox, because it may need mounts or the
 network.
@@ -15,7 +15,8 @@ from collections.abc import Sequence
 from keel.errors import ProcFailed
 
 GRACE_SECONDS = 5.0
-_NO_PROGRAM = (126, 127, 203)
+NOT_EXECUTED = 203
+_NO_PROGRAM = (126, 127, NOT_EXECUTED)
 """The exit statuses of shells and of systemd for a program that cannot be executed."""
 _NOT_FOUND = "Failed to find executable"  # systemd-run's message for such a program.
 _PROPERTIES = (

@@ -18,7 +18,7 @@ from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
-from keel.mesh.monitoring import alert_watch, liveness_file
+from keel.mesh.monitoring import alert_watch, checks, liveness_file
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import (
     clock_check,
@@ -90,6 +90,8 @@ def _sync(
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(*map(_manual_step, manual.items()), _plan(host, spec))
+    checks.start(host)  # The checks and the alerts must also work if the rest of the pass fails.
+    alert_watch.allow_tend(host, spec)
     interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
     node = before = _reconcile_local(host, spec)
@@ -205,6 +207,7 @@ def _plan(host: Host, spec: Spec) -> Plan:
         (bool(names), "exchange-records", names, f"exchange the list of members with {names}"),
         host_names.plan(host, spec, node),
         hosts_file.plan(host, spec, node),
+        checks.plan(host),
     )
 
 

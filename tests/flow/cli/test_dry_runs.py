@@ -582,6 +582,7 @@ def test_up_and_sync_are_refused_without_a_mesh(fresh, line):
 
 READ_ONLY = {
     "keel diff",
+    "keel mesh checks",
     "keel mesh etcd backup list",
     "keel mesh etcd compare",
     "keel mesh etcd env",

@@ -190,7 +190,7 @@ def test_apply_warns_of_an_endpoint_that_keeps_the_old_port(world, entry):
 def test_a_test_alert_without_channels_explains_how_to_add_one(world):
     world.node("a")
     status, out, err = typed(world, "a", "mesh etcd alert --test")
-    assert (status, out) == (0, "No alert was sent.")
+    assert (status, out) == (0, "No alert left this machine, because the spec has no channel.")
     assert "add a channel to monitor.channels in /etc/keel/spec.yaml" in err[0]
     assert typed(world, "a", "mesh etcd alert")[2] == []
 
