@@ -1,15 +1,29 @@
 """Random sequences of commands and faults on simulated nodes: `make simulate`.
 
-choice.py    draws the steps of a seed
-steps.py     carries out one step, and describes the format of a sequence
-site.py      the machines, their timers, and typing a command
-desk.py      the operator's keys, exports and tokens
-packages.py  an update of etcd
-writes.py    a program that writes to etcd, and remembers which writes must survive
-safety.py    what must hold after every step
-operator.py  heals the faults at the end, and types keel's hints
-hints.py     finds the commands in a hint
-health.py    what must hold at the end
-play.py      runs a sequence, and shortens one that fails
-speed.py     caches, which only the simulation's own processes use
+The sequence:
+    play.py          runs a sequence, and shortens one that fails
+    choice.py        draws the steps of a seed
+    steps.py         carries out one step, and describes the format of a sequence
+    expectations.py  the `expect` lines of a stored sequence
+
+The world:
+    site.py          the machines, their timers, and typing a command
+    packages.py      an update of etcd
+    copies.py        a server for the copies of snapshots
+    speed.py         caches, which only the simulation's own processes use
+
+The operator:
+    operator.py      heals the faults, and reads the status until no warning is left
+    follower.py      types the commands of a hint
+    hints.py         finds those commands
+    knowledge.py     judges their conditions
+    joins.py         carries tokens between machines
+    desk.py          keeps the keys, exports and tokens
+
+The rules:
+    safety.py        after every step
+    conduct.py       for every command
+    judge.py         for every hint
+    writes.py        for every write to etcd
+    health.py        at the end
 """

@@ -1,6 +1,7 @@
 """Run random sequences of commands and faults on simulated nodes."""
 
 import argparse
+import gc
 import multiprocessing
 import os
 import signal
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
 from tests.simulation import choice, play, speed
-from tests.simulation.fault import Fault
+from tests.simulation.fault import Fault, Unexpected
 
 MAX_CPU_SECONDS = 600
 """A sequence needs a hundredth of this, so one that gets here does not end."""
@@ -37,6 +38,7 @@ def main():
     for start in starts:  # Each child gets a copy of these meshes.
         with tempfile.TemporaryDirectory() as scratch:
             start.world(Path(scratch))
+    gc.freeze()  # Otherwise each child's first collection copies all pages.
     failures = 0
     with multiprocessing.get_context("fork").Pool(options.processes, maxtasksperchild=1) as pool:
         for has_failed, report in pool.imap_unordered(partial(_run, options), jobs):
@@ -62,14 +64,14 @@ def _run(options, job):
     began = time.process_time()
     signal.signal(signal.SIGVTALRM, _give_up)
     signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_SECONDS, MAX_CPU_SECONDS)
-    outcome = play.play(*_sequence(job))
+    outcome = play.play(*_sequence(job), is_strict=isinstance(job, Path))
     title = f"seed {job}" if isinstance(job, int) else job.name
     title += f" ({len(outcome.sequence) - 1} steps, {time.process_time() - began:.0f} s)"
     if outcome.fault is None:
         how = f"after {outcome.turns} turns of hints" if outcome.turns else "by itself"
         log = outcome.log if options.verbose else []
         return False, "\n".join([*log, f"{title}: healthy {how}"])
-    if not options.no_shorten:
+    if not options.no_shorten and not isinstance(outcome.fault, Unexpected):
         outcome = play.shorten(outcome)
     return True, _failure_report(title, outcome, verbose=options.verbose)
 

@@ -2,6 +2,8 @@
 
 import random
 
+from tests.simulation.writes import SETTINGS
+
 STARTS = ("3 key",) * 5 + ("3 no-key",) * 3 + ("4 key", "4 key", "4 no-key", "5 key", "2 key")
 RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 no-key relay")
 RELAY_EVERY = 6
@@ -10,6 +12,7 @@ STEPS = (10, 22)
 MAX_MEMBERS = 6
 KILL_CHANCE = 0.25
 HURRY_CHANCE = 0.3
+REWRITE_CHANCE = 0.4
 FAVOUR = (0.1, 1.0, 1.0, 4.0)
 """Each seed multiplies the weight of each option by one of these, so that it has a subject."""
 
@@ -79,6 +82,11 @@ def start_of(seed):
     return f"start {starts[seed % len(starts)]} {seed}"
 
 
+def _site_of(machine):
+    """Two machines share each site: a and f, b and c, d and e. Later machines join those sites."""
+    return ord(machine) // 2 % 3
+
+
 class Choice:
     def __init__(self, seed, site, desk, steps):
         self._random = random.Random(seed)
@@ -89,6 +97,9 @@ class Choice:
 
     def __iter__(self):
         for _ in range(self._random.randint(*STEPS)):
+            if self._random.random() < REWRITE_CHANCE:
+                verb = self._random.choice(["put", "put", "delete"])
+                yield f"{verb} {self._random.choice(SETTINGS).decode()}"
             yield from self._draw()
         yield from self._last_deaths()
 
@@ -110,6 +121,7 @@ class Choice:
                 for w, line in ON_THE_SIGNER
             ),
             *self._disasters(signer),
+            *self._losses(pick([machine, signer]), usable),
         ]
         self._favour = self._favour or [pick(FAVOUR) for _ in options]
         weights = [
@@ -137,6 +149,7 @@ class Choice:
             (1, [f"on {victim}"]),
             (3, [f"die {victim}"]),
             (3, [f"wipe {victim}"]),
+            (2, [f"move {victim}"]),
             (3, [f"cut {''.join(side)} {''.join(rest)}"]),
             (1.5, [f"cut {victim} {pick(members)}"]),
             (5 * bool(site.world.net._cuts), ["heal"]),
@@ -155,6 +168,8 @@ class Choice:
         dead = " ".join(f"--dead {{{member}}}" for member in absent)
         key = " --key {key}" if desk.keys else ""
         left = [m for m in sorted(self._steps.leaving) if site.is_on(m) and not site.node_of(m)]
+        is_troubled = bool(site.world.net._cuts) or not all(map(site.served_cluster, members))
+        has_copy = bool(site.backups.originals)
         has_room = len(members) < MAX_MEMBERS
         invite, new = f"{machine}# mesh invite", site.new_machine()
         return [
@@ -162,11 +177,15 @@ class Choice:
             (8 * bool(desk.tokens), ["join"]),
             (20 * bool(desk.reconnections), ["reconnect"]),
             ((6 if len(members) < 4 else 3) * has_room, [invite, "join"]),
+            (1.5 * has_room, [invite, "join --no-etcd"]),
+            (10 * is_troubled, [f"follow {machine}"]),
             (2 * bool(site.dead), [invite, f"call {new} {min(site.dead or 'a')}", "join"]),
             (5 * bool(left), [invite, f"rejoin {left[0] if left else machine}"]),
             (2 * bool(lost and desk.keys), [self._removal(machine, lost)]),
             (7 * bool(lost), [f"{machine}# mesh replace {names}{key} --yes"]),
             (10 * (not has_leader), [f"{signer}# mesh etcd reset {dead}".strip()]),
+            (1.5 * bool(key), [f"edit {machine} copies", f"{machine}# mesh etcd backup now"]),
+            (8 * has_copy, [f"{machine}# mesh etcd restore {{copy}}{key} --yes"]),
             (0.7, ["update", f"{machine}# mesh etcd upgrade"]),
             (0.5, [f"edit {machine} port", f"{machine}# spec apply"]),
             (0.5, [f"edit {machine} quota", f"{machine}# spec apply"]),
@@ -191,6 +210,20 @@ class Choice:
             (2, [*(f"off {m}" for m in others), f"{signer}# mesh etcd reset{dead}"]),
             (1, [f"wipe {member}" for member in most]),
             (6 * self._site.has_nat(), self._relay_death(survivor, key)),
+        ]
+
+    def _losses(self, victim, usable):
+        """Return the theft of a machine, and three ways to lose all machines of its site."""
+        nodes = self._site.nodes
+        here = [machine for machine in nodes if _site_of(machine) == _site_of(victim)]
+        elsewhere = [machine for machine in nodes if machine not in here]
+        members = [machine for machine in self._site.members() if machine in here]
+        witness = self._random.choice([m for m in usable if m in elsewhere] or usable)
+        return [
+            (2 * bool(self._desk.keys), [f"steal {victim}", f"expel {victim} {witness}"]),
+            (1, [f"off {member}" for member in members]),
+            (1, [*(f"die {member}" for member in members), f"follow {witness}"]),
+            (1, [f"cut {''.join(here)} {''.join(elsewhere)}"]),
         ]
 
     def _relay_death(self, survivor, key):

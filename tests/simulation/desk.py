@@ -34,22 +34,23 @@ class Desk:
         self.interrupted = None
         """The machine and the line of the last command, if that command was killed."""
 
-    def type(self, machine, line, kill=None):
-        """Fill in the placeholders, type the command, and keep what it has made.
+    def fill_in(self, machine, line):
+        """{b} is the name in the mesh of the machine b. The other placeholders are in `_value`."""
+        return re.sub(r"\{(\w+)\}", lambda found: str(self._value(machine, found[1])), line)
 
-        {b} is the name in the mesh of the machine b. The other placeholders are in `_value`.
-        """
-        line = re.sub(r"\{(\w+)\}", lambda found: str(self._value(machine, found[1])), line)
+    def type(self, machine, line, kill=None):
+        """Fill in the placeholders, type the command, and keep what it has made."""
+        line = self.fill_in(machine, line)
         result = self._site.type(machine, line, kill)
         if result.status is None:
             self.interrupted = (machine, line)
         self._keep(machine, line, result.document)
         return result
 
-    def join(self, machine, token, kill=None):
+    def join(self, machine, token, kill=None, options=()):
         """Join with the token. An inviter behind NAT gets `accept` first, which waits for it."""
         site = self._site
-        line = replace_kit.join_line(site.world, machine, token)
+        line = " ".join([replace_kit.join_line(site.world, machine, token), *options])
         inviter, invite = self._origins[token]
         if site.is_public(inviter) or not site.is_on(inviter) or not site.is_public(machine):
             return self.type(machine, line, kill)
@@ -96,6 +97,8 @@ class Desk:
                 return root.fingerprint(hashes.SHA256()).hex(":").upper()
             case "invite":
                 return _last(self.invites)
+            case "copy":
+                return _last(list(site.backups.originals))
             case "snapshot":
                 host = site.nodes[machine].host
                 return snapshots.path(host, _last(snapshots.stored(host)[:1]).taken)

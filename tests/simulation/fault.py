@@ -11,3 +11,7 @@ class Fault(BaseException):
         super().__init__(kind, detail)
         self.kind = kind
         self.detail = detail
+
+
+class Unexpected(Fault):
+    """A stored sequence has not run as it is written, so a shorter one would show nothing."""

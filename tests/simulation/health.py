@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from keel.mesh.etcdstate import files
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, FAST_TIMER
-from tests.flow.held import status_json
+from tests.simulation import hints
 from tests.simulation.fault import Fault
 
 ROTATION = "a rotation is open"
@@ -19,20 +19,32 @@ class Trouble:
     text: str = ""
     hint: str = ""
     is_critical: bool = False
+    advice: tuple[hints.Advice, ...] = ()
+
+
+def warnings(machine, status):
+    return [
+        Trouble(
+            machine,
+            warning["code"],
+            warning["text"],
+            warning["remedy"],
+            warning["severity"] == "critical",
+            hints.in_data(warning) or hints.in_text(warning["remedy"]),
+        )
+        for warning in status["warnings"]
+    ]
 
 
 def troubles(site):
     """Return what is wrong. That includes a removed machine that has not left yet."""
     found = []
     for machine in site.in_mesh():
-        status = status_json(site.nodes[machine].host)
-        found += [
-            Trouble(machine, w["code"], w["text"], w["remedy"], w["severity"] == "critical")
-            for w in status["warnings"]
-        ]
+        status = site.status(machine)
+        found += warnings(machine, status)
         if status["rotation"]:
             found.append(Trouble(machine, ROTATION, str(status["rotation"])))
-        elif not status["warnings"]:
+        elif not status["warnings"] and site.may_vote(machine):
             found += _unreported(machine, status)
     return found or list(_disagreements(site))
 
@@ -54,16 +66,17 @@ def _disagreements(site):
             yield Trouble(machine, "the members are not the running machines")
     if len(site.signers()) != 1:
         yield Trouble(machines[0], "there is not exactly one signer", str(site.signers()))
-    clusters = set(map(site.served_cluster, machines))
+    voters = list(filter(site.may_vote, machines))
+    clusters = set(map(site.served_cluster, voters))
     if len(clusters) != 1 or None in clusters:
         yield Trouble(machines[0], "the members do not serve one cluster")
-    elif len(clusters.pop().voters()) != len(machines):
+    elif len(clusters.pop().voters()) != len(voters):
         yield Trouble(machines[0], "the voters are not the members")
 
 
 def check_data(site, desk):
     """No write is lost, and a new snapshot brings a deleted key back."""
-    machine = site.in_mesh()[-1]
+    machine = list(filter(site.may_vote, site.in_mesh()))[-1]
     cluster = site.served_cluster(machine)
     site.writes.check(cluster)
     etcd = site.nodes[machine].host.etcd_at(LOCALHOST)

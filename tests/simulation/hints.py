@@ -1,10 +1,16 @@
-"""Finds the commands in a hint, with the place where each is to be typed."""
+"""Reads a hint: from the field `next`, or else from its text.
+
+The advice for disasters must be data. So the commands in DISASTER are never taken from a text,
+unless another member has sent that text.
+"""
 
 import re
-from dataclasses import dataclass
+import shlex
+from dataclasses import dataclass, replace
+
+from keel.remedy import Case, Condition, Place
 
 NAME = r"[a-z](?:~[0-9a-f]+)?\b"
-HERE = "this node"
 PLACES = (
     rf"(?:the signer, )?(?P<name>{NAME}(?:(?:, | and ){NAME})*)(?! (?:new |surviving )?member)"
     r"|(?P<role>the signer|this node|another member|an etcd member|each member|more members"
@@ -16,24 +22,76 @@ COMMAND = re.compile(
     rf"(?: again)?(?: on (?:{PLACES}))?"
 )
 OPTION = re.compile(r"`(--[^`]+)`")
+ROLES = {"each member": Place.MAJORITY, "more members": Place.MAJORITY}
+SHELL = ("rm ", "systemctl stop etcd")
+DISASTER = re.compile(r"mesh (replace|remove|etcd (reset|recover|signer replace|replace-ca-now))\b")
+READS_ONLY = re.compile(r"mesh (etcd )?(status|log|doctor|backup list|compare)|mesh etcd signer$")
+FOR_ANOTHER_CASE = re.compile(
+    r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join"
+)
+"""Texts offer these commands for an operator who has changed their mind, or who has a token."""
 
 
 @dataclass(frozen=True)
 class Advice:
     line: str | None
-    """None stands for the command that has printed the hint."""
+    """Without the word `keel`. None stands for the command that has printed the hint."""
     places: tuple[str, ...]
-    """The names of members, or a role such as "the signer"."""
+    """The names of members, or a Place. Empty for a new machine."""
+    only_if: tuple[Condition, ...] = ()
+    why: str = ""
+    is_data: bool = False
+
+    def unwanted(self):
+        return [name for one in self.only_if if one.kind is Case.UNWANTED for name in one.members]
+
+
+def in_data(document):
+    """Return the commands of a warning, an error or a result.
+
+    `keel mesh etcd upgrade` has a field of the same name, which lists members.
+    """
+    return tuple(_from_json(step) for step in document.get("next") or () if isinstance(step, dict))
+
+
+def _from_json(step):
+    return Advice(
+        " ".join(shlex.split(step["command"])).removeprefix("keel "),
+        (step["on"],) if step["on"] else (),
+        tuple(Condition(Case(one["kind"]), tuple(one["members"])) for one in step["only_if"]),
+        step["why"],
+        is_data=True,
+    )
+
+
+def in_text(hint, refused=None, *, is_foreign=False):
+    """Return the commands that repair something. `refused` is the line that has got the hint."""
+    here = (Place.HERE,)
+    found = [Advice(line, here) for line in re.findall("`([^`]+)`", hint) if line.startswith(SHELL)]
+    if refused:
+        options = (one for one in OPTION.findall(hint) if one.split()[0] not in refused)
+        found += [Advice(f"{refused} {option}", here) for option in options]
+    found += [replace(advice, line=advice.line or refused) for advice in commands_in(hint)]
+    return tuple(
+        replace(advice, only_if=_implied_conditions(advice))
+        for advice in found
+        if advice.line
+        and not (READS_ONLY.match(advice.line) or FOR_ANOTHER_CASE.search(advice.line))
+        and (is_foreign or not DISASTER.match(advice.line))
+    )
+
+
+def _implied_conditions(advice):
+    if advice.line.startswith("mesh leave"):
+        return (Condition(Case.UNWANTED, advice.places),)
+    if advice.line.startswith(("mesh replace", "mesh remove")) or "--dead" in advice.line:
+        return (Condition(Case.LOST, tuple(re.findall(rf"(?<= ){NAME}(?= |$)", advice.line))),)
+    return ()
 
 
 def commands_in(hint):
     for found in COMMAND.finditer(hint):
         names = re.findall(NAME, (found["name"] or found["before"] or "").replace(" and ", " "))
-        places = tuple(names) or (found["role"] or HERE,)
+        places = tuple(names) or (ROLES.get(found["role"], found["role"]) or Place.HERE,)
         for line in found["line"].split(" && keel ") if found["line"] else [None]:
             yield Advice(line, places)
-
-
-def options_in(hint):
-    """Return the options that the hint says to add to the refused command."""
-    return OPTION.findall(hint)

@@ -12,7 +12,7 @@ from tests.flow.replace.replace_kit import create_key
 from tests.flow.world import World
 from tests.simulation import choice, health
 from tests.simulation.desk import Desk
-from tests.simulation.fault import Fault
+from tests.simulation.fault import Fault, Unexpected
 from tests.simulation.operator import Operator
 from tests.simulation.safety import Safety
 from tests.simulation.site import Site
@@ -76,8 +76,11 @@ def _mesh_with_relay(scratch, names):
     return world
 
 
-def play(first_line, sequence=None):
-    """Run these steps after the line `start`. Without steps, draw them from the seed."""
+def play(first_line, sequence=None, *, is_strict=False):
+    """Run these steps after the line `start`. Without steps, draw them from the seed.
+
+    The outcome has only the steps that were taken. With `is_strict`, none may be left out.
+    """
     start = Start.parse(first_line)
     outcome = Outcome([first_line], [first_line])
     with tempfile.TemporaryDirectory(prefix="keel-simulation-") as scratch:
@@ -87,7 +90,7 @@ def play(first_line, sequence=None):
             lambda text: outcome.log.append(text.replace(f"{scratch}/", "")),
         )
         try:
-            _play(site, start.seed, sequence, outcome)
+            _play(site, start.seed, sequence, outcome, is_strict=is_strict)
         except Fault as fault:
             outcome.fault = fault
         except (Exception, Crash) as error:  # Any traceback is a result.
@@ -97,14 +100,23 @@ def play(first_line, sequence=None):
     return outcome
 
 
-def _play(site, seed, sequence, outcome):
+def _play(site, seed, sequence, outcome, *, is_strict):
     desk, safety = Desk(site), Safety(site)
-    steps = Steps(site, desk)
-    for step in choice.Choice(seed, site, desk, steps) if sequence is None else sequence:
-        outcome.sequence.append(step)
-        steps.take(step)
-        safety.check()
-    outcome.turns = Operator(site, desk, safety).repair()
+    operator = Operator(site, desk, safety)
+    steps = Steps(site, desk, operator)
+    safety.check()
+    try:
+        for step in choice.Choice(seed, site, desk, steps) if sequence is None else sequence:
+            steps.take(step)
+            if is_strict and steps.left_out:
+                raise Unexpected("a step was left out", "\n".join(steps.left_out))
+            safety.check()
+    finally:
+        outcome.sequence += steps.taken
+    if [step for step in outcome.sequence if not step.startswith("expect")][-1] != "repair":
+        operator.repair()
+    outcome.turns = operator.turns
+    safety.check_revocations()
     health.check_data(site, desk)
     health.check_idle(site)
 

@@ -2,6 +2,8 @@
 
 from collections import defaultdict
 
+from keel.mesh.etcdpki import certs, crls
+from keel.mesh.etcdstate import files
 from keel.mesh.membership import roster
 from tests.simulation.fault import Fault
 
@@ -15,14 +17,41 @@ class Safety:
         """The addresses of those keys that the node's WireGuard has lost, by the node's own key."""
         self._unlisted = set()
         """The addresses that every member knows as removed, and that etcd has stopped listing."""
+        self._certificates = defaultdict(set)
+        """The certificates that each node has ever had from a signer, by the node's own key."""
 
     def check(self):
+        self._site.conduct.check_quorum()
+        self._note_certificates()
         self._check_removals()
         self._check_peers()
         self._check_member_lists()
         for group in self._synced_groups():
             self._check_one_signer(group)
             self._check_one_cluster(group)
+
+    def check_revocations(self):
+        """At the end, no member accepts a certificate of a removed member, or a thief's root."""
+        site = self._site
+        for machine in site.running_members():
+            host, node = site.nodes[machine].host, site.node_of(machine)
+            for key in node.view.removed:
+                if any(_accepts(host, one) for one in self._certificates[key]):
+                    detail = f"{node.name_of(key)} on {machine}"
+                    raise Fault("a removed member is not revoked", detail)
+            for thief in site.stolen:
+                if site.node_of(thief).address in site.world.peers(machine):
+                    raise Fault("a thief is still a WireGuard peer", f"{thief} on {machine}")
+                if _roots_with_keys(site.nodes[thief].host) & set(files.load_roots(host)):
+                    raise Fault("a thief has the key of a trusted root", f"{thief} on {machine}")
+
+    def _note_certificates(self):
+        for machine, fake in self._site.nodes.items():
+            if node := self._site.node_of(machine):
+                if intermediate := files.load_intermediate(fake.host):
+                    self._certificates[node.key].add(intermediate[1].certificate)
+                if server := files.load_server(fake.host):
+                    self._certificates[node.key].add(server[1].leaf)
 
     def _check_removals(self):
         for machine in self._site.in_mesh():
@@ -76,6 +105,19 @@ class Safety:
         serving.pop(None, None)
         if len(serving) > 1:
             raise Fault("two clusters serve", ", ".join(serving.values()))
+
+
+def _accepts(host, certificate):
+    roots = files.load_roots(host)
+    is_trusted = any(certs.is_issued_by(certificate, root) for root in roots)
+    if not is_trusted or certificate.not_valid_after_utc < host.clock.now():
+        return False
+    return not crls.read_crl(files.load_crl(host), roots).revokes(certificate)
+
+
+def _roots_with_keys(host):
+    held = (files.load_generation(host, certs.generation_of(r)) for r in files.load_roots(host))
+    return {authority.certificate for authority in held if authority}
 
 
 def _removed_addresses(node):

@@ -6,6 +6,7 @@ because the new machine of a replacement gets the name of the dead one.
 
 import json
 import math
+import shlex
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,6 +20,10 @@ from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.unit_names import FAST_TIMER, SYNC_TIMER, TEND_TIMER
 from tests.fakes.effects import Crash
 from tests.flow.commands import typed
+from tests.flow.held import status_json
+from tests.simulation import judge
+from tests.simulation.conduct import Conduct
+from tests.simulation.copies import BackupServer
 from tests.simulation.fault import Fault
 from tests.simulation.writes import Writes
 
@@ -27,6 +32,7 @@ PLAYED_SECONDS = 25.0
 """The end of a long pause, in which keepalives are sent. The time before it is skipped."""
 FOLLOW_SECONDS = 180.0
 """--follow waits for an offline member without a limit, so the operator presses Ctrl-C."""
+MAX_FAST_ROUNDS = 6
 MAX_KICKS = 25
 """How often passes may start further passes before a timer has run."""
 
@@ -40,18 +46,33 @@ class Result:
     notes: tuple[str, ...] = ()
 
     @property
+    def rule(self):
+        return self.document.get("rule") or self.document.get("code")
+
+    @property
     def hint(self):
         hints = [note.partition("hint: ")[2] for note in self.notes if "hint: " in note]
         return self.document.get("remedy") or ". ".join(hints)
 
 
 @dataclass(frozen=True)
+class Typed:
+    machine: str
+    line: str
+    named: list[str]
+    """The machines that the names in the line meant at that time."""
+    result: Result
+
+
+@dataclass
 class Kill:
-    """Stops keel on a machine before its effect with this number. A power cut stops etcd too."""
+    """Stops keel on a machine before one of its effects. A power cut stops etcd too."""
 
     machine: str
-    effect: int
+    effect: str
+    """The effect's number, or a part of its text."""
     is_power_cut: bool
+    has_struck: bool = False
 
 
 class Site:
@@ -62,13 +83,21 @@ class Site:
         self.seed = seed
         self.say = say
         self.dead = set()
-        """The machines that never run again."""
+        """The machines that the operator has lost permanently."""
+        self.stolen = set()
+        """The lost machines that keep running, in the hands of a thief."""
+        self.moves = []
+        """The machines that have got a new address."""
+        self.history = []
+        self.backups = BackupServer(world.scratch())
         self.writes = Writes(self)
+        self.conduct = Conduct(self)
         self._due = {}
         self._member_keys = {}
         self._is_in_pass = False
         for machine in self.nodes:
             self._prepare(machine)
+        self.writes.save_logs()
 
     # --- machines
 
@@ -76,6 +105,8 @@ class Site:
         node = self.nodes[machine]
         node.random._random.seed(f"{self.seed}/{machine}")
         self.writes.watch(node)
+        self.conduct.watch(node)
+        self.backups.serve(node)
 
     def new_machine(self):
         """Return a running machine that has never tried to join."""
@@ -89,7 +120,18 @@ class Site:
         raise Fault("the operator has run out of machines")
 
     def is_on(self, machine):
-        return machine in self.nodes and self.nodes[machine].alive
+        """Whether the operator can type on the machine."""
+        return machine in self.nodes and self.nodes[machine].alive and machine not in self.stolen
+
+    def discard(self, machine):
+        self.nodes[machine].power_off()
+        self.dead.add(machine)
+
+    def may_vote(self, machine):
+        return "cloud_advanced" in self.nodes[machine].paths.spec.read_text()
+
+    def reaches(self, machine, other):
+        return self.world.net.connected(self.nodes[machine], self.node_of(other).address)
 
     def is_public(self, machine):
         return self.nodes[machine].nat == "open"
@@ -120,7 +162,7 @@ class Site:
         rosters = {
             roster.digest(node.roster): node.roster
             for machine, node in loaded.items()
-            if machine not in self.dead and not self._is_joining(machine)
+            if machine not in self.dead and not self.is_joining(machine)
         }
         digests = frozenset(rosters)
         if digests not in self._member_keys:
@@ -128,9 +170,12 @@ class Site:
         keys = self._member_keys[digests]
         return [m for m, node in loaded.items() if node.key in keys and not node.is_removed]
 
-    def _is_joining(self, machine):
+    def is_joining(self, machine):
         host = self.nodes[machine].host
         return bool(host.files.names(host.paths.pending_joins))
+
+    def living_members(self):
+        return [machine for machine in self.members() if machine not in self.dead]
 
     def running_members(self):
         return [machine for machine in self.members() if self.is_on(machine)]
@@ -149,36 +194,69 @@ class Site:
         process = self.world.etcd.processes.get(machine)
         return process.cluster if process and self.world.etcd.led(process) else None
 
+    def serving_cluster(self):
+        """Return the newest cluster, if it has a leader that a member hears."""
+        self.world.etcd.settle()
+        served = map(self.served_cluster, self.running_members())
+        return next((one for one in served if one in self.world.etcd.births()[-1:]), None)
+
+    def status(self, machine):
+        status = status_json(self.nodes[machine].host)
+        for warning in status["warnings"]:
+            judge.check_removals(self, machine, warning)
+        return status
+
     def name_of(self, machine, *, on):
         """Return the machine's name in the mesh, as keel shows it on another machine."""
         here, there = self.node_of(on), self.node_of(machine)
         return here.name_of(there.key) if here and there else machine
 
     def machine_called(self, name, *, on):
-        """Return the machine of the member with this name, or None if no machine has its keys."""
+        """Return the machine that has this name, or None. A member comes before a removed one."""
         here = self.node_of(on)
-        member = next((m for m in here.view.members if m.display == name), None) if here else None
-        keys = {node.key: machine for machine in self.nodes if (node := self.node_of(machine))}
-        return keys.get(member.key) if member else None
+        if here is None:
+            return None
+        plain, _, digits = name.partition("~")
+        machines = {node.key: machine for machine in self.nodes if (node := self.node_of(machine))}
+        for key in (*(member.key for member in here.view.members), *here.view.removed):
+            if key.startswith(digits) and members.name_of(here.roster, key) == plain:
+                return machines.get(key)
+        return None
+
+    def machines_in(self, line, *, on):
+        names = (word for word in shlex.split(line) if len(word.partition("~")[0]) == 1)
+        return [machine for name in names if (machine := self.machine_called(name, on=on))]
 
     # --- time
+
+    def settle(self, check=lambda: None):
+        """Wait for the slow timers, and for the work that they begin."""
+        self.wait(300)
+        for _ in range(MAX_FAST_ROUNDS):
+            self.wait(10)
+            check()
+            if not any(self.nodes[m].units.unit(FAST_TIMER).active for m in self.in_mesh()):
+                break
 
     def wait(self, seconds):
         """Run every timer that is due once, and let the time pass."""
         self._run_timers()
         self.clock.leap(max(0.0, seconds - PLAYED_SECONDS))
         if self.has_nat():
-            self._find_paths(min(seconds, PLAYED_SECONDS))
+            self.find_paths(min(seconds, PLAYED_SECONDS))
         else:
             self.clock.sleep(min(seconds, PLAYED_SECONDS))
         self.writes.save_logs()
 
-    def _find_paths(self, seconds):
+    def find_paths(self, seconds):
         """Let the time pass with the path finders at their real pace."""
         for _ in range(math.ceil(seconds / CHECK_SECONDS)):
             self.clock.sleep(CHECK_SECONDS)
-            for machine in self.in_mesh():
+            for machine in self._with_timers():
                 self._check_paths(machine)
+
+    def _with_timers(self):
+        return [m for m, node in self.nodes.items() if node.alive and self.node_of(m)]
 
     def _check_paths(self, machine):
         world, node = self.world, self.nodes[machine]
@@ -187,7 +265,7 @@ class Site:
 
     def _run_timers(self):
         world = self.world
-        for machine in self.in_mesh():
+        for machine in self._with_timers():
             node = self.nodes[machine]
             if self._is_due(node, SYNC_TIMER):
                 world._run(node, world._quiet_sync)
@@ -246,19 +324,28 @@ class Site:
         if not self.node_of(machine):  # The channel starts again when the machine joins.
             self.world._finders.pop(machine, None)
             self.world._doors.pop(machine, None)
-        result = Result(None)
-        patience = FOLLOW_SECONDS if "--follow" in line else math.inf
-        node.clock.sleep = partial(self._sleep_in_command, node, self.clock.monotonic() + patience)
-        try:
-            with self.writes.during(machine, line), self._killing(kill):
+        result, named = Result(None), self.machines_in(line, on=machine)
+        with self.conduct.during(machine, line, kill) as command, self.writes.during(command):
+            with self._waiting(node, line), self._killing(kill):
                 status, out, notes = typed(self.world, machine, f"{line} --json")
                 result = Result(status, _last_document(out), tuple(notes))
-        finally:
-            del node.clock.sleep
-        self.say(f"    {machine}# keel {line}: {_describe(result)}")
+            command.status = result.status
+            self.say(f"    {machine}# keel {line}: {_describe(result)}")
+        self.history.append(Typed(machine, line, named, result))
+        chosen = [machine] if line.startswith("mesh leave") else named
+        judge.check_removals(self, machine, result.document, chosen)
         if result.status == Exit.INTERNAL:
             raise Fault("a command has failed with a bug", result.document.get("summary"))
         return result
+
+    @contextmanager
+    def _waiting(self, node, line):
+        patience = FOLLOW_SECONDS if "--follow" in line else math.inf
+        node.clock.sleep = partial(self._sleep_in_command, node, self.clock.monotonic() + patience)
+        try:
+            yield
+        finally:
+            del node.clock.sleep
 
     @contextmanager
     def _killing(self, kill):
@@ -267,7 +354,10 @@ class Site:
             return
         victim = self.nodes[kill.machine]
         victim.new_life()
-        victim.effects.crash_at = kill.effect
+        if kill.effect.isdigit():
+            victim.effects.crash_at = int(kill.effect)
+        else:
+            victim.effects.crash_on = lambda effect: kill.effect in effect
         with suppress(Crash):
             yield
         if kill.is_power_cut and not victim.effects.dead:
@@ -275,6 +365,7 @@ class Site:
         effect = victim.effects.crashed_before
         victim.new_life()
         if effect is not None:
+            kill.has_struck = True
             self.say(f"    keel on {kill.machine} stops before: {effect[:100]}")
             if kill.is_power_cut:
                 victim.power_off()

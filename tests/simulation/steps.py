@@ -6,36 +6,48 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
                       With `relay` before the seed, all members but a are behind NAT
     b# mesh LINE      type `keel mesh LINE` on b; desk.py describes placeholders such as {key}
     join              join a new machine with the oldest token that has not been used
+    join --no-etcd    the same, for a member that runs no etcd
     rejoin b          the same on b, which has left the mesh
     reconnect         join a cut-off member with the oldest token that a new relay has printed
     again             type the last command that was killed again
-    kill b 12         in the next command, kill keel on b before its twelfth effect
+    kill b 12         in the next command, kill keel on b before its twelfth effect. Other words
+                      than a number mean the first effect whose text has these words
     power-cut b 12    the same, but b is off afterwards
     hurry             the next step does not wait for the passes that it starts
     off b, on b       cut b's power; boot or reboot b
     die b             b never runs again
+    steal b           b keeps running, but the operator cannot type on it
+    move b            b gets another public address
     wipe b            b loses etcd's data
     call d a          set the name a in the spec of d, which is in no mesh
-    edit b port       change a setting in b's spec
+    edit b port       change a setting in b's spec: port, quota or copies
     update            apt offers a security update of etcd
     cut ab cd, heal   drop all packets between a or b and c or d; repair all links
     wait 60, days 20  let time pass
+    put KEY           overwrite a key in etcd
+    delete KEY        delete a key in etcd
+    follow b          the operator follows the advice of b's status, while all faults last
+    expel a b         the operator removes the stolen a on b, and types what that command prints
+    repair            the operator repairs everything. This also happens at the end
+    expect ...        see expectations.py
 
-A step that makes no sense is left out, because a shortened sequence may have lost the steps before
-it. That includes a step that would destroy the last copy of etcd's data.
+A step may make no sense, or destroy the last copy of etcd's data, and a kill may come too late.
+Such a step is left out of a drawn or shortened sequence, and fails a stored one.
 """
 
 import re
 import shutil
+from ipaddress import IPv4Address
 
 from tests.fakes.etcd import UNIT as ETCD_UNIT
-from tests.simulation import packages
+from tests.simulation import copies, expectations, packages
 from tests.simulation.desk import Missing
 from tests.simulation.site import PLAYED_SECONDS, Kill
 
 EDITS = {
     "port": ("port: 51820", "port: 51821"),
     "quota": ("overlays:", "etcd: {quota_mb: 512}\noverlays:"),
+    "copies": ("overlays:", f"{copies.SPEC}\noverlays:"),
 }
 MAX_SKIPPED_DAYS = 10
 """A member renews its certificates of 30 days in time if its timer runs this often."""
@@ -44,52 +56,74 @@ NOTICE_SECONDS = 120.0
 
 
 class Steps:
-    def __init__(self, site, desk):
+    def __init__(self, site, desk, operator):
         self._site = site
         self._desk = desk
+        self._operator = operator
         self._kill = None
-        self._hurries = False
+        self._disturbances = []
+        """The lines `kill`, `power-cut` and `hurry` that wait for the next step."""
+        self.taken = []
+        self.left_out = []
         self.leaving = set()
         """The machines that a command has tried to take out of the mesh."""
 
     def take(self, step):
         site = self._site
         site.say(step)
+        site.new_machine()  # A step may name the machine that joins next.
+        self.taken.append(step)
         verb, *words = step.split()
-        if verb in ("kill", "power-cut"):
-            self._kill = Kill(words[0], int(words[1]), is_power_cut=verb == "power-cut")
-            return
-        if verb == "hurry":
-            self._hurries = True
-            return
-        try:
-            if verb.endswith("#"):
-                self._command(verb[0], " ".join(words))
-            else:
-                getattr(self, f"_{verb}")(*words)
-        except Missing:
-            site.say("    (left out)")
-        if not self._hurries:
-            site.run_kicked()
-        self._kill, self._hurries = None, False
-        site.writes.write()
+        if verb == "expect":
+            expectations.check(site, words)
+        elif verb == "hurry":
+            self._disturbances.append(step)
+        elif verb in ("kill", "power-cut"):
+            self._kill = Kill(words[0], " ".join(words[1:]), is_power_cut=verb == "power-cut")
+            self._disturbances.append(step)
+        else:
+            try:
+                self._act(verb, words)
+            except Missing:
+                self._leave_out(*self._disturbances, step)
+            self._kill, self._disturbances = None, []
+
+    def _act(self, verb, words):
+        if verb.endswith("#"):
+            self._command(verb[0], " ".join(words))
+        else:
+            getattr(self, f"_{verb}")(*words)
+        if self._kill and not self._kill.has_struck:
+            self._leave_out(*self._disturbances)
+            self._disturbances = []
+        if "hurry" not in self._disturbances:
+            self._site.run_kicked()
+        self._site.writes.write()
+
+    def _leave_out(self, *steps):
+        for step in steps:
+            self._site.say(f"    (left out: {step})")
+            self.left_out.append(step)
+            del self.taken[-1 - self.taken[::-1].index(step)]
 
     def can_lose(self, *machines):
         """Whether another member that stays has etcd's data, or is there if etcd has not begun."""
         site = self._site
         staying = set(site.members()) - site.dead - self.leaving - set(machines)
         if not site.world.etcd.births():
-            return bool(staying)
+            return any(map(site.may_vote, staying))
         return any(map(site.writes.has_newest_data, staying))
 
     # --- commands
 
     def _command(self, machine, line):
         site = self._site
-        _require(site.is_on(machine) and machine not in self.leaving)
+        _require(site.is_on(machine))
+        filled = self._desk.fill_in(machine, line)
         named = [name for name in re.findall(r"\{(\w)\}", line) if name in site.nodes]
         if line.startswith("mesh replace"):  # The manual says to switch those machines off.
             _require(named and not any(map(site.is_on, named)) and self.can_lose(*named))
+            _require(site.stolen.isdisjoint(named))
             site.dead.update(named)
         if line.startswith(("mesh replace", "mesh etcd reset")):
             site.clock.sleep(NOTICE_SECONDS)
@@ -97,22 +131,21 @@ class Steps:
         if line.startswith(("mesh leave", "mesh remove")):
             leavers = set(named or machine)
             _require(self.can_lose(*leavers))
-        result = self._desk.type(machine, line, self._kill)
+        result = self._desk.type(machine, filled, self._kill)
         if result.status not in (2, 3, 6):  # Neither refused, nor only a block.
             self.leaving |= leavers
 
-    def _join(self):
-        self._rejoin(self._site.new_machine())
+    def _join(self, *options):
+        self._rejoin(self._site.new_machine(), *options)
 
-    def _rejoin(self, machine):
+    def _rejoin(self, machine, *options):
         _require(self._desk.tokens and self._site.is_on(machine))
         self.leaving.discard(machine)
-        self._desk.join(machine, self._desk.tokens.popleft(), self._kill)
+        self._desk.join(machine, self._desk.tokens.popleft(), self._kill, options)
 
     def _reconnect(self):
-        _require(self._desk.reconnections)
+        _require(self._desk.reconnections and self._site.is_on(self._desk.reconnections[0][0]))
         machine, token = self._desk.reconnections.popleft()
-        _require(self._site.is_on(machine))
         self._desk.join(machine, token, self._kill)
 
     def _again(self):
@@ -137,6 +170,28 @@ class Steps:
         for node in self._site.nodes.values():
             packages.offer_update(node)
 
+    def _put(self, key):
+        _require(self._site.writes.write(key.encode()))
+
+    def _delete(self, key):
+        _require(self._site.writes.write(key.encode(), deletes=True))
+
+    # --- the operator
+
+    def _follow(self, machine):
+        _require(machine in self._site.in_mesh())
+        self._site.wait(PLAYED_SECONDS)
+        self._site.status(machine)  # A member is down once it has been silent between two looks.
+        self._site.find_paths(NOTICE_SECONDS / 2)
+        self._operator.follow_status(machine)
+
+    def _expel(self, thief, machine):
+        _require(thief in self._site.stolen and machine in self._site.running_members())
+        self._operator.expel(thief, machine)
+
+    def _repair(self):
+        self._operator.repair()
+
     # --- faults
 
     def _off(self, machine):
@@ -148,9 +203,22 @@ class Steps:
         self._site.world.boot(machine)
 
     def _die(self, machine):
-        _require(machine in self._site.nodes and self.can_lose(machine))
-        self._site.nodes[machine].power_off()
-        self._site.dead.add(machine)
+        _require(machine in self._site.nodes.keys() - self._site.dead and self.can_lose(machine))
+        self._site.discard(machine)
+
+    def _steal(self, machine):
+        site = self._site
+        _require(machine in site.running_members() and self.can_lose(machine))
+        _require(all(site.node_of(member).view.recovery_key for member in site.members()))
+        self._operator.note_theft(machine)
+        site.stolen.add(machine)
+        site.dead.add(machine)
+
+    def _move(self, machine):
+        site = self._site
+        _require(site.is_on(machine))
+        site.moves.append(machine)
+        site.nodes[machine].move(IPv4Address("198.51.100.0") + len(site.moves))
 
     def _wipe(self, machine):
         _require(self._site.is_on(machine) and self.can_lose(machine))

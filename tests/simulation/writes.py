@@ -3,24 +3,34 @@
 The fake etcd has one set of keys for each cluster. This module gives each member a disk of its own,
 which has the keys up to the member's last contact with the leader. A reset starts from that disk.
 
-An acknowledged write may be lost only in four cases:
-- A restore has deleted it.
-- A reset began, and no running member that the resetting member could reach had the write.
-- The old cluster acknowledged it after the operator had begun a reset.
-- The new cluster acknowledged it, the only relay died after the reset, and the members that were
-  declared dead went on with the old cluster, because nobody could tell them of the reset.
+An acknowledged write may be lost only with an `Excuse`. A deletion is a write of the value None.
 """
 
 from contextlib import contextmanager
+from enum import Enum
 from functools import partial
+from pathlib import Path
 
-from keel.errors import EtcdError
+from keel.errors import EtcdError, Exit
 from keel.types import LOCALHOST
 from tests.fakes import etcd as fake_etcd, raftlog
 from tests.simulation.fault import Fault
 
 LOG = "member/wal/1.wal"
 DATABASE = "member/snap/db"
+SETTINGS = (b"app/one", b"app/two", b"other/one", b"/service/keel/sync")
+"""The keys that are overwritten and deleted. All other keys are written once."""
+PRESENT = b"/service/keel/"
+"""These keys describe the present, so a restore must leave them alone."""
+
+
+class Excuse(Enum):
+    """CONTRIBUTING.md lists these, in the same words."""
+
+    RESTORED = "A restore has returned the key to its state in the snapshot"
+    OUT_OF_REACH = "A reset began, and no running member within its reach had the write"
+    OLD_CLUSTER = "The old cluster acknowledged the write after a reset had started a new one"
+    ABANDONED_CLUSTER = "The only relay reset the cluster and then died"
 
 
 class Writes:
@@ -31,8 +41,11 @@ class Writes:
         self._saved = {}
         self._acknowledged_by = {}
         self._reset_on = None
-        self.kept = set(self._etcd.clusters[-1].data) if self._etcd.clusters else set()
-        """The keys that must survive."""
+        data = self._etcd.clusters[-1].data if self._etcd.clusters else {}
+        self._written = dict(data)
+        """The last acknowledged value of each key."""
+        self._excused = {}
+        """The other values that each key may have, each with its excuse."""
 
     def watch(self, node):
         """Save the node's log when its etcd stops, and make a reset read the node's own disk."""
@@ -40,39 +53,86 @@ class Writes:
         node.units.on_stop[fake_etcd.UNIT] = partial(self._stop, node, stop)
         node.open_member = partial(self._open_for_reset, node, node.open_member)
 
-    def write(self):
-        """Write one key through a member of each cluster that has a leader."""
+    def write(self, key=None, *, deletes=False):
+        """Write through a member of each cluster that has a leader. The default is a new key.
+
+        Return whether any cluster has acknowledged the write.
+        """
         site = self._site
         by_cluster = {site.served_cluster(m): m for m in site.running_members() if self.votes(m)}
         by_cluster.pop(None, None)
-        for cluster, machine in by_cluster.items():
+        results = []
+        for machine in by_cluster.values():
             self._count += 1
-            key = b"writes/%d" % self._count
-            try:
-                site.nodes[machine].host.etcd_at(LOCALHOST).put(key, b"acknowledged")
-            except EtcdError:
-                continue
-            if not any(newer.formed for newer in self._etcd.clusters[cluster.serial :]):
-                self.kept.add(key)
-                self._acknowledged_by[key] = cluster.serial
+            value = None if deletes else b"value %d" % self._count
+            results.append(self._write(machine, key or b"writes/%d" % self._count, value))
         self.save_logs()
+        return any(results)
+
+    def _write(self, machine, key, value):
+        cluster = self._site.served_cluster(machine)
+        etcd = self._site.nodes[machine].host.etcd_at(LOCALHOST)
+        try:
+            if value is None:
+                etcd.write_keys((), [key])
+            else:
+                etcd.put(key, value)
+        except EtcdError:
+            return False
+        earlier = [self._written.get(key), *self._excused.pop(key, ())]
+        self._written[key] = value
+        if cluster is self.newest_cluster():
+            self._acknowledged_by[key] = cluster.serial
+        else:
+            self._excused[key] = dict.fromkeys(earlier, Excuse.OLD_CLUSTER)
+        return True
+
+    def _excuse(self, key, value, excuse):
+        self._excused.setdefault(key, {}).setdefault(value, excuse)
 
     @contextmanager
-    def during(self, machine, line):
-        """A restore of everything may delete the keys that its snapshot lacks."""
-        cluster = self._site.served_cluster(machine)
-        before = set(cluster.data) if cluster else set()
+    def during(self, command):
+        """A restore changes only the keys that it was asked for, and finishes all of those."""
+        cluster = self._site.served_cluster(command.machine)
+        if not cluster or not command.line.startswith("mesh etcd restore"):
+            yield
+            return
+        before = dict(cluster.data)
+        wanted = self._after_restore(before, *command.line.split()[3:])
         yield
-        is_partial = "--only-missing" in line or "--prefix" in line
-        if cluster and line.startswith("mesh etcd restore") and not is_partial:
-            self.kept -= before - cluster.data.keys()
+        for key in self._written:
+            value = cluster.data.get(key)
+            is_pending = command.status != Exit.DONE and value == before.get(key)
+            if value != wanted.get(key) and not is_pending:
+                raise command.fault("a restore has left a wrong value", f"{key}: {value}")
+            if value != before.get(key):
+                self._excuse(key, value, Excuse.RESTORED)
+
+    def _after_restore(self, data, source, *options):
+        file = self._site.backups.originals.get(Path(source), Path(source))
+        snapshot = _read(file).data if file.exists() else data
+        prefix = options[options.index("--prefix") + 1].encode() if "--prefix" in options else b""
+
+        def is_restored(key):
+            is_protected = key.startswith(PRESENT) and not prefix.startswith(PRESENT)
+            is_kept = is_protected or ("--only-missing" in options and key in data)
+            return key.startswith(prefix) and not is_kept
+
+        return {key: (snapshot if is_restored(key) else data).get(key) for key in self._written}
 
     def check(self, cluster):
         site = self._site
-        if site.has_nat() and self._reset_on in site.dead and site.is_public(self._reset_on):
-            self.kept -= {key for key, by in self._acknowledged_by.items() if by > cluster.serial}
-        if lost := self.kept - cluster.data.keys():
-            raise Fault("an acknowledged write is lost", b" ".join(sorted(lost)).decode())
+        relay = self._reset_on
+        is_relay_dead = site.has_nat() and relay in site.dead and site.is_public(relay)
+        for key, written in self._written.items():
+            if (value := cluster.data.get(key)) == written:
+                continue
+            if is_relay_dead and self._acknowledged_by.get(key, 0) > cluster.serial:
+                self._excuse(key, value, Excuse.ABANDONED_CLUSTER)
+            loss = f"{key.decode()} has {value} instead of {written}"
+            if value not in self._excused.get(key, ()):
+                raise Fault("an acknowledged write is lost", loss)
+            site.say(f"{loss}. {self._excused[key][value].value}.")
 
     def newest_cluster(self):
         return self._etcd.births()[-1]
@@ -84,8 +144,13 @@ class Writes:
     def has_newest_data(self, machine):
         """Whether the machine's disk is that of a voter of the newest cluster."""
         cluster, member = self._saved.get(machine, (None, None))[:2]
-        is_voter = cluster is self.newest_cluster() and member in [m.id for m in cluster.voters()]
+        is_newest = cluster in self._etcd.births()[-1:]
+        is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
         return is_voter and (self._site.nodes[machine].paths.etcd_data / LOG).exists()
+
+    def is_most_data_lost(self):
+        intact = sum(map(self.has_newest_data, self._site.living_members()))
+        return bool(self._etcd.births()) and intact < self.newest_cluster().quorum()
 
     def save_logs(self):
         self._etcd.settle()
@@ -122,24 +187,23 @@ class Writes:
     def _open_for_reset(self, node, open_member, data):
         """Like the fake's private etcd, but with only the keys that this disk has."""
         database = (data / DATABASE).read_bytes()
-        own = _read(data)
+        own = _read(data / DATABASE)
         self._reset_on = node.name
-        self.kept &= self._keys_in_reach(node.name)
+        newest = max([own, *self._disks_in_reach(node.name)], key=lambda disk: disk.revision)
+        for key in self._written:
+            self._excuse(key, newest.data.get(key), Excuse.OUT_OF_REACH)
         with open_member(data):
             yield fake_etcd.FakeKeys(own)
         (data / DATABASE).write_bytes(database)
 
-    def _keys_in_reach(self, machine):
+    def _disks_in_reach(self, machine):
         site = self._site
-        keys = set()
         for other in site.running_members():
             data = site.nodes[other].paths.etcd_data
-            is_reached = site.world.net.connected(site.nodes[machine], site.node_of(other).address)
-            if is_reached and (data / DATABASE).exists():
-                keys |= _read(data).data.keys()
-        return keys
+            if site.reaches(machine, other) and (data / DATABASE).exists():
+                yield _read(data / DATABASE)
 
 
-def _read(data):
-    """Return a cluster that has the keys of this data directory."""
-    return fake_etcd._restored(data / DATABASE, fake_etcd.Cluster(0, 0, {}))
+def _read(database):
+    """Return a cluster that has the keys of this database or snapshot."""
+    return fake_etcd._restored(database, fake_etcd.Cluster(0, 0, {}))

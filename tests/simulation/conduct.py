@@ -1,0 +1,150 @@
+"""The rules for each command that is typed.
+
+- A command that exits with status 3 has changed nothing, on any machine. Only a join that
+  continues an interrupted one has first set up its own machine again.
+- A command does not cost a healthy quorum, unless its plan says so. With three or more voters, that
+  includes the seconds of a restart. Fewer voters cannot restart without a pause.
+"""
+
+import re
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+
+from keel.errors import Exit
+from keel.unit_names import ETCD_UNIT
+from tests.fakes.etcd import Cluster
+from tests.flow.commands import typed
+from tests.simulation.fault import Fault
+
+DRASTIC = re.compile(r"mesh (remove|leave|replace|etcd (replace-ca-now|signer replace))\b")
+"""Only these commands may plan an outage, so only their plans are read."""
+OUTAGE = re.compile(r"accept-outage|no quorum|ends the etcd cluster|unavailable")
+CHANGE = re.compile(rf"etcd answer |(stop|restart) {ETCD_UNIT}")
+"""The effects that change something other than a file."""
+OBSERVATIONS = re.compile(
+    r"run/|var/lib/keel/(mesh/(reach.json|clock.json|told-removed)|snapshots/salvaged)|.*keel-tmp$"
+)
+"""A command's checks may store what they have seen, use a working copy, and pass records on."""
+JOIN_KEYS = "var/lib/keel/mesh/pending-join/"
+"""A refused join keeps its new keys, by which the inviter recognizes the next attempt."""
+RECORDS = "var/lib/keel/mesh/roster/"
+
+
+@dataclass
+class Command:
+    machine: str
+    line: str
+    cluster: Cluster | None = None
+    """The cluster that must keep its quorum."""
+    effects: list[tuple[str, str]] = field(default_factory=list)
+    status: int | None = None
+
+    def fault(self, kind, detail=""):
+        return Fault(kind, f"{self.machine}# keel {self.line}\n{detail}")
+
+
+class Conduct:
+    def __init__(self, site):
+        self._site = site
+        self._actor = None
+        """The command that is running, or None while one of systemd's units runs."""
+        self._unjudged = None
+        site.world._run = self._as_unit(site.world._run)
+
+    def watch(self, node):
+        node.effects.happen = partial(self._happen, node, node.effects.happen)
+        if stop := node.units.on_stop.get(ETCD_UNIT):
+            node.units.on_stop[ETCD_UNIT] = partial(self._stop_etcd, node, stop)
+            guards = self._site.world.etcd.guards
+            guards[node.name] = self._as_unit(guards[node.name])
+
+    @contextmanager
+    def during(self, machine, line, kill):
+        """The caller sets the status of the command that this yields."""
+        command = Command(machine, line, self._cluster_to_keep(machine, line))
+        records = self._records()
+        continues_join = line.startswith("mesh join") and self._site.is_joining(machine)
+        with self._acting(command):
+            yield command
+        if kill is not None and kill.has_struck:
+            return
+        self._unjudged = command
+        if continues_join:
+            command.effects = [effect for effect in command.effects if effect[0] != machine]
+        if command.status == Exit.REFUSED and (changes := self._changes(command, records)):
+            raise command.fault("a refused command has changed something", "\n".join(changes))
+
+    def check_quorum(self):
+        """Judge the last command, together with the passes that it has started."""
+        command, self._unjudged = self._unjudged, None
+        if command and command.cluster and not self._site.serving_cluster():
+            raise command.fault("a command has cost the quorum")
+
+    def _cluster_to_keep(self, machine, line):
+        site = self._site
+        if site.serving_cluster() and DRASTIC.match(line):
+            said = site.nodes[machine].console.said
+            said.clear()
+            _, plan, notes = typed(site.world, machine, f"{line} --dry-run --json")
+            if OUTAGE.search(" ".join([plan, *notes, *said])):
+                return None
+        return site.serving_cluster()
+
+    def _stop_etcd(self, node, stop):
+        cluster = self._actor and self._actor.cluster
+        must_serve = cluster and cluster.leader and node.alive and len(cluster.voters()) >= 3
+        stop()
+        if must_serve and not cluster.leader:
+            raise self._actor.fault("a command has cost the quorum", f"etcd stops on {node.name}")
+
+    @contextmanager
+    def _acting(self, actor):
+        outer, self._actor = self._actor, actor
+        try:
+            yield
+        finally:
+            self._actor = outer
+
+    def _as_unit(self, run):
+        def unit(*arguments):
+            with self._acting(None):
+                return run(*arguments)
+
+        return unit
+
+    def _happen(self, node, happen, effect):
+        happen(effect)
+        if self._actor is None:
+            return
+        _, is_unlink, path = effect.partition("disk unlink ")
+        if not is_unlink or (node.root / path).exists():
+            self._actor.effects.append((node.name, effect))
+
+    def _records(self):
+        """Return the signed decisions that any machine has. A self record only describes a node."""
+        nodes = filter(None, map(self._site.node_of, self._site.nodes))
+        entries = (entry for node in nodes for entry in node.roster.entries.items())
+        return {name: entry.kind for name, entry in entries if entry.kind != "self"}
+
+    def _changes(self, command, old_records):
+        new = {name: kind for name, kind in self._records().items() if name not in old_records}
+        changes = [f"{m}: {effect}" for m, effect in command.effects if CHANGE.match(effect)]
+        for machine, path in sorted(_changed_files(command.effects)):
+            if path.startswith(RECORDS):
+                changes += [f"{machine}: a new record: {new[name]}" for name in new if name in path]
+            elif not OBSERVATIONS.match(path) and not path.startswith(JOIN_KEYS):
+                changes.append(f"{machine}: {path}")
+        return changes
+
+
+def _changed_files(effects):
+    """A file that the command has written and removed again does not count."""
+    changed = set()
+    for machine, effect in effects:
+        match effect.split():
+            case ["disk", "rename" | "link", _, "->", path] | ["disk", "create" | "write_at", path]:
+                changed.add((machine, path))
+            case ["disk", "unlink", path]:
+                changed ^= {(machine, path)}
+    return changed

@@ -1,0 +1,186 @@
+"""Types the commands of one hint, and then follows what those commands print.
+
+The follower takes, in order, every step whose conditions hold. judge.py has the rules that the hint
+must keep meanwhile.
+"""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+from keel.errors import Exit
+from keel.remedy import Place
+from keel.unit_names import ETCD_UNIT
+from tests.simulation import hints, judge
+from tests.simulation.desk import Missing
+from tests.simulation.fault import Fault
+from tests.simulation.joins import Joins
+from tests.simulation.knowledge import Knowledge
+
+MAX_DEPTH = 5
+"""How many hints in a row the operator follows before reading the status again."""
+PLACEHOLDERS = {
+    "--key FILE": "--key {key}",
+    "recovery-key FILE": "recovery-key {new}",
+    "--out DIR": "--out {new}",
+    "--acknowledge FINGERPRINT": "--acknowledge {fingerprint}",
+    "--from PATH": "--from {export} --passphrase-file {passphrase}",
+    " --follow": "",
+}
+ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")
+"""The operator answers the question of these commands with yes."""
+INVITE, JOIN = "mesh invite", "mesh join"
+
+
+class Follower:
+    def __init__(self, site, desk, safety):
+        self._site = site
+        self._desk = desk
+        self._safety = safety
+        self._depth = 0
+        self.joins = Joins(site, desk, self._leave_if_told)
+        self.attempts = []
+        """The commands of this turn, because many warnings have the same hint."""
+
+    def plan(self, source, hint):
+        """Return the steps that apply, each as its advice, its machine and the line to type."""
+        site, knowledge = self._site, Knowledge(self._site, self._desk, source)
+        steps = []
+        for advice in filter(knowledge.applies, hint):
+            line = advice.line
+            if "=ADDRESS:PORT" in line and advice.only_if:
+                moved = knowledge.subject_of(advice)
+                line = line.replace("NAME", f"{{{moved}}}")
+                line = line.replace("ADDRESS:PORT", str(site.endpoint_of(moved)))
+            for placeholder, value in PLACEHOLDERS.items():
+                line = line.replace(placeholder, value)
+            if line.startswith(ASKS) and "--yes" not in line:
+                line += " --yes"
+            steps += [(advice, machine, line) for machine in knowledge.machines_for(advice)]
+        return steps
+
+    def has_news(self, source, hint):
+        """Whether the hint has a command that was not typed in this turn."""
+        typed = {(attempt.machine, attempt.line) for attempt in self.attempts}
+        return any((machine, line) not in typed for _, machine, line in self.plan(source, hint))
+
+    def follow(self, source, hint, refused=(), *, is_fresh=True):
+        """Follow a hint that `source` has printed. With `is_fresh`, nothing has happened since."""
+        site, steps = self._site, self.plan(source, hint)
+        if any(line.startswith("mesh create") for _, _, line in steps):
+            self._move_to_new_mesh(source, [line for _, _, line in steps])
+            return
+        while steps:
+            (advice, machine, line), typed = steps.pop(0), len(site.history)
+            if not site.is_on(machine) or not site.node_of(machine):
+                pass
+            elif line == INVITE and steps and steps[0][2] == JOIN:
+                self._rejoin(steps.pop(0)[1], machine)
+                return  # The rest of the hint is about a mesh without that member.
+            elif line == INVITE:
+                self.joins.add_machines()
+            elif line == JOIN:
+                self.joins.reconnect(machine, source)
+            elif line.startswith(hints.SHELL):
+                self._in_shell(machine, line)
+            elif not line.startswith("mesh accept"):  # The desk types that with the join.
+                self._try(advice, machine, line, refused, is_fresh=is_fresh)
+                if advice.is_data and len(site.history) > typed and self._is_stuck(advice):
+                    return
+            is_fresh = False
+
+    def _is_stuck(self, advice):
+        """The later steps need this one. A step for several members may fail on some of them."""
+        is_for_several = advice.places[0] in (Place.EVERY_OTHER, Place.MAJORITY)
+        return self._site.history[-1].result.status == Exit.REFUSED and not is_for_several
+
+    def type(self, machine, line):
+        self._go_on(self._attempt(machine, line), self._type(machine, line), ())
+
+    def _attempt(self, machine, line):
+        successes = sum(one.result.status == Exit.DONE for one in self._site.history)
+        return judge.Attempt(machine, line, successes)
+
+    def _try(self, advice, machine, line, refused, *, is_fresh):
+        if placeholder := re.search(r"\b[A-Z]{3,}\b", line):
+            if advice.is_data:
+                raise Fault(f"a hint leaves {placeholder[0]} to the operator", f"{machine}: {line}")
+            return
+        attempt = self._attempt(machine, line)
+        if attempt in self.attempts and attempt not in refused[:-1]:
+            return
+        self.attempts.append(attempt)
+        self._switch_off_unwanted(machine, advice)
+        try:
+            result = self._type(machine, line)
+        except Missing:
+            return
+        judge.check_circle(refused, attempt, result)
+        if is_fresh and advice.is_data:
+            judge.check_first_command(advice, machine, result, refused)
+        if result.status != Exit.DONE or "--stolen" not in line:  # Each member prints that list.
+            self._go_on(attempt, result, refused)
+
+    def _type(self, machine, line):
+        result = self._desk.type(machine, line)
+        self._site.run_kicked()
+        self._safety.check()
+        return result
+
+    def _go_on(self, attempt, result, refused):
+        """Use the tokens that a command has printed, and follow its hint."""
+        is_refused = result.status == Exit.REFUSED
+        hint = hints.in_data(result.document)
+        if not hint and result.status != Exit.DONE:
+            is_foreign = "member" in result.document
+            hint = hints.in_text(result.hint, attempt.line, is_foreign=is_foreign)
+        if result.document.get("tokens"):
+            self.joins.use_tokens()
+        if self._depth < MAX_DEPTH:
+            self._depth += 1
+            chain = (*refused, replace(attempt, rule=result.rule)) if is_refused else ()
+            self.follow(attempt.machine, hint, chain, is_fresh=is_refused)
+            self._depth -= 1
+
+    def _switch_off_unwanted(self, machine, advice):
+        site = self._site
+        if advice.line.startswith(("mesh replace", "mesh remove")):
+            for name in advice.unwanted():
+                if unwanted := site.machine_called(name, on=machine):
+                    site.discard(unwanted)
+
+    def _in_shell(self, machine, line):
+        if line.startswith("rm "):
+            Path(line.removeprefix("rm ")).unlink(missing_ok=True)
+        else:
+            self._site.nodes[machine].units.stop(ETCD_UNIT)
+
+    def _rejoin(self, machine, inviter):
+        is_new = all((one.machine, one.line) != (machine, JOIN) for one in self.attempts)
+        if is_new and self._site.is_on(machine):
+            self.attempts += [self._attempt(inviter, INVITE), self._attempt(machine, JOIN)]
+            self.joins.invite_and_join(machine, inviter)
+            self._site.wait(60)
+
+    def _leave_if_told(self, machine, result):
+        """The other hints of a join ask for a new token, which the next turn brings."""
+        hint = hints.in_data(result.document) or hints.in_text(result.hint)
+        self.follow(machine, [advice for advice in hint if advice.line.startswith("mesh leave")])
+
+    def _move_to_new_mesh(self, machine, lines):
+        """The last way out for a mesh without a recovery key. The old machines are erased."""
+        site, snapshot = self._site, ""
+        for line in lines:
+            if line.startswith("mesh create"):
+                for other in filter(site.node_of, site.nodes):
+                    site.discard(other)
+                site.world.net.heal()
+            if line == INVITE:
+                self._desk.tokens.clear()
+                self.joins.add_machines()
+                site.settle()
+                continue
+            result = self._desk.type(machine, line.replace("SNAPSHOT", snapshot))
+            if result.status != Exit.DONE:
+                raise Fault(f"the way to a new mesh fails at `{' '.join(line.split()[:3])}`")
+            snapshot = snapshot or result.document["path"]

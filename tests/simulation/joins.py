@@ -1,0 +1,56 @@
+"""The operator's invites and joins, which need a token to be carried between two machines."""
+
+from keel.errors import Exit
+
+
+class Joins:
+    def __init__(self, site, desk, on_refusal):
+        self._site = site
+        self._desk = desk
+        self._on_refusal = on_refusal
+
+    def use_tokens(self):
+        site, desk = self._site, self._desk
+        while desk.tokens:
+            self._join(site.new_machine(), desk.tokens.popleft())
+        while desk.reconnections:
+            machine, token = desk.reconnections.popleft()
+            if site.is_on(machine):
+                self._join(machine, token)
+
+    def lacks_voters(self):
+        return sum(map(self._site.may_vote, self._site.living_members())) < 3
+
+    def add_machines(self):
+        """The hints ask for three voters, or for a majority of living members."""
+        site, has_added = self._site, False
+        while self.lacks_voters() or 2 * len(site.living_members()) <= len(site.members()):
+            machine = site.new_machine()
+            has_joined = self.invite_and_join(machine, *site.public_first(site.running_members()))
+            if not has_joined or machine not in site.members():
+                break
+            has_added = True
+            site.wait(10)
+        return has_added
+
+    def reconnect(self, machine, source):
+        """Without a token from the successor's join, an invite on the successor gives one."""
+        site = self._site
+        site.wait(60)
+        if not site.reaches(source, machine):
+            public = filter(site.is_public, reversed(site.running_members()))
+            self.invite_and_join(machine, *(m for m in public if site.reaches(source, m)))
+
+    def invite_and_join(self, machine, *inviters):
+        """Join with a token from the first of these members that gives one."""
+        for inviter in inviters:
+            if self._desk.type(inviter, "mesh invite").status == Exit.DONE:
+                return self._join(machine, self._desk.tokens.pop())
+        return False
+
+    def _join(self, machine, token):
+        result = self._desk.join(machine, token)
+        self._site.run_kicked()
+        if result.status != Exit.DONE:
+            self._on_refusal(machine, result)
+        return result.status == Exit.DONE
