@@ -17,8 +17,9 @@ from collections.abc import Callable, Collection, Sequence
 from msgspec import Struct
 
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
-from keel.mesh.membership import commands
-from keel.mesh.membership.members import join_names
+from keel.mesh.etcdstate import signer as signer_state
+from keel.mesh.membership import commands, record_builder
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.monitoring import path_warnings, silent_members
 from keel.mesh.monitoring.etcd_warnings import CHECK_FIREWALL
 from keel.mesh.monitoring.situation import Situation
@@ -50,7 +51,7 @@ def _replace(seen: Situation, keys: Collection[SigningKey], why: str = "", *opti
     return run(command, why, on=seen.place_of(member) if member else Place.ANOTHER)  # N3
 
 
-def _if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remedy:
+def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remedy:
     """Name all members that are down in one command, because a reset needs them all."""
     lost = {*also, *(report.member.key for report in seen.down())}
     if not lost:
@@ -73,6 +74,17 @@ def _replace_removed(seen: Situation, keys: Collection[SigningKey], why: str) ->
         when(Case.EXPORT, signer, _replace(seen, keys, why, "--from", "PATH"), path),
         when(Case.NO_EXPORT, signer, _replace(seen, keys)),
     )
+
+
+def _remove(seen: Situation, member: Member) -> Remedy:
+    """On a member without the right, a plain `keel mesh remove` would only block."""
+    node, key = seen.node, member.key
+    if remover := seen.remover(member):
+        command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
+        return run(command, on=seen.place_of(remover))
+    if record_builder.majority_is_possible(node.roster, key):
+        return run(commands.remove(node.view, key, ("--vote",)), on=Place.MAJORITY)
+    return Remedy.of("invite more members, and then vote. Too few members are left for a majority")
 
 
 def _rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
@@ -113,7 +125,7 @@ def ask_if_forgotten(seen: Situation) -> Remedy:
         _if_unlisted(),
         f"{join}. {path_warnings.needs(seen.mesh)}",
         if_moved(seen.mesh),
-        _if_lost(seen) if "etcd-no-quorum" in seen.codes else "",
+        replace_if_lost(seen),
     )
 
 
@@ -139,16 +151,24 @@ def reconnect(seen: Situation) -> Remedy:
         when(
             Case.RUNNING, [name], _rejoin(seen.place_of(relay) if relay else Place.REACHABLE, name)
         ),
-        _if_lost(seen, [report.member.key for report in seen.stranded()]),
+        replace_if_lost(seen, [report.member.key for report in seen.stranded()]),
     )
 
 
 def replace_removed_relay(seen: Situation) -> Remedy:
+    """The roster does not say whether the relay was removed as stolen."""
+    view, relays = seen.node.view, seen.lost_relays()
     names = join_names(report.member.display for report in seen.stranded())
-    step = _replace(seen, seen.lost_relays(), "to add a new relay")
-    if seen.down():  # The relay's successor may be among them.
-        step = start_or_replace(seen)
-    return Remedy.of(step, f"do not replace {names}, which may be running")
+    steps = []
+    for key in sorted(relays) if view.recovery_key else ():
+        command = commands.remove(view, key, ("--stolen", *commands.KEY_OPTION), confirm=True)
+        steps.append(when(Case.STOLEN, seen.names([key]), run(command, on=Place.EVERY_OTHER)))
+    return Remedy.of(
+        f"{names} may be running, so do not replace {names}" if steps else "",
+        *steps,
+        # The relay's successor may be among the members that are down.
+        start_or_replace(seen) if seen.down() else _replace(seen, relays, "to add a new relay"),
+    )
 
 
 def bring_relay_back(seen: Situation) -> Remedy:
@@ -157,12 +177,8 @@ def bring_relay_back(seen: Situation) -> Remedy:
     return Remedy.of(
         f"{names} may be running, so do not replace {names}",
         f"bring {join_names(relays)} back online",
-        _if_lost(seen),
+        replace_if_lost(seen),
     )
-
-
-def finish_replacement(seen: Situation) -> Remedy:
-    return _if_lost(seen)
 
 
 def start_or_replace(seen: Situation) -> Remedy:
@@ -172,7 +188,7 @@ def start_or_replace(seen: Situation) -> Remedy:
         silent_members.first_checks(seen.mesh, seen.down()),
         if_moved(seen.mesh) if seen.is_alone() else "",
         _if_unlisted(long_silent) if long_silent and not seen.etcd.known.leader else "",
-        _if_lost(seen),
+        replace_if_lost(seen),
     )
 
 
@@ -188,7 +204,26 @@ def choose_namesake(seen: Situation) -> Remedy:
     )
 
 
+def remove_or_unblock(seen: Situation) -> Remedy:
+    name = seen.warning.subject
+    return Remedy.of(
+        when(Case.UNWANTED, [name], _remove(seen, seen.subject())),
+        when(Case.WANTED, [name], run(f"keel mesh unblock {name}")),
+    )
+
+
 # --- the quorum
+
+
+def unblock_first(seen: Situation) -> Remedy:
+    """A reset is refused while a voter is blocked, because that voter may have the newest data."""
+    blocked = seen.blocked_voters()
+    names = seen.names(blocked)
+    return Remedy.of(
+        silent_members.first_checks(seen.mesh, seen.down()) if seen.down() else "",
+        *(when(Case.TRUSTED, [name], run(f"keel mesh unblock {name}")) for name in names),
+        replace_if_lost(seen, blocked),
+    )
 
 
 def restart_without_removed(seen: Situation) -> Remedy:
@@ -212,7 +247,9 @@ def examine_voters(seen: Situation) -> Remedy:
     look = (
         f"run `keel mesh status` on {', '.join(seen.not_serving())} to see why etcd is not serving"
     )
-    return Remedy.of(look, CHECK_FIREWALL, _if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST)
+    return Remedy.of(
+        look, CHECK_FIREWALL, replace_if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST
+    )
 
 
 def look_at_voters(seen: Situation) -> Remedy:
@@ -250,11 +287,8 @@ def unblock_or_vote(seen: Situation) -> Remedy:
 
 
 def join_as_new_member(seen: Situation) -> Remedy:
-    node, signer = seen.node, seen.warning.subject
-    remover = seen.replacer([node.key])
-    removal = run(f"keel mesh remove --vote {node.name}", on=Place.MAJORITY)
-    if remover and seen.may_remove(remover, [node.key]):
-        removal = run(commands.remove(node.view, node.key), on=remover.display)
+    signer = seen.warning.subject
+    removal = _remove(seen, seen.running()[0])
     result = "the join reports the removal, and shows the next step"
     return when(Case.SIGNER, [signer], removal, _rejoin(signer), result)
 
@@ -275,13 +309,7 @@ def check_clock_or_replace_root(seen: Situation) -> Remedy:
 
 
 def trust_signer(seen: Situation) -> Remedy:
-    signer = seen.etcd.signer or ""
-    trust = run(f"keel mesh trust add --root {signer}")
-    return when(Case.SIGNER, [signer], trust, run(TEND, "to request the certificate again"))
-
-
-def fix_failure_first(_: Situation) -> Remedy:
-    return Remedy.of("follow the hint of the failed task that `keel mesh status` shows")
+    return signer_state.trust_signer(seen.etcd.signer or "")
 
 
 # --- etcd's data
@@ -291,7 +319,9 @@ def restore_or_reset(seen: Situation) -> Remedy:
     start = (
         "otherwise start the other voters, because this node can copy the data only from a quorum"
     )
-    return Remedy.of(IF_MISPLACED, start, _if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST)
+    return Remedy.of(
+        IF_MISPLACED, start, replace_if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST
+    )
 
 
 def restore_or_recover(seen: Situation) -> Remedy:
@@ -337,6 +367,7 @@ SILENCE = {*SILENT_MEMBER, "all-silent", NO_QUORUM}
 NEED_MEMBERS = {*SILENCE, "etcd-waits", "rotation-waits"}
 NEED_RESET = {NO_QUORUM, "etcd-down", "etcd-starting", "etcd-still-listed"}
 NEED_RELAY = {*NEED_MEMBERS, "etcd-still-listed", "signer-lost"}
+NEED_BLOCKED = {*NEED_RELAY, "member-blocked"}
 EXPIRY = {"certificate-ends", "credential-ends", "root-not-valid"}
 NEED_SIGNER = {*EXPIRY, "signer-lost", "etcd-no-fault-tolerance"}
 NEED_ROOT = {*EXPIRY, NO_QUORUM, "etcd-down", "etcd-voter-silent"}
@@ -349,10 +380,10 @@ TABLE = (
     Row({"signer-moved"}, Situation.was_signer, join_as_new_member),
     # Members that may be running come back first, because every repair needs them (N2).
     Row(SILENT_MEMBER, Situation.is_heard, check_path),
-    Row(SILENT_MEMBER, Situation.reached_by_others, look_there),
     Row(NEED_RELAY, Situation.new_relay, reconnect),
     Row(NEED_RELAY, Situation.has_removed_relay, replace_removed_relay),
     Row(NEED_RELAY, Situation.lost_relays, bring_relay_back),
+    Row(NEED_BLOCKED, Situation.blocked_voters, unblock_first),
     # No wait brings back what was removed or has expired.
     Row(NEED_RESET, Situation.needs_removed_voters, restart_without_removed),
     Row(NEED_SIGNER, Situation.has_no_signer, replace_signer),
@@ -360,19 +391,20 @@ TABLE = (
     Row({"root-not-valid"}, always, check_clock_or_replace_root),
     Row({"etcd-waits"}, Situation.is_reset_unfinished, finish_reset),
     Row({"etcd-waits", "etcd-failed"}, Situation.distrusts_signer, trust_signer),
-    Row({"etcd-waits"}, Situation.cannot_enrol, fix_failure_first),
     # Enough voters respond, so the members that are down do not explain the lost quorum.
     Row({NO_QUORUM}, Situation.is_only_etcd_silent, examine_voters),
     Row({NO_QUORUM}, Situation.do_voters_respond, examine_etcd),
-    # Members are down.
+    # Members are silent.
     Row({"all-silent", NO_QUORUM}, Situation.may_be_forgotten, ask_if_forgotten),
-    Row({*NEED_MEMBERS, "name-twice"}, Situation.is_half_replaced, finish_replacement),
+    Row({*NEED_MEMBERS, "name-twice"}, Situation.is_half_replaced, replace_if_lost),
     Row({*NEED_MEMBERS, "name-twice"}, Situation.is_down, start_or_replace),
+    Row(NEED_MEMBERS, Situation.reached_by_others, look_there),
     Row({"etcd-waits"}, Situation.awaits_stopped_etcd, look_at_voters),
     # A removal or a replacement has begun.
     Row({"name-twice"}, always, choose_namesake),
     Row({"etcd-still-listed"}, always, finish_removal),
     Row({"member-blocked"}, Situation.is_signer_blocked, unblock_or_vote),
+    Row({"member-blocked"}, always, remove_or_unblock),
     # A member has lost etcd's data, or its place in the cluster.
     Row(NEED_DATA, Situation.has_lost_data_and_quorum, restore_or_reset),
     Row(NEED_DATA, Situation.has_lost_data, restore_or_recover),

@@ -69,7 +69,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
     yield from causes
     has_failed = any(failure.code == etcd.obstacle for failure in etcd.failures)
     if not (causes or has_failed or (etcd.in_cluster and etcd.silent_voters)):
-        yield from map(_waiting, etcd.waiting)
+        yield from (_waiting(wait, etcd) for wait in etcd.waiting)
     reported = {warning.reason for warning in causes}
     yield from (of_failure(failure) for failure in etcd.failures if failure.code not in reported)
     yield from _certificates(etcd, now)
@@ -263,12 +263,14 @@ def _lost_signer(etcd: EtcdReport) -> StatusWarning:
     return warn("signer-lost", subject=etcd.lost_signer or "", detail=detail)
 
 
-def _waiting(wait: Waiting) -> StatusWarning:
+def _waiting(wait: Waiting, etcd: EtcdReport) -> StatusWarning:
     if wait.waiting_for == etcd_status.OPERATOR and not wait.remedy:
         # Such a wait has its instructions in `why`.
         return warn("etcd-waits", subject=wait.what, detail=wait.waiting_for, remedy=wait.why)
     detail = f"{wait.waiting_for}: {wait.why}"
     remedy = wait.remedy or remedy_for(wait.why)
+    if etcd.phase is ClusterPhase.WAITING and etcd.failures:  # No wait brings the certificate.
+        remedy = remedy or etcd.failures[0].remedy
     return warn("etcd-waits", subject=wait.what, detail=detail, remedy=remedy)
 
 

@@ -16,7 +16,6 @@ from keel.mesh.monitoring import etcd_warnings, silent_members, unreachable
 from keel.mesh.monitoring.etcd_status import (
     OPERATOR,
     UNFINISHED_RESET,
-    ClusterPhase,
     EtcdReport,
     Role,
 )
@@ -47,6 +46,10 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def names(self, keys: Collection[SigningKey]) -> list[str]:
         return sorted(map(self.node.name_of, keys))
+
+    def subject(self) -> Member:
+        """Only for a warning whose subject is a member."""
+        return next(one for one in self.node.view.members if one.display == self.warning.subject)
 
     # --- this node
 
@@ -125,7 +128,7 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def namesakes(self) -> list[Member]:
         """Return the members that have the name of the warning's subject, the oldest first."""
-        (subject,) = (m for m in self.node.view.members if m.display == self.warning.subject)
+        subject = self.subject()
         line = succession.of(self.node.view, subject.key)
         earlier = (one for one in line.namesakes if one not in line.successors)
         return [*earlier, subject, *line.successors]
@@ -165,6 +168,12 @@ class Situation(Struct, frozen=True, kw_only=True):
         listed = {entry.address for entry in self.etcd.members if entry.removed}
         address_of = self.node.roster.founding.address_of
         return {key for key in self.node.view.removed if address_of(key) in listed}
+
+    def blocked_voters(self) -> set[SigningKey]:
+        """Return the voters that this node blocks, if it lacks a quorum."""
+        voters = self.etcd.silent_voters if "etcd-no-quorum" in self.codes else ()
+        blocked = {block.key for block in self.node.trust.blocks}
+        return {voter.key for voter in voters if voter.key in blocked and not voter.removed}
 
     def needs_removed_voters(self) -> bool:
         """Whether the quorum can never return. An interrupted replacement leaves this state."""
@@ -227,10 +236,6 @@ class Situation(Struct, frozen=True, kw_only=True):
             reasons = {failure.code for failure in self.etcd.failures}
         return bool(reasons & UNKNOWN_ROOT) and self.etcd.signer is not None
 
-    def cannot_enrol(self) -> bool:
-        has_failed = any(failure.subject == "credentials" for failure in self.etcd.failures)
-        return has_failed and self.etcd.phase is ClusterPhase.WAITING
-
     # --- where a command works
 
     def place_of(self, member: Member) -> str:
@@ -242,18 +247,23 @@ class Situation(Struct, frozen=True, kw_only=True):
         rights = (record_builder.right_to_remove(node.roster, author.key, key) for key in members)
         return node.view.recovery_key is not None or record_builder.Right.NONE not in rights
 
+    def remover(self, member: Member) -> Member | None:
+        """Return a running member that has the right to remove this member."""
+        others = (one for one in self.running() if one != member)
+        return next((one for one in others if self.may_remove(one, [member.key])), None)
+
     def replacer(self, keys: Collection[SigningKey]) -> Member | None:
         """Return the running member that is best able to replace these members.
 
         Only a member with etcd's data can repair the cluster and the signer. Among equals, this
-        node is preferred.
+        node is preferred, unless it is the successor.
         """
         has_no_data = self.etcd.obstacle == etcd_warnings.DATA_MISSING
 
-        def ability(member: Member) -> tuple[bool, bool]:
+        def ability(member: Member) -> tuple[bool, bool, bool]:
             is_empty = has_no_data and member.key == self.node.key
             has_data = self.etcd.roles.get(member.key) in IN_CLUSTER and not is_empty
-            return has_data, self.may_remove(member, keys)
+            return has_data, self.may_remove(member, keys), member not in map(self.successor, keys)
 
         survivors = (member for member in self.running() if member.key not in keys)
         return max(survivors, key=ability, default=None)

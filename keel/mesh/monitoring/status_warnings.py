@@ -130,17 +130,10 @@ def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
     view = mesh.node.view
     for block in mesh.node.trust.blocks:
         if blocked := view.by_key(block.key):
-            remedy = _remedy_for_block(mesh, blocked)
             votes = removal_policy.count_text(view.tallies.get(block.key))
             if view.recovery_key is not None:
                 votes = "votes do not count in this mesh"
-            yield warn("member-blocked", subject=blocked.display, detail=votes, remedy=remedy)
-
-
-def _remedy_for_block(mesh: MeshReport, blocked: Member) -> str:
-    name = blocked.display
-    unblock = f"To unblock {name}, run `keel mesh unblock {name}`"
-    return f"to remove {name} from the mesh, {_how_to_remove(mesh, blocked)}. {unblock}"
+            yield warn("member-blocked", subject=blocked.display, detail=votes)
 
 
 def _how_to_remove(mesh: MeshReport, member: Member) -> str:

@@ -1,0 +1,393 @@
+"""Every row of the table of advice is reached by a real event, and keeps the table's invariants.
+
+Each scene has the name of its row's remedy. It returns a world, and the node that sees the row.
+"""
+
+import re
+import shutil
+from datetime import timedelta
+
+import pytest
+
+from keel.codec import to_json
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring import alert_watch, status_warnings
+from keel.mesh.monitoring.disaster_advice import TABLE, advise, row_for
+from keel.mesh.monitoring.situation import situations
+from keel.mesh.monitoring.status import collect_all
+from keel.remedy import Case, Place
+from keel.unit_names import ETCD_UNIT
+from tests.flow.commands import document, typed
+from tests.flow.etcd.signer import missed_kit, move_and_replace_kit as signer_kit
+from tests.flow.growing import three_in_a_cluster
+from tests.flow.held import warned
+from tests.flow.lifecycle.stolen_kit import removed_on_b
+from tests.flow.replace.relay_kit import pass_time, reconnected, relay_dead, successor_joined
+from tests.flow.replace.replace_kit import die, join_line, key, member_names, run, three, with_key
+
+pytestmark = pytest.mark.lives
+
+SCENES = {}
+READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl")
+
+
+def scene(function):
+    SCENES[function.__name__] = function
+    return function
+
+
+def lose(world, names, at):
+    """The machines stop, and the node `at` notices their silence."""
+    die(world, names)
+    warned(world, at)
+    world.find_paths(seconds=60)
+    return world, at
+
+
+def stop_etcd(world, names, *, erase=False):
+    for name in names:
+        world.net.nodes[name].units.stop(ETCD_UNIT)
+        if erase:
+            shutil.rmtree(world.host(name).paths.etcd_data)
+    world.etcd.settle()
+    return world
+
+
+def remove(world, at, name, options=""):
+    typed(world, at, f"mesh remove {name} --key {key(world)} --confirm {name} {options}")
+
+
+@scene
+def leave(scratch):
+    world, _ = lose(three(scratch), "c", "a")
+    remove(world, "a", "c")
+    world.boot("c")
+    typed(world, "c", join_line(world, "c", run(world, "a", "mesh invite")))
+    return world, "c"
+
+
+@scene
+def repair_own_network(scratch):
+    world = three(scratch)
+    world.host("c").paths.wireguard_key.write_bytes(
+        world.host("b").paths.wireguard_key.read_bytes()
+    )
+    return lose(world, "a", "c")
+
+
+@scene
+def join_as_new_member(scratch):
+    world = three_in_a_cluster(scratch)
+    export = signer_kit.export(world)
+    signer_kit.gone(world)
+    signer_kit.replace(world, "b", export)
+    signer_kit.rounds(world, "bc", 3)
+    for _ in range(10):
+        missed_kit.replace_root(world, "b")
+    world.boot("a")
+    signer_kit.rounds(world, "abc", 3)
+    return world, "a"
+
+
+@scene
+def check_path(scratch):
+    world = three(scratch)
+    world.net.one_way("c", "a")
+    return world, "a"
+
+
+@scene
+def look_there(scratch):
+    world = three(scratch)
+    world.net.cut("b", "c")
+    warned(world, "b")
+    world.net.clock.sleep(60)
+    return world, "b"
+
+
+@scene
+def reconnect(scratch):
+    world = successor_joined(scratch)
+    pass_time(world)
+    return world, "x"
+
+
+@scene
+def replace_removed_relay(scratch):
+    world = removed_on_b(scratch)
+    pass_time(world)
+    return world, "b"
+
+
+@scene
+def bring_relay_back(scratch):
+    return relay_dead(scratch), "b"
+
+
+@scene
+def restart_without_removed(scratch):
+    world, _ = lose(three(scratch), "bc", "a")
+    for name in "bc":
+        remove(world, "a", name, "--stolen")
+    return world, "a"
+
+
+@scene
+def replace_signer(scratch):
+    world, _ = lose(three(scratch), "a", "b")
+    remove(world, "b", "a")
+    return world, "b"
+
+
+@scene
+def replace_root(scratch):
+    world = three(scratch)
+    world.net.clock.leap(timedelta(days=3700).total_seconds())
+    return world, "b"
+
+
+@scene
+def check_clock_or_replace_root(scratch):
+    world = three(scratch)
+    world.net.nodes["b"].clock.wrong_by = timedelta(days=-400)
+    return world, "b"
+
+
+@scene
+def finish_reset(scratch):
+    world = three(scratch)
+    die(world, "bc")
+    node = world.net.nodes["a"]
+    node.effects.crash_on = lambda text: "reset.json" in text and text.startswith("disk create")
+    assert node.dies(lambda: typed(world, "a", "mesh etcd reset --dead b --dead c"))
+    node.effects.crash_on = lambda _: False
+    for name in "abc":
+        world.boot(name)
+    world.timers(*"abc", rounds=3)
+    return world, "a"
+
+
+def without_certificate(scratch):
+    """d has joined through b while the signer was off."""
+    world = three(scratch)
+    world.off("a")
+    typed(world, "d", join_line(world, "d", run(world, "b", "mesh invite")))
+    return world
+
+
+@scene
+def trust_signer(scratch):
+    world = without_certificate(scratch)
+    world.off("d")
+    world.boot("a")
+    world.timers(*"abc", rounds=2)
+    missed_kit.move(world, "a", "c")
+    missed_kit.replace_root(world, "c")
+    remove(world, "a", "b")
+    world.off("b")
+    world.boot("d")
+    world.timers(*"acd", rounds=3)
+    return world, "d"
+
+
+@scene
+def examine_voters(scratch):
+    return stop_etcd(three(scratch), "bc"), "a"
+
+
+@scene
+def examine_etcd(scratch):
+    world, _ = lose(three(scratch), "bc", "a")
+    run(world, "a", f"mesh replace b c --key {key(world)} --yes")
+    return stop_etcd(world, "a"), "a"
+
+
+@scene
+def ask_if_forgotten(scratch):
+    world, _ = lose(three(scratch), "bc", "a")
+    world.net.clock.sleep(600)
+    return world, "a"
+
+
+@scene
+def replace_if_lost(scratch):
+    world = reconnected(scratch)
+    pass_time(world)
+    return world, "x"
+
+
+@scene
+def start_or_replace(scratch):
+    world = without_certificate(scratch)
+    world.timers(*"bcd")
+    return lose(world, "a", "d")
+
+
+@scene
+def look_at_voters(scratch):
+    world = stop_etcd(three(scratch), "c")
+    typed(world, "d", join_line(world, "d", run(world, "a", "mesh invite")))
+    for name in "abcd":
+        world.sync(name)
+    return world, "d"
+
+
+@scene
+def choose_namesake(scratch):
+    world = reconnected(scratch)
+    world.boot("a")
+    pass_time(world, 2)
+    return world, "a"
+
+
+@scene
+def finish_removal(scratch):
+    world = stop_etcd(three(scratch), "bc")
+    remove(world, "a", "c", "--without-quorum")
+    return world, "a"
+
+
+@scene
+def unblock_or_vote(scratch):
+    world, _ = lose(three_in_a_cluster(scratch), "a", "b")
+    typed(world, "b", "mesh remove --lost a --confirm a")
+    return world, "b"
+
+
+@scene
+def remove_or_unblock(scratch):
+    world = three(scratch)
+    typed(world, "b", "mesh remove c")
+    return world, "b"
+
+
+@scene
+def unblock_first(scratch):
+    world, name = remove_or_unblock(scratch)
+    return lose(world, "a", name)
+
+
+@scene
+def restore_or_reset(scratch):
+    return stop_etcd(three(scratch), "bc", erase=True), "c"
+
+
+@scene
+def restore_or_recover(scratch):
+    return stop_etcd(three(scratch), "c", erase=True), "c"
+
+
+@scene
+def recover_if_damaged(scratch):
+    world = stop_etcd(three(scratch), "c")
+    world.etcd.guards["c"] = lambda: False
+    world.timers(*"abc")
+    return world, "c"
+
+
+@scene
+def recover_corrupt(scratch):
+    world = three(scratch)
+    world.etcd.corrupt.add("c")
+    return world, "c"
+
+
+@scene
+def restore_newest_disk(scratch):
+    world = three(scratch)
+    age = world.host("c").paths.disk_age
+    backup = age.read_bytes()
+    world.timers(*"abc", seconds=3600.0, rounds=3)
+    age.write_bytes(backup)
+    return world, "c"
+
+
+@scene
+def recover_or_leave(scratch):
+    world = stop_etcd(three(scratch), "c")
+    members = world.etcd.processes["a"].cluster.members
+    address = world.loaded("c").address.compressed
+    del members[next(number for number, one in members.items() if address in one.peer_url)]
+    world.etcd.settle()
+    return world, "c"
+
+
+def assert_invariants(seen):
+    warning, node = advise(seen), seen.node
+    assert warning.remedy
+    if row_for(seen) is None:
+        return
+    members = {member.display for member in node.view.members}
+    typed_here = [step.command for step in warning.next]
+    for quoted in re.findall("`([^`]+)`", warning.remedy):
+        assert quoted in typed_here or quoted.startswith(READS_ONLY)
+    assert "automatically" not in warning.remedy
+    for step in warning.next:
+        assert step.on in {*members, *Place}
+        assert "NAME" not in step.command or step.only_if[0].kind is Case.MOVED
+        if step.command.startswith(("keel mesh replace", "keel mesh remove")):
+            named = members.intersection(step.command.split())
+            assert (node.name if step.on == Place.HERE else step.on) not in named
+            assert step.only_if or not named
+
+
+@pytest.mark.parametrize("row", TABLE, ids=lambda row: row.remedy.__name__)
+def test_the_row_is_reached_and_keeps_the_invariants(row, tmp_path):
+    world, name = SCENES[row.remedy.__name__](tmp_path)
+    mesh, etcd = collect_all(State(world.host(name)))
+    now = world.host(name).clock.now()
+    found = situations(status_warnings.detect(world.spec(name), mesh, etcd, now), mesh, etcd, now)
+    assert row in map(row_for, found), [seen.warning.text for seen in found]
+    for seen in found:
+        assert_invariants(seen)
+
+
+def test_status_doctor_and_alert_have_the_same_commands(tmp_path):
+    world, _ = lose(three(tmp_path), "c", "b")
+    world.timers("b", seconds=400, rounds=2)
+    expected = {
+        "on": "this node",
+        "command": "keel mesh replace c --key FILE",
+        "why": "",
+        "only_if": [{"kind": "lost", "members": ["c"]}],
+    }
+    findings = document(world, "b", "mesh doctor")[1]["findings"]
+    alerts = to_json(alert_watch.load_alerts(world.host("b")).open)
+    for found in (warned(world, "b"), findings, alerts):
+        assert [one["next"] for one in found if one["code"] == "member-down"] == [[expected]]
+
+
+@pytest.mark.parametrize("cause", [start_or_replace, trust_signer])
+def test_a_wait_that_cannot_end_by_itself_has_a_command_that_works(cause, tmp_path):
+    world, name = cause(tmp_path)
+    (wait,) = (one for one in warned(world, name) if one["code"] == "etcd-waits")
+    steps = [one for one in wait["next"] if one["only_if"][0]["kind"] != Case.UNLISTED]
+    for step in steps:
+        line = step["command"].removeprefix("keel ").replace("FILE", f"{key(world)} --yes")
+        run(world, name if step["on"] == Place.HERE else step["on"], line)
+    world.timers(*member_names(world, name), rounds=3)
+    assert State(world.host(name)).intermediate is not None
+
+
+def test_a_new_relay_sends_the_replacement_of_a_second_dead_member_to_a_voter(tmp_path):
+    world = successor_joined(tmp_path)
+    die(world, "c")
+    pass_time(world, 2)
+    (about_c,) = (one for one in warned(world, "x") if one["text"].startswith("c is "))
+    step = about_c["next"][-1]
+    run(world, step["on"], with_key(world, step["command"].removeprefix("keel ")) + " --yes")
+    assert member_names(world, "x") == "ab"
+
+
+def test_without_a_recovery_key_the_replacement_goes_to_the_inviter(tmp_path):
+    world, _ = lose(three_in_a_cluster(tmp_path), "c", "b")
+    (step,) = warned(world, "b")[0]["next"]
+    assert (step["on"], step["command"]) == ("a", "keel mesh replace c")
+    run(world, "a", "mesh replace c --yes")
+
+
+def test_no_alert_advises_a_recovery_that_needs_the_lost_quorum(tmp_path):
+    world, name = restore_or_reset(tmp_path)
+    world.timers(name, seconds=400, rounds=2)
+    alerts = {one.code: one for one in alert_watch.load_alerts(world.host(name)).open}
+    assert alerts["etcd-failed"].next[-1].command == "keel mesh etcd reset"
