@@ -114,9 +114,7 @@ KINDS: Mapping[str, WarningKind] = {
         "run `keel mesh rotate-key` to finish the rotation, or to see what it is waiting for",
     ),
     "member-blocked": _warning(
-        "{subject} is blocked on this node, but is still a member of the mesh: {detail}",
-        "to remove {subject} from the mesh, run `keel mesh remove {subject} --key FILE` with the"
-        " recovery key. To unblock {subject}, run `keel mesh unblock {subject}`",
+        "{subject} is blocked on this node, but is still a member of the mesh: {detail}"
     ),
     "spec-invalid": _critical(
         "the spec is invalid, so keel keeps the settings that were applied last: {detail}",

@@ -60,7 +60,7 @@ def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
     again = typed(world, "b", "mesh remove c")
     assert again[:2] == (6, "Nothing to do: c is already blocked on this node.")
     blocked = document(world, "b", "mesh status")[1]["warnings"][0]
-    assert "run `keel mesh remove c` on a, which invited it, or" in blocked["remedy"]
+    assert "run `keel mesh remove c` on a." in blocked["remedy"]
 
 
 def test_the_dry_run_of_a_block_names_the_member_with_the_right_to_remove(world):
@@ -116,9 +116,9 @@ def test_a_block_advises_votes_if_the_inviter_has_left(world):
     world.settle()
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
     assert out.endswith("this node has no right to remove c")
-    advice = "run `keel mesh remove --vote c` on more than half of the members"
+    advice = "run `keel mesh remove c --vote` on more than half of the members"
     assert typed(world, "b", "mesh remove c")[2][-1] == f"keel: hint: {advice}"
-    assert remedy_for_block(world, "b").startswith(f"to remove c from the mesh, {advice}.")
+    assert remedy_for_block(world, "b").startswith(f"if c is not needed, {advice}.")
 
 
 def test_a_block_advises_more_members_if_no_majority_is_possible(world):
@@ -128,7 +128,7 @@ def test_a_block_advises_more_members_if_no_majority_is_possible(world):
     typed(world, "b", "mesh remove c")
     advice = "invite more members, and then vote. Too few members are left for a majority"
     assert typed(world, "b", "network confirm")[2][-1] == f"keel: hint: {advice}"
-    assert remedy_for_block(world, "b").startswith(f"to remove c from the mesh, {advice}.")
+    assert remedy_for_block(world, "b").startswith(f"if c is not needed, {advice}.")
 
 
 def test_a_vote_prints_the_count_of_votes(world):
