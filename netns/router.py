@@ -27,7 +27,7 @@ flush ruleset
 table ip router {{
   chain translate {{
     type nat hook postrouting priority srcnat;
-    oifname "{outside}" masquerade {flags}
+    oifname "{outside}" {translation}
   }}
   chain input {{
     type filter hook input priority filter;
@@ -39,6 +39,12 @@ table ip router {{
     iifname "{outside}" ct state new counter drop
   }}
 }}
+"""
+
+_FORWARD_PORT = """\
+add chain ip router ports {{ type nat hook prerouting priority dstnat; }}
+add rule ip router ports iifname "{outside}" udp dport {port} dnat to {private}
+insert rule ip router forward ct status dnat accept
 """
 
 # A cloud's 1:1 NAT keeps no state, changes no port and filters nothing.
@@ -75,6 +81,11 @@ class Router:
         self._within(["ip", "netns", "exec", namespace, "nft", "-f", "-"], input=rules(self.node))
         self._within(["ip", "-n", namespace, "route", "replace", "default", "dev", INTERFACE])
 
+    def forward(self, port: int) -> None:
+        """Forward a UDP port to the appliance, until the next move or power cut."""
+        added = _FORWARD_PORT.format(outside=INTERFACE, port=port, private=self.node.private)
+        self._within(["ip", "netns", "exec", self.node.namespace, "nft", "-f", "-"], input=added)
+
     def delete(self) -> None:
         """Remove the namespace, if it exists."""
         if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.node.namespace}").exists():
@@ -107,5 +118,7 @@ def rules(member: Node) -> str:
     """Return the router's nftables rules."""
     if member.nat == Nat.ONE_TO_ONE:
         return _ONE_TO_ONE.format(outside=INTERFACE, public=member.hosts[0], private=member.private)
-    flags = "fully-random" if member.nat == Nat.RANDOM else ""
-    return _MASQUERADE.format(outside=INTERFACE, flags=flags)
+    translation = "masquerade fully-random" if member.nat == Nat.RANDOM else "masquerade"
+    if member.nat == Nat.STICKY:  # When an address goes, Linux forgets only masqueraded flows.
+        translation = f"snat to {member.hosts[0]}"
+    return _MASQUERADE.format(outside=INTERFACE, translation=translation)

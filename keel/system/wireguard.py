@@ -6,9 +6,10 @@ Peers are changed one at a time. Secret keys are passed on standard input, never
 import base64
 import contextlib
 import functools
+import os
 import re
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, IPv6Network
 from pathlib import Path
 
@@ -23,6 +24,7 @@ from keel.mesh.wireguard.wgconf import (
     parse_link,
     peer_for,
 )
+from keel.parallel import in_parallel
 from keel.ports import (
     CHANNEL_PORT,
     Clock,
@@ -43,11 +45,14 @@ NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key
 USERSPACE_SECONDS = 10.0
 """wireguard-go usually creates its interface at once, but a busy machine may take longer."""
 POLL_SECONDS = 0.1
+PING_SECONDS = 4.0  # TCP sends its first packet at least three times.
 IN_USE = "Address already in use"
 """wireguard-go reports this error when the port is set. The kernel reports it when the link comes
 up."""
 
 _NO_KERNEL_WIREGUARD = ("Unknown device type", "Operation not supported")
+_NO_KERNEL_INTERFACE = b"Protocol not supported"
+_UNIT_LACKS_TUN = "Assertion failed"  # see AssertPathExists= in keel-wireguard@.service
 _BACKENDS = {"wireguard": WgBackend.KERNEL, "tun": WgBackend.USERSPACE}
 
 
@@ -66,6 +71,8 @@ class WireGuardTools:
         self._clock = clock
         self._ping_port = ping_port
         self._ipv6 = root / "proc/sys/net/ipv6"
+        self._tun = root / "dev/net/tun"
+        self._wireguard_go = root / "usr/bin/wireguard-go"
 
     def show(self, interface: str) -> WgDevice | None:
         link = self._link(interface)
@@ -106,6 +113,25 @@ class WireGuardTools:
             addresses=tuple(each.ip for each in link.addresses),
             peers=peers,
         )
+
+    def check_support(self, interface: str) -> None:
+        """The query makes the kernel load its module, if it has one."""
+        done = self._proc.run(["wg", "show", interface, "listen-port"], check=False)
+        if _NO_KERNEL_INTERFACE not in done.stderr:
+            return
+        try:
+            os.close(os.open(self._tun, os.O_RDWR))
+        except OSError as error:
+            raise _no_tun(str(error.strerror).lower()) from error
+        self._require_wireguard_go()
+
+    def _require_wireguard_go(self) -> None:
+        if not self._wireguard_go.exists():
+            raise Refused(
+                "no-wireguard",
+                "the kernel has no WireGuard, and wireguard-go is not installed",
+                "run `apt-get install wireguard-go`, then run the same command again",
+            )
 
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
         """Create the interface if necessary, set its key, port and MTU, and bring it up.
@@ -189,6 +215,18 @@ class WireGuardTools:
             tcp.setblocking(False)
             tcp.connect_ex((str(address), port or self._ping_port))
 
+    def responding(self, addresses: Collection[IPv6Address]) -> frozenset[IPv6Address]:
+        results = in_parallel(self._responds, addresses)
+        return frozenset(address for address, responds in results.items() if responds)
+
+    def _responds(self, address: IPv6Address) -> bool:
+        """Only a timeout speaks against the path. A refusal or a local error does not."""
+        try:
+            socket.create_connection((str(address), self._ping_port), PING_SECONDS).close()
+        except OSError as error:
+            return not isinstance(error, TimeoutError)
+        return True
+
     def send_datagram(self, endpoint: Endpoint) -> None:
         """Relay addresses are IPv4 addresses. The send fails if the firewall drops the packet."""
         with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as udp:
@@ -253,7 +291,16 @@ class WireGuardTools:
         except ProcFailed as error:
             if not any(text in error.stderr_tail for text in _NO_KERNEL_WIREGUARD):
                 raise
+            self._start_wireguard_go(interface)
+
+    def _start_wireguard_go(self, interface: str) -> None:
+        self._require_wireguard_go()
+        try:
             self._units.start(_unit(interface))
+        except ProcFailed as error:
+            if _UNIT_LACKS_TUN in error.stderr_tail:
+                raise _no_tun("no such file or directory") from error
+            raise
 
     def _wait_for(self, interface: str, link: LinkFacts | None) -> tuple[LinkFacts, WgDevice]:
         """Wait for wireguard-go, which creates its interface and its socket after it starts."""
@@ -284,6 +331,15 @@ def _relay_commands(
         *(f"address del {other} dev {interface}" for other in present if other != wanted),
         f"route replace {RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}",
     ]
+
+
+def _no_tun(cause: str) -> Refused:
+    return Refused(
+        "no-wireguard",
+        f"the kernel has no WireGuard, and wireguard-go cannot open /dev/net/tun: {cause}",
+        "run `modprobe wireguard`. In a container, run that command on the host, or give the"
+        " container the device /dev/net/tun. Then run the same command again",
+    )
 
 
 def _unit(interface: str) -> str:

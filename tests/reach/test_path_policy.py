@@ -69,6 +69,20 @@ def test_a_one_way_peer_is_renewed_at_each_other_endpoint_after_its_session_has_
     ]
 
 
+@cases(
+    "new_bytes, is_doubtful",
+    {"handshakes": (148, True), "two, and data": (296 + 112, True), "only data": (1312, False)},
+)
+def test_a_peer_that_repeats_its_handshake_is_doubtful(new_bytes, is_doubtful):
+    track = Track(heard_at=HOME, handshake=NOW, session_checks=path_policy.SESSION_CHECKS)
+    for _ in range(path_policy.DOUBTFUL_CHECKS):
+        assert not track.is_doubtful
+        received = track.received_bytes + new_bytes
+        peer = make_state(1, endpoint=HOME, received_bytes=received, latest_handshake=NOW)
+        track = path_policy.observe(track, peer, NOW)
+    assert track.is_doubtful is is_doubtful
+
+
 def test_a_one_way_peer_without_another_endpoint_is_left_alone():
     only = Candidates(direct=(HOME,))
     assert attempts(Track(heard_at=HOME), only, 9, is_heard=True) == [None] * 9
@@ -168,6 +182,7 @@ def test_a_silent_peer_with_another_port_keeps_its_relay_and_probes_the_spare_fi
         "IPv6 is in use": ([Track(heard_at=IPV6)], (IPV6,)),
         "IPv6 was in use until a short outage": ([Track(heard_at=IPV6, quiet_checks=32)], (IPV6,)),
         "the outage is long": ([Track(heard_at=IPV6, quiet_checks=33)], (HOME, IPV6)),
+        "IPv6 works in one direction": ([Track(heard_at=IPV6, one_way_checks=3)], (HOME, IPV6)),
         "a relay address does not count": ([Track(heard_at=RELAY), Track()], (HOME, IPV6)),
     },
 )

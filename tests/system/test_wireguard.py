@@ -70,6 +70,11 @@ class Played:
         self.switch = root / "proc/sys/net/ipv6/conf/keel0/disable_ipv6"
         self.switch.parent.mkdir(parents=True)
         self.switch.write_text("0\n")
+        self.tun = root / "dev/net/tun"
+        self.program = root / "usr/bin/wireguard-go"
+        for path in (self.tun, self.program):
+            path.parent.mkdir(parents=True)
+            path.touch()
         self.proc = FakeProc()
         self.units = FakeUnits(Effects())
         self.clock = VirtualClock()
@@ -184,6 +189,32 @@ def test_a_wireguard_go_that_creates_no_interface_times_out_with_the_units_name(
     with pytest.raises(DeadlinePassed, match=UNIT):
         played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.clock.monotonic() == pytest.approx(10, abs=0.2)
+
+
+@cases(
+    "lost, cause",
+    {"device": ("tun", "/dev/net/tun: no such"), "program": ("program", "not installed")},
+)
+def test_what_wireguard_go_lacks_is_named_unless_the_kernel_has_wireguard(played, lost, cause):
+    played.proc.answers["wg", "show"] = _failed(
+        "Unable to access interface: Protocol not supported"
+    )
+    played.tools.check_support("keel0")
+    getattr(played, lost).unlink()
+    with pytest.raises(Refused, match=cause):
+        played.tools.check_support("keel0")
+    played.proc.answers["wg", "show"] = _failed("Unable to access interface: No such device")
+    played.tools.check_support("keel0")
+
+
+def test_a_refused_connection_is_a_response(played):
+    loopback = IPv6Address("::1")
+    with socket.socket(socket.AF_INET6) as closed:
+        closed.bind(("::1", 0))
+        tools = WireGuardTools(
+            played.proc, played.units, played.clock, ping_port=closed.getsockname()[1]
+        )
+        assert tools.responding([loopback]) == {loopback}
 
 
 def test_another_error_is_not_mistaken_for_a_missing_kernel_module(played):

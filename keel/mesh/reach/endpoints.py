@@ -37,6 +37,20 @@ def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoi
     return endpoints
 
 
+def advertised_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoint, ...]]:
+    """Return the endpoints that each other member or the operator has named.
+
+    An endpoint that was only observed may be a NAT router that is open to one sender.
+    """
+    hints = hint_file.load(host)
+    endpoints = {}
+    for member in store.others(node):
+        known = hints.of(member.key)
+        resolved = resolved_names.endpoints_of(host, known.host_names)
+        endpoints[member.key] = _usable(node, (known.manual, *member.endpoints, *resolved))
+    return endpoints
+
+
 def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:
     """Return the usable endpoints in a member's self record."""
     return _usable(node, member.endpoints)

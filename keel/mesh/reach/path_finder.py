@@ -4,9 +4,9 @@ The path finder runs in the channel's process, because a timer's pass would be t
 expensive. keel.mesh.reach.path_policy makes the decisions.
 
 Invariants:
-(F1) The path finder changes nothing but the endpoints of existing peers, if necessary by renewing
-     a peer. It holds the lock and reads the peers again before a change, because `wg set` would add
-     a peer that was just removed.
+(F1) The path finder changes nothing but the source port (keel.mesh.reach.spare_port) and the
+     endpoints of existing peers, if necessary by renewing a peer. It holds the lock and reads the
+     peers again before a change, because `wg set` would add a peer that was just removed.
 (F2) A removed or blocked member has no peer. So it is neither chosen as a relay, nor can it use
      this node as one.
 (F3) While all paths are direct, a check runs one program and reads no file.
@@ -25,14 +25,16 @@ from keel.mesh.reach import hints as hint_file, path_policy, peer_renewal, relay
 from keel.mesh.reach.current_paths import Findings
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.path_policy import Attempt, Candidates, Track
+from keel.mesh.reach.spare_port import SparePort
 from keel.ports import Host, WgBackend, WgDevice, WgPeerState
+from keel.record_types import replace
 from keel.types import Endpoint, WgKey
 
 LOCK_WAIT_SECONDS = 0.9  # A longer wait would be logged. The next check tries again.
 
 
 class PathFinder:
-    """Its only memory is a Track for each peer, which a restart rebuilds within two checks."""
+    """It remembers a Track for each peer, which a restart rebuilds within two checks."""
 
     def __init__(self, host: Host, interface: str, prefix: IPv6Network) -> None:
         self._host = host
@@ -40,6 +42,7 @@ class PathFinder:
         self._prefix = prefix
         self._tracks: dict[WgKey, Track] = {}
         self._findings: Findings | None = None
+        self._spare_port = SparePort(host)
 
     def check(self) -> None:
         """Run one check. Call this method every path_policy.CHECK_SECONDS."""
@@ -49,7 +52,9 @@ class PathFinder:
             peer.key: path_policy.observe(self._tracks.get(peer.key), peer, now)
             for peer in peers.values()
         }
+        self._test_doubtful(peers)
         self._publish()
+        self._spare_port.count_check()
         if any(track.needs_search for track in self._tracks.values()):
             with contextlib.suppress(LockHeld), self._locked():
                 self._try_paths()
@@ -65,6 +70,16 @@ class PathFinder:
                 is_in_mesh = isinstance(address, IPv6Address) and address in self._prefix
                 if is_in_mesh and not peer.has_preshared:
                     yield IPv6Address(address), peer
+
+    def _test_doubtful(self, peers: Mapping[IPv6Address, WgPeerState]) -> None:
+        doubtful = {
+            at: peer.key for at, peer in peers.items() if self._tracks[peer.key].is_doubtful
+        }
+        responding = self._host.wireguard.responding(doubtful) if doubtful else ()
+        for address, key in doubtful.items():
+            self._tracks[key] = path_policy.after_test(
+                self._tracks[key], has_responded=address in responding
+            )
 
     def _locked(self) -> contextlib.AbstractContextManager[None]:
         lock = self._host.paths.lock
@@ -122,11 +137,14 @@ class PathFinder:
                 continue
             if attempt := path_policy.next_attempt(track, peer, candidates, host.clock.now()):
                 self._try(attempt, member, peer, is_silent=track.is_silent)
+        self._spare_port.try_if_due(node, tracks, device.port)
 
     def _try(self, attempt: Attempt, member: Member, peer: WgPeerState, *, is_silent: bool) -> None:
         wireguard = self._host.wireguard
         if attempt.renews:
             peer_renewal.renew(self._host, self._interface, member, peer, attempt.endpoint)
+            # The new peer counts from zero, and could reach the old count by the next check.
+            self._tracks[peer.key] = replace(self._tracks[peer.key], received_bytes=0)
             return
         for endpoint in attempt.probes:
             wireguard.set_endpoint(self._interface, peer.key, endpoint)

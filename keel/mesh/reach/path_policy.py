@@ -11,14 +11,17 @@ Received bytes prove only one direction, because failed handshakes count too. A 
 proves both, and WireGuard repeats it every two minutes. A peer is *one-way* if its packets keep
 arriving although its session has expired.
 
+An earlier sign comes from the peer itself, which repeats a handshake every five seconds once it has
+heard nothing for 15 seconds. Such a peer is *doubtful*, and is one-way if it also fails a test.
+
 Invariants:
 (P1) The endpoint of a peer that is heard directly is never changed, unless the peer is one-way. So
      no hint of another member can break a working direct path.
 (P2) A silent peer keeps its last working endpoint while it has a session. If no relay is available,
      it keeps that endpoint for three minutes. So a repaired link works again immediately.
 (P3) A relayed peer keeps its relay between probes.
-(P4) Only a one-way peer is renewed. So no session is ended. The age of a session is counted in
-     checks for this purpose, because the clock may be set.
+(P4) Only a one-way peer is renewed. So no working session is ended. The age of a session is
+     counted in checks for this purpose, because the clock may be set.
 """
 
 from collections.abc import Iterable, Sequence
@@ -41,6 +44,9 @@ NEW_PEER_HOLD_SECONDS = 30.0
 SESSION_LIFE = timedelta(seconds=175)  # WireGuard discards a session after 180 s.
 SESSION_CHECKS = 33  # These checks take more than 180 s.
 ONE_WAY_CHECKS = 3  # A member that returns may need a second attempt at its handshake.
+DOUBTFUL_CHECKS = 4  # A lossy link rarely fails this many handshakes in a row.
+HANDSHAKE_BYTES = 148
+PADDING_BYTES = 16
 
 # Packets that are sent during a failed probe are lost. So the probes of a relayed peer become rare
 # after a while. They then follow the wall clock, because both members must probe at the same time.
@@ -59,6 +65,7 @@ class Track(Struct, frozen=True, kw_only=True):
     handshake: datetime | None = None  # the time of the last completed handshake
     session_checks: int = 0  # checks until the session of that handshake has certainly expired
     one_way_checks: int = 0  # checks that found a packet, since that session has expired
+    retry_checks: int = 0  # checks that found an attempt at a handshake, since the last success
 
     @property
     def silent_checks(self) -> int:
@@ -72,6 +79,11 @@ class Track(Struct, frozen=True, kw_only=True):
     @property
     def is_one_way(self) -> bool:
         return self.one_way_checks >= ONE_WAY_CHECKS
+
+    @property
+    def is_doubtful(self) -> bool:
+        is_heard = self.has_path and self.quiet_checks == 0
+        return is_heard and self.retry_checks >= DOUBTFUL_CHECKS
 
     @property
     def has_path(self) -> bool:
@@ -119,10 +131,19 @@ def observe(track: Track | None, peer: WgPeerState, now: datetime) -> Track:
     if track is None:
         track = Track(received_bytes=0 if _has_session(peer, now) else peer.received_bytes)
     if peer.latest_handshake in (None, track.handshake):
-        track = replace(track, session_checks=max(0, track.session_checks - 1))
+        is_retry = _includes_handshake(peer.received_bytes - track.received_bytes)
+        track = replace(
+            track,
+            session_checks=max(0, track.session_checks - 1),
+            retry_checks=track.retry_checks + is_retry,
+        )
     else:
         track = replace(
-            track, handshake=peer.latest_handshake, session_checks=SESSION_CHECKS, one_way_checks=0
+            track,
+            handshake=peer.latest_handshake,
+            session_checks=SESSION_CHECKS,
+            one_way_checks=0,
+            retry_checks=0,
         )
     # A peer that was removed and added again counts from zero.
     if peer.received_bytes in (0, track.received_bytes):
@@ -136,6 +157,13 @@ def observe(track: Track | None, peer: WgPeerState, now: datetime) -> Track:
         one_way_checks=0 if track.session_checks else track.one_way_checks + 1,
         relayed_checks=track.relayed_checks + 1 if is_relayed(peer.endpoint) else 0,
     )
+
+
+def after_test(track: Track, *, has_responded: bool) -> Track:
+    """Return the track of a doubtful peer after a test of the round trip."""
+    if has_responded:
+        return replace(track, retry_checks=0)
+    return replace(track, session_checks=0, one_way_checks=ONE_WAY_CHECKS)
 
 
 def next_attempt(
@@ -158,9 +186,10 @@ def in_used_versions(
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints with an IP version over which a peer was recently heard directly.
 
-    Returns all endpoints if there is no such endpoint.
+    Returns all endpoints if there is no such endpoint. A one-way path does not count.
     """
-    recent = (each.heard_at for each in tracks if each.quiet_checks * CHECK_SECONDS < HOLD_SECONDS)
+    usable = (each for each in tracks if not each.is_one_way)
+    recent = (each.heard_at for each in usable if each.quiet_checks * CHECK_SECONDS < HOLD_SECONDS)
     versions = {source.host.version for source in recent if source and not is_relayed(source)}
     return tuple(each for each in endpoints if each.host.version in versions) or tuple(endpoints)
 
@@ -234,6 +263,16 @@ def _was_heard_through(track: Track, relayed: Iterable[Endpoint]) -> bool:
     """
     source = track.heard_at
     return source is not None and any(each.host == source.host for each in relayed)
+
+
+def _includes_handshake(new_bytes: int) -> bool:
+    """Whether these bytes seem to include one or two attempts at a handshake.
+
+    WireGuard pads data to a multiple of 16 bytes, but not beyond the MTU. So with an MTU such as
+    1420 the result can be wrong, which is why a doubtful peer is tested.
+    """
+    rests = (new_bytes - count * HANDSHAKE_BYTES for count in (1, 2))
+    return any(rest >= 0 and rest % PADDING_BYTES == 0 for rest in rests)
 
 
 def _has_session(peer: WgPeerState, now: datetime) -> bool:

@@ -58,7 +58,7 @@ _RELAYED_RULES = """\
 table inet keel {{
   chain relayed_input {{
     type filter hook prerouting priority raw; policy accept;
-    iifname "{interface}" ip daddr {own} meta l4proto udp udp dport set {port} accept
+    iifname "{interface}" ip daddr {own} meta l4proto udp udp dport {port} accept
     iifname "{interface}" meta nfproto ipv4 counter drop
     ip daddr {own} counter drop
   }}
@@ -111,11 +111,17 @@ def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str
     )
 
 
-def relayed_rules(*, interface: str, number: int, port: int) -> str:
-    """Return the rules for this node's own relayed packets. They follow the text of `ruleset`."""
+def relayed_rules(*, interface: str, number: int, port: int, may_rewrite: bool = True) -> str:
+    """Return the rules for this node's own relayed packets. They follow the text of `ruleset`.
+
+    A member sends its first relayed packet to the number of its own port. If the rules may not
+    rewrite that number, a member with another port can only respond to this node's packets.
+    """
     _check_name(interface)
     return _RELAYED_RULES.format(
-        interface=interface, own=relay_addresses.own_address(number), port=port
+        interface=interface,
+        own=relay_addresses.own_address(number),
+        port=f"set {port}" if may_rewrite else port,
     )
 
 

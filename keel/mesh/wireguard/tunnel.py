@@ -16,6 +16,7 @@ Invariants:
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
+from functools import partial
 
 from keel.errors import KeelError, ProcFailed
 from keel.mesh.invite.files import load_invites
@@ -34,7 +35,7 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.node import net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.reach import relay_addresses
+from keel.mesh.reach import relay_addresses, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
 from keel.mesh.wireguard import firewall, wgconf
 from keel.outcome import Plan
@@ -46,6 +47,12 @@ from keel.types import RecordHash, SigningKey, WgKey
 Invites = tuple[InviteState, ...]
 URGENT = (CRL, REMOVAL, KEY_REMOVAL, RESET, SIGNING, VOTE, BALLOT, RECOVERY_KEY, SIGNER_COPY)
 """These records revoke access or name a recovery file, so they start a tend at once."""
+
+_NO_FORWARDING = (
+    "nftables has rejected the relay's rules. They need Linux 5.16 or later, and the module"
+    " nft_fwd_netdev"
+)
+_NO_REWRITING = "the kernel forbids rewriting packets, as it does in an unprivileged container"
 
 
 def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None) -> WgDevice:
@@ -78,33 +85,39 @@ def _own_number(node: Node) -> int:
 
 
 def _load_firewall(host: Host, node: Node, device: WgDevice, *, number: int, port: int) -> None:
-    """Load both tables. A kernel that cannot forward packets loses only the relay's table."""
+    """Load both tables. On a kernel that rejects some rules, this node works, but is no relay."""
     interface = device.name
-    rules = firewall.ruleset(interface=interface, prefix=node.prefix, address=node.address)
-    rules += firewall.relayed_rules(interface=interface, number=number, port=port)
-    relay = firewall.relay_rules(interface=interface, number=number)
+    base = firewall.ruleset(interface=interface, prefix=node.prefix, address=node.address)
+    relayed = partial(firewall.relayed_rules, interface=interface, number=number, port=port)
+
+    def load(rules: str) -> None:
+        host.proc.run(("nft", "-f", "-"), stdin=(base + rules).encode())
+
     try:
-        host.proc.run(("nft", "-f", "-"), stdin=(rules + relay).encode())
+        load(relayed() + firewall.relay_rules(interface=interface, number=number))
     except ProcFailed:
-        host.proc.run(("nft", "-f", "-"), stdin=(rules + firewall.rules_without_relay()).encode())
-        _note_cannot_relay(host)
+        try:
+            load(relayed() + firewall.rules_without_relay())
+            cause = _NO_FORWARDING
+        except ProcFailed:
+            load(relayed(may_rewrite=False) + firewall.rules_without_relay())
+            cause = _NO_REWRITING
+        _note_cannot_relay(host, cause)
     else:
         if host.files.exists(host.paths.cannot_relay):
             host.files.remove(host.paths.cannot_relay)
 
 
-def _note_cannot_relay(host: Host) -> None:
+def _note_cannot_relay(host: Host, cause: str) -> None:
     """The fault tolerance must not count on this node as a relay. This is logged once per boot."""
     if host.files.exists(host.paths.cannot_relay):
         return
     host.files.write(host.paths.cannot_relay, b"")
-    host.console.say(
-        "This node cannot be a relay for other members, because nftables has rejected the"
-        " relay's rules. They need Linux 5.16 or later, and the module nft_fwd_netdev."
-    )
+    host.console.say(f"This node cannot be a relay for other members, because {cause}.")
 
 
 def remove_firewall(host: Host) -> None:
+    spare_port.delete_table(host)
     # This fails on a kernel that does not support the relay's table.
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_RELAY_TABLE.encode(), check=False)
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())

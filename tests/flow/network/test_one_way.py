@@ -26,9 +26,9 @@ def one_way(scratch):
 world = given(one_way)
 
 
-def test_the_path_finder_leaves_the_endpoint_when_the_session_has_expired(world):
+def test_the_path_finder_leaves_the_endpoint_before_the_session_expires(world):
     before = peer(world, "b", "a").wanted
-    world.find_paths(seconds=170)
+    world.find_paths(seconds=20)
     assert peer(world, "b", "a").endpoint == INSIDE_WG0
     world.find_paths(seconds=60)
     assert paths(world, "a", "b") == "direct"
@@ -60,4 +60,14 @@ def test_a_wrong_endpoint_does_not_end_a_working_session(tmp_path):
     world = mesh_behind_nat(tmp_path, None, "ab", "")
     before = peer(world, "b", "a")
     assert document(world, "b", "mesh sync --at a=203.0.113.99:1")[0] == 0
+    assert peer(world, "b", "a") is before
+
+
+def test_data_that_looks_like_handshakes_does_not_end_a_working_session(tmp_path):
+    world = mesh_behind_nat(tmp_path, None, "abc", "")
+    before = peer(world, "b", "a")
+    for _ in range(12):
+        before.received += 3 * 1452  # full packets at an MTU of 1420
+        peer(world, "b", "c").received += 32
+        world.path_finder("b").check()
     assert peer(world, "b", "a") is before
