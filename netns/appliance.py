@@ -51,6 +51,16 @@ size=/proc/sys/net/ipv4/tcp_child_ehash_entries
 exec ip netns add "$1"
 """
 
+# $1 name. A new user namespace owns the network, as in an unprivileged container.
+# The shell does not report a process that SIGPIPE has ended.
+ADD_UNPRIVILEGED_NAMESPACE = """
+unshare --user --map-root-user --net sh -c 'echo $$; exec sleep infinity' | {
+    read -r pid
+    trap 'kill -s PIPE "$pid"' EXIT
+    ip netns attach "$1" "$pid"
+}
+"""
+
 # $1 name, $2 machine name, $3 control group. systemd-nspawn keeps running as a child of the anchor.
 # Unlike --private-network, --network-namespace-path does not imply CAP_NET_ADMIN.
 BOOT = """
@@ -139,8 +149,9 @@ class Machine:
         copy(upper, self.disk / "upper")
         self.mount(lower)
 
-    def add_namespace(self) -> None:
-        self._within("unshare", "--net", "sh", "-c", ADD_NAMESPACE, "add", self.name)
+    def add_namespace(self, *, unprivileged: bool = False) -> None:
+        script = ADD_UNPRIVILEGED_NAMESPACE if unprivileged else ADD_NAMESPACE
+        self._within("unshare", "--net", "sh", "-c", script, "add", self.name)
 
     def delete_namespace(self) -> None:
         """Discard interfaces, addresses, routes, rules and sysctls, as a power cut does."""

@@ -111,7 +111,8 @@ def parser() -> argparse.ArgumentParser:
         action="append",
         default=[],
         metavar="NAME=KIND",
-        help="put an appliance behind a NAT router; can be repeated. masquerade keeps the source"
+        help="put an appliance behind a NAT router; can be repeated. sticky is like masquerade,"
+        " but keeps its flows after a move. masquerade keeps the source"
         " port, random picks a port for each destination, and 1:1 translates only the address."
         " Implies --packaged-spec",
     )

@@ -161,10 +161,14 @@ class Lab:
             start_new_session=True,
         )
 
-    def start(self, *which: Name) -> None:
-        """Boot appliances from their existing disks, and wait until they have booted."""
+    def start(self, *which: Name, unprivileged: bool = False) -> None:
+        """Boot appliances from their existing disks, and wait until they have booted.
+
+        With `unprivileged`, the kernel treats their networks as those of unprivileged containers.
+        """
         with state.locked(self.instance):
-            self._power_on([name for name in which if self.machine(name).leader() is None])
+            off = [name for name in which if self.machine(name).leader() is None]
+            self._power_on(off, unprivileged=unprivileged)
 
     def kill(self, *which: Name) -> None:
         """Cut the power of appliances. Their disks stay as they were at that moment."""
@@ -461,13 +465,13 @@ class Lab:
                     raise
             undo.pop_all()
 
-    def _power_on(self, which: Sequence[Name]) -> None:
+    def _power_on(self, which: Sequence[Name], *, unprivileged: bool = False) -> None:
         current = self.state()
         link = self._link(current)
         machines = [self.machine(name) for name in which]
         for machine in machines:
             self._power_off(machine)
-            machine.add_namespace()
+            machine.add_namespace(unprivileged=unprivileged)
             if machine.node.nat:
                 Router(node=machine.node, anchor_pid=current.anchor_pid).create()
             self._attach(current, machine.node)

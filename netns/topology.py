@@ -58,6 +58,7 @@ class Nat(StrEnum):
 
     MASQUERADE = "masquerade"  # Keeps the source port, and drops unsolicited packets.
     RANDOM = "random"  # Like MASQUERADE, but with a random source port for each destination.
+    STICKY = "sticky"  # Like MASQUERADE, but a flow keeps its old public address after a move.
     ONE_TO_ONE = "1:1"  # Translates only the address, in both directions.
 
 

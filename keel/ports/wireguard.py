@@ -1,6 +1,6 @@
 """WireGuard interfaces and their peers."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
@@ -55,6 +55,12 @@ class WireGuard(Protocol):
     def show(self, interface: str) -> WgDevice | None:
         """The interface, or None if it does not exist."""
 
+    def check_support(self, interface: str) -> None:
+        """Raise Refused if this machine can run neither the kernel's WireGuard nor wireguard-go.
+
+        Only for the operator's commands, because the sandbox of keel's units hides the devices.
+        """
+
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
         """Create or update the interface and bring it up. Returns its state before the update."""
 
@@ -86,6 +92,9 @@ class WireGuard(Protocol):
 
         The packet goes to this TCP port, or else to the channel.
         """
+
+    def responding(self, addresses: Collection[IPv6Address]) -> frozenset[IPv6Address]:
+        """The overlay addresses whose kernels respond to a ping within a few seconds."""
 
     def send_datagram(self, endpoint: Endpoint) -> None:
         """Send one UDP packet that WireGuard ignores. Does not wait."""

@@ -168,7 +168,7 @@ class FakeNode:
     @property
     def is_relay(self) -> bool:
         """Whether nftables has accepted the relay's rule in the last load of keel's tables."""
-        loads = (call for call in reversed(self.proc.calls) if call.argv[0] == "nft")
+        loads = (call for call in reversed(self.proc.calls) if b"table inet keel" in call.stdin)
         return any(b"fwd to" in call.stdin for call in itertools.islice(loads, 1))
 
     def move(self, outside: IPv4Address) -> None:

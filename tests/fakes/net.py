@@ -132,6 +132,7 @@ class FakeNet:
         )
         node.nat = nat or "open"
         node.wireguard.on_ping = partial(self._send_ping, node)
+        node.wireguard.is_connected = partial(self.connected, node)
         node.wireguard.on_probe = partial(self._send_probe, node)
         node.wireguard.on_datagram = partial(self._send_datagram, node)
         node.connect(FakeChannel(self, node))

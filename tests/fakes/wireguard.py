@@ -2,7 +2,7 @@
 
 import base64
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
@@ -83,8 +83,10 @@ class FakeWireGuard:
         self.taken: set[str] = set()
         """Names of existing interfaces that are not WireGuard interfaces."""
         self.ports_taken: set[int] = set()
+        self.is_supported = True
         self.on_ping: Callable[[IPv6Address], None] | None = None
         """The network, which carries the pings."""
+        self.is_connected: Callable[[IPv6Address], bool] | None = None
         self.on_probe: Callable[[IPv6Address, int], None] | None = None
         self.on_datagram: Callable[[Endpoint], None] | None = None
         self.wg0_peers: tuple[WgPeerState, ...] = ()
@@ -94,6 +96,10 @@ class FakeWireGuard:
         self._refuse_taken(interface)
         device = self.devices.get(interface)
         return device.shown() if device is not None else None
+
+    def check_support(self, interface: str) -> None:
+        if not self.is_supported:
+            raise Refused("no-wireguard", "cannot open /dev/net/tun", "run `modprobe wireguard`")
 
     def raise_interface(self, interface: str, *, port: int, mtu: int, private: Secret) -> WgDevice:
         self._refuse_taken(interface)
@@ -142,6 +148,9 @@ class FakeWireGuard:
             self.on_probe(address, port)
         elif self.on_ping is not None:
             self.on_ping(address)
+
+    def responding(self, addresses: Collection[IPv6Address]) -> frozenset[IPv6Address]:
+        return frozenset(filter(self.is_connected, addresses))
 
     def send_datagram(self, endpoint: Endpoint) -> None:
         if self.on_datagram is not None:

@@ -166,6 +166,7 @@ class _Examination:
         if self.device is not None:
             detail = f"{wanted.interface} ({self.device.backend}) on UDP port {self.device.port}"
             return Check(Topic.SETUP, detail)
+        self.host.wireguard.check_support(wanted.interface)
         if wanted.port not in self.host.links().udp_ports():
             return Check(Topic.SETUP, f"the spec is valid, and UDP port {wanted.port} is free")
         error = PortTaken(wanted.port)

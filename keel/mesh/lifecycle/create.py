@@ -44,9 +44,10 @@ def create(host: Host, spec: Spec, *later: Plan) -> Done[Node]:
         before = store.load(host)
         etcd = self_record.is_capable(host, spec)
         if before is None:
-            # Each of these three calls may refuse, before anything is created.
+            # Each of these calls may refuse, before anything is created.
             name = own_name(host, spec)
             host.wireguard.show(spec.network.wireguard.interface)
+            host.wireguard.check_support(spec.network.wireguard.interface)
             clock_check.refuse_wrong_clock(host)  # the clock sets the dates of etcd's root
             host.begin(
                 install_units_step(host),

@@ -95,6 +95,7 @@ def join(
         with store.locked(host):
             before = store.load(host)
             others = join_plan.check(host, before, token, discard=discard)
+            host.wireguard.check_support(spec.network.wireguard.interface)
             host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)
