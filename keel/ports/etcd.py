@@ -88,6 +88,13 @@ class KeyPage(Struct, frozen=True, kw_only=True):
     count: int
 
 
+class LogSyncs(Struct, frozen=True, kw_only=True):
+    """How often etcd has synced its log to the disk, and how often that took over half a second."""
+
+    total: int = 0
+    slow: int = 0
+
+
 class EtcdApi(Protocol):
     """One member's etcd. Every failure raises EtcdError. A change that failed with a timeout may
     still be committed."""
@@ -127,6 +134,9 @@ class EtcdApi(Protocol):
 
     def quota(self) -> int | None:
         """The limit of the database's size in bytes, or None if there is no limit."""
+
+    def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:
+        """The counts since etcd's start."""
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         """Revision 0 is the newest. The count is read through the leader unless `local`."""

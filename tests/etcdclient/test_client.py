@@ -113,6 +113,20 @@ def test_the_quota_is_read_from_the_metrics(gateway, value, quota):
     assert gateway.client.quota() == quota
 
 
+def test_the_slow_syncs_are_read_from_the_histogram(gateway):
+    line = b'etcd_disk_wal_fsync_duration_seconds_bucket{le="%s"} %s\n'
+    buckets = {b"0.256": b"7", b"0.512": b"1e+06", b"+Inf": b"1.000009e+06"}
+    gateway.says(b"".join(line % bucket for bucket in buckets.items()))
+    syncs = gateway.client.log_syncs()
+    assert (syncs.total, syncs.slow) == (1_000_009, 9)
+
+
+def test_metrics_without_the_histogram_are_an_error(gateway):
+    gateway.says(b"")
+    with pytest.raises(EtcdError, match="lack the durations"):
+        gateway.client.log_syncs()
+
+
 def test_keys_are_written_in_one_transaction_whose_answer_must_cover_them_all(gateway):
     gateway.says(b'{"succeeded":true, "responses":[{"response_put":{}}, {}]}')
     gateway.says(b'{"succeeded":true}')  # etcd ignores operations that it does not know

@@ -38,7 +38,16 @@ from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.bundle import parse_bundle
 from keel.mesh.etcdpki.certs import der
 from keel.ports import Completed
-from keel.ports.etcd import Alarm, DataHash, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
+from keel.ports.etcd import (
+    Alarm,
+    DataHash,
+    EtcdMember,
+    EtcdStatus,
+    KeyCount,
+    KeyPage,
+    KeyValue,
+    LogSyncs,
+)
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
 from tests.fakes import boltdb, raftlog
@@ -212,6 +221,7 @@ class FakeEtcd:
         """How many bytes of a node's database are free."""
         self.quotas: dict[str, int] = {}
         """The quota of a node's etcd, where it is not the default."""
+        self.log_syncs: dict[str, LogSyncs] = {}
         self.max_operations = 128
         self.used = 20480
         """How many bytes of each database are in use."""
@@ -737,6 +747,9 @@ class FakeGateway:
 
     def quota(self) -> int:
         return self._world.quotas.get(self._serving().node.name, 256 << 20)
+
+    def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:
+        return self._world.log_syncs.get(self._serving().node.name, LogSyncs())
 
     def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
         self._led()

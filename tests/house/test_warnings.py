@@ -25,6 +25,7 @@ CAUSES = {
     "endpoint-twice": ("monitoring/test_warning_causes", "two specs have one endpoint"),
     "etcd-auth": ("warnings_etcd", "etcdctl auth enable"),
     "etcd-corrupt": ("etcd_quorum", "a member's database is changed"),
+    "etcd-disk-slow": ("monitoring/test_slow_disk", "most syncs of the leader are slow"),
     "etcd-down": ("disk_full", "etcd's file system is full"),
     "etcd-failed": ("etcd_alerts", "etcd's data is moved away"),
     "etcd-full": ("disk_full", "writes reach the quota"),

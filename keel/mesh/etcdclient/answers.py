@@ -13,10 +13,12 @@ from msgspec import Meta, Struct, field
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
-from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue
+from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue, LogSyncs
 from keel.record_types import fields_of
 
 MAX_ERROR_WORDS = 300
+
+_NUMBER = rb"(\d{1,20}(?:\.\d+)?(?:e\+\d\d)?)$"  # the value of a metric
 
 T = TypeVar("T")
 Number = Annotated[int, Meta(ge=0)]
@@ -94,9 +96,19 @@ def parse_answer(raw: bytes, kind: type[T]) -> T:
 
 def parse_quota(metrics: bytes) -> int | None:
     """Find the quota in etcd's metrics, such as 2.68435456e+08. A negative value means no quota."""
-    pattern = rb"^etcd_server_quota_backend_bytes (\d{1,20}(?:\.\d+)?(?:e\+\d\d)?)$"
+    pattern = rb"^etcd_server_quota_backend_bytes " + _NUMBER
     found = re.search(pattern, metrics, re.MULTILINE)
     return int(float(found[1])) if found else None
+
+
+def parse_log_syncs(metrics: bytes) -> LogSyncs:
+    """Read two buckets of etcd's histogram. Each counts the syncs up to its number of seconds."""
+    pattern = rb'^etcd_disk_wal_fsync_duration_seconds_bucket\{le="(0\.512|\+Inf)"\} ' + _NUMBER
+    counts = [int(float(count)) for _, count in re.findall(pattern, metrics, re.MULTILINE)]
+    if len(counts) != 2:
+        raise EtcdError(GrpcCode.INTERNAL, "the metrics lack the durations of the log's syncs")
+    fast, total = counts
+    return LogSyncs(total=total, slow=total - fast)
 
 
 def parse_error(status: int, raw: bytes) -> EtcdError:

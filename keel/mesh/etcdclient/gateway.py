@@ -35,6 +35,7 @@ from keel.mesh.etcdclient.answers import (
     StatusAnswer,
     parse_answer,
     parse_error,
+    parse_log_syncs,
     parse_quota,
 )
 from keel.parallel import in_parallel
@@ -48,6 +49,7 @@ from keel.ports.etcd import (
     KeyCount,
     KeyPage,
     KeyValue,
+    LogSyncs,
 )
 from keel.record_types import public_record, replace
 from keel.system.http_answer import TooLarge, connect, read_answer
@@ -238,9 +240,16 @@ class GatewayClient:
 
     def quota(self) -> int | None:
         """Read the running etcd's database quota in bytes. Returns None if there is no quota."""
-        deadline = Deadline.after(self._clock, 20.0)
+        return parse_quota(self._metrics(20.0))
+
+    def log_syncs(self, *, timeout_seconds: float = 20.0) -> LogSyncs:
+        """Count the syncs of etcd's log since etcd's start, and the slow ones among them."""
+        return parse_log_syncs(self._metrics(timeout_seconds))
+
+    def _metrics(self, timeout_seconds: float) -> bytes:
+        deadline = Deadline.after(self._clock, timeout_seconds)
         with self._connect(self._ports.client, self._files.client, deadline) as sock:
-            return parse_quota(self._request(sock, deadline, "GET /metrics"))
+            return self._request(sock, deadline, "GET /metrics")
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})

@@ -57,6 +57,8 @@ REACH = "reach"  # asks for a member's paths; a member that lists this kind also
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
+SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
+
 # A member also lists these in `versions` while its spec has such destinations.
 SENDS_ALERTS = "sends-alerts"
 COPIES_SNAPSHOTS = "copies-snapshots"

@@ -10,6 +10,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import (
     causes,
     disaster_advice,
+    disk_warnings,
     etcd_warnings,
     path_warnings,
     silent_members,
@@ -48,6 +49,7 @@ def detect(
 ) -> tuple[StatusWarning, ...]:
     """Return the warnings, still without the remedies for disasters."""
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    found += tuple(disk_warnings.warnings(mesh.node.view, etcd))
     if etcd.unverified_successor and mesh.node.me:
         return (_replaced_signer(etcd.unverified_successor), *found)
     return found

@@ -197,6 +197,10 @@ KINDS: Mapping[str, WarningKind] = {
         "run `keel mesh etcd tend` to start etcd. If etcd does not start, `journalctl -u etcd`"
         " shows the reason",
     ),
+    "etcd-disk-slow": _warning(
+        "etcd's writes wait for the disk of {subject}, where most syncs take more than 0.5 s",
+        "run `keel mesh doctor` on {subject} to test the disk",
+    ),
     "etcd-starting": _warning(
         "etcd on this node is starting, and is not serving yet",
         "run `keel mesh status` again in 30 seconds. If etcd is still starting, fix the error that"

@@ -18,6 +18,7 @@ from keel.mesh.membership.records import (
     MAX_ENDPOINTS,
     SELF,
     SENDS_ALERTS,
+    SLOW_DISK,
     VERSIONS,
     SelfRecord,
 )
@@ -67,7 +68,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *_duties(spec)),
+        versions=(*VERSIONS, *_duties(spec), *_faults(host)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
@@ -81,6 +82,10 @@ def _duties(spec: Spec) -> tuple[str, ...]:
     """Return what this node does for the whole mesh, so that the others notice when that ends."""
     duties = {COPIES_SNAPSHOTS: spec.backup.copies, SENDS_ALERTS: spec.monitor.channels}
     return tuple(f"{duty}.v1" for duty, destinations in duties.items() if destinations)
+
+
+def _faults(host: Host) -> tuple[str, ...]:
+    return (f"{SLOW_DISK}.v1",) if host.files.exists(host.paths.slow_disk) else ()
 
 
 def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:

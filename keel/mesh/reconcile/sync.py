@@ -18,7 +18,7 @@ from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
-from keel.mesh.monitoring import alert_watch, checks, liveness_file
+from keel.mesh.monitoring import alert_watch, checks, liveness_file, slow_disk
 from keel.mesh.monitoring.liveness import PeerSample
 from keel.mesh.node import (
     clock_check,
@@ -118,7 +118,7 @@ def _sync(
     if reached and node.told_removed:
         host.files.remove(host.paths.told_removed)
         kick_tend(host)
-    if was_away or clone_watch.is_cloned(host, node):
+    if slow_disk.sample(host) or was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
         _resume_key_rotation(host, spec)  # This node could not sign a record before.
@@ -246,7 +246,7 @@ def _reconcile_local(host: Host, spec: Spec) -> Node:
 
 
 def _announce_self(host: Host, spec: Spec, reached: Collection[str]) -> None:
-    """Sign and send the self record, because this node's endpoint may have changed.
+    """Sign and send the self record, because this node's endpoint or health may have changed.
 
     A node that was offline may sign only after it has caught up. Members that did not respond get
     the record from the other members, which saves a second timeout.
