@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
@@ -216,6 +217,7 @@ class PeerError(KeelError):
 
     `signed_at` is the time in a signed refusal, which proves that the member is running. `shut`
     means that opening the TCP connection timed out, as happens when a firewall drops packets.
+    `error_number` is the kernel's reason for a failed connection.
     """
 
     code = "peer"
@@ -231,6 +233,7 @@ class PeerError(KeelError):
         remedy: str | Remedy = "",
         signed_at: datetime | None = None,
         shut: bool = False,
+        error_number: int | None = None,
     ) -> None:
         super().__init__(
             f"{member}: {text}",
@@ -238,6 +241,7 @@ class PeerError(KeelError):
         )
         self.signed_at = signed_at
         self.shut = shut
+        self.error_number = error_number
         self.member = member
         self.reason = reason
         self.text = text
@@ -277,6 +281,10 @@ class AlertFailed(KeelError):
         self.problem = problem
 
 
+_POINTERS = r'(?m)\n(?:.*\n[ \t~]*\^[ ~^]*|Command failed -:\d+|See "systemctl status .*)$'
+"""The lines that nft, ip and systemctl print after the cause of a failure."""
+
+
 class ProcFailed(KeelError):
     code = "program-failed"
     for_others = "a program that keel ran has failed"
@@ -285,15 +293,17 @@ class ProcFailed(KeelError):
         self, argv: Sequence[str], returncode: int, stderr_tail: str, *, summary: str = ""
     ) -> None:
         """With a `summary`, `argv` was not run: it is the command that shows the cause."""
-        lines = stderr_tail.strip().splitlines()
+        lines = re.sub(_POINTERS, "", stderr_tail).strip().splitlines()
         if returncode < 0:
             failure = f"{argv[0]} was killed by signal {-returncode}"
         else:
             failure = f"{argv[0]} failed with exit status {returncode}"
-        super().__init__(
-            summary or (f"{failure}: {lines[-1]}" if lines else failure),
-            f"fix the cause that the output of `{' '.join(argv)}` shows, then try again",
-        )
+        suggested = re.search(r'See "(systemctl status [\w@.-]+)"', stderr_tail)
+        command = suggested[1] if suggested else " ".join(argv)
+        remedy = f"fix the cause that the output of `{command}` shows, then try again"
+        if argv[-1] == "-":  # Typed by hand, the command would wait for input.
+            remedy = "fix that cause, then try again. `keel mesh doctor` checks this machine"
+        super().__init__(summary or (f"{failure}: {lines[-1]}" if lines else failure), remedy)
         self.returncode = returncode
         self.stderr_tail = stderr_tail
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 import sys
@@ -75,6 +76,11 @@ class HttpChannel:
         except OSError as error:
             shut = peer.sock is None and isinstance(error, TimeoutError)
             peer.close()
+            if error.errno and not isinstance(error, TimeoutError):
+                text = f"the member is unreachable: {os.strerror(error.errno).lower()}"
+                raise PeerError(
+                    str(address), "unreachable", text, error_number=error.errno
+                ) from error
             raise _no_answer(address, late=deadline.passed(self._clock), shut=shut) from error
         finally:
             peer.used = self._clock.monotonic()

@@ -1,6 +1,7 @@
 """The client's limits, against the real server and against servers that misbehave."""
 
 import contextlib
+import errno
 import socket
 import threading
 import time
@@ -195,6 +196,8 @@ def test_a_dropped_connection_attempt_is_distinguished_from_a_refused_one():
         port = full.getsockname()[1]
         assert _error(port).shut
     assert not _error(port).shut
+    assert _error(port).error_number == errno.ECONNREFUSED
+    assert _error(port).text.endswith("connection refused")
 
 
 def test_the_round_trip_is_known_while_a_connection_is_open_and_omits_the_servers_time():

@@ -10,6 +10,7 @@ sender and the receiver both have a direct path to the relay. Nothing searches f
 test runs the path finders (World.find_paths).
 """
 
+import errno
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -109,6 +110,8 @@ class FakeNet:
         self.default_one_way_seconds = 0.0
         self.shut: set[str] = set()
         """Nodes whose firewall drops the traffic that arrives through WireGuard."""
+        self.closed: set[str] = set()
+        """Nodes whose kernel refuses connections to the channel."""
         self.exchanges: list[Exchange] = []
         self.healed_at = 0.0
         self._cuts: set[frozenset[str]] = set()
@@ -238,6 +241,11 @@ class FakeNet:
         if far.effects.dead:
             self._record(near.name, far.name, path, "unreachable")
             return _failed(address, "unreachable", "no answer", shut=True), CONNECT_SECONDS
+        if far.name in self.closed:
+            self._learn(session)
+            self._record(near.name, far.name, path, "refused")
+            refused = partial(PeerError, error_number=errno.ECONNREFUSED)
+            return refused(str(address), "unreachable", "connection refused"), back
         if far.name in self.shut:
             self._learn(session)
             self._record(near.name, far.name, path, "shut")

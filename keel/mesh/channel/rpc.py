@@ -85,7 +85,14 @@ def _open(
     name = member.display
     if isinstance(raw, PeerError):
         # The transport knows only the address. The operator needs the name.
-        return PeerError(name, raw.reason, raw.text, signed_at=raw.signed_at, shut=raw.shut)
+        return PeerError(
+            name,
+            raw.reason,
+            raw.text,
+            signed_at=raw.signed_at,
+            shut=raw.shut,
+            error_number=raw.error_number,
+        )
     try:
         return messages.open_reply(raw, answer, request=request, member=name)
     except KeelError as error:

@@ -4,12 +4,17 @@ The new node tries each of the inviter's endpoints in turn. If WireGuard gets no
 of them, the node prints the `keel mesh accept` command, and keeps trying.
 """
 
+import errno
+import os
 from collections.abc import Callable
 from datetime import datetime
 
+from keel import codec
 from keel.errors import PeerError
 from keel.mesh.channel.exchange import JOIN_PATH
+from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite import fallback, messages
+from keel.mesh.invite.checks import NEW_INVITE
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.invite.token import InviteKeys, Token
 from keel.mesh.membership import addressing
@@ -50,7 +55,7 @@ def redeem(
     tries_before_advice = max(TRIES_BEFORE_ADVICE, len(endpoints))
     heard: WgPeerState | None = None
     tries = 0
-    shut = False
+    failure: PeerError | None = None
     while not deadline.passed(host.clock):
         endpoint = endpoints[tries % len(endpoints)] if endpoints else None
         if heard is not None and heard.endpoint not in endpoints:
@@ -70,7 +75,7 @@ def redeem(
                 token.address, JOIN_PATH, request, timeout_seconds=ANSWER_SECONDS
             )
         except PeerError as error:
-            shut = error.shut
+            failure = error
         else:
             return messages.open_answer(raw, keys, inviter=token.inviter, request=request)
         host.clock.sleep(RETRY_SECONDS)
@@ -87,9 +92,15 @@ def redeem(
         elif heard is not None and not was_heard and tries > tries_before_advice:
             # The inviter has connected, so the request gets the usual time from now on.
             deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
-    remedy = _remedy_inside_tunnel(shut=shut) if heard else _remedy_for_silence(host, spec, token)
     tried = " or ".join(map(str, token.endpoints))
     text = f"no response from {tried} within {host.clock.monotonic() - begun:.0f} s"
+    if known := _known_cause(host, token, failure, is_heard=heard is not None):
+        cause, remedy = known
+        text = f"{text}: {cause}"
+    elif heard:
+        remedy = _remedy_inside_tunnel(shut=failure is not None and failure.shut)
+    else:
+        remedy = _remedy_for_silence(host, spec, token)
     raise PeerError("the inviter", "no-answer", text, remedy=remedy)
 
 
@@ -102,6 +113,35 @@ def has_handshake(peer: WgPeerState | None, *, since: datetime) -> bool:
     if peer is None or peer.latest_handshake is None:
         return False
     return peer.latest_handshake >= since.replace(microsecond=0)  # `wg` has whole seconds
+
+
+def _known_cause(
+    host: Host, token: Token, failure: PeerError | None, *, is_heard: bool
+) -> tuple[str, str] | None:
+    """Return the cause and its remedy, if the kernel or the token shows why the join failed."""
+    if is_heard:
+        if failure is None or failure.error_number is None:
+            return None
+        where = "the inviter" if failure.error_number == errno.ECONNREFUSED else "both machines"
+        return (
+            f"{os.strerror(failure.error_number).lower()} inside the tunnel",
+            f"run `keel mesh doctor` on {where}, and follow its hints. Then run the same command"
+            " again. WireGuard responded, so the port and the token are correct",
+        )
+    if host.clock.now() - token.expires > MAX_CLOCK_SKEW:
+        return (
+            f"by this node's clock, the invite expired at {codec.time_text(token.expires)}",
+            f"{NEW_INVITE}. If this node's clock is wrong, run `timedatectl set-ntp true` instead",
+        )
+    # An inviter with only private addresses needs `keel mesh accept`, and no route.
+    is_public = bool(fallback.public(token.endpoints))
+    if is_public and not any(host.links().interface_for(at.host) for at in token.endpoints):
+        return (
+            f"this node has no route to {' or '.join(map(str, token.endpoints))}",
+            f"add a route, so that `ip route get {token.endpoints[0].host}` succeeds, then run the"
+            " same command again. Or run `keel mesh invite` on a member that this node can reach",
+        )
+    return None
 
 
 def _remedy_for_silence(host: Host, spec: Spec, token: Token) -> str:

@@ -33,6 +33,7 @@ from keel.mesh.node import (
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.reach import hint_updates, host_names
+from keel.mesh.reconcile import sync_remedy
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -133,7 +134,8 @@ def _sync(
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:
         missing = tuple(errors[name].summary() for name in sorted(errors))
-        return Incomplete(value=synced, missing=missing, remedy=_remedy(reached, manual))
+        remedy = sync_remedy.remedy(host, node, errors, reached, manual)
+        return Incomplete(value=synced, missing=missing, remedy=remedy)
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
@@ -144,21 +146,6 @@ def _resume_key_rotation(host: Host, spec: Spec) -> None:
         from keel.mesh.lifecycle import rekey  # an idle sync must stay cheap
 
         rekey.resume(host, spec)
-
-
-def _remedy(reached: Collection[str], manual: Collection[Member]) -> str:
-    if any(member.display in reached for member in manual):
-        return (
-            "run the same command on the members that did not respond, if they are running. keel"
-            " then finds them"
-        )
-    remedy = "run `keel mesh status`, and follow its hints. The timer retries every minute"
-    if reached:
-        return remedy
-    return (
-        f"{remedy}. If all members have new addresses, run"
-        " `keel mesh sync --at NAME=ADDRESS:PORT` with the new endpoint of one member"
-    )
 
 
 def _has_news(before: Node, after: Node) -> bool:
