@@ -18,9 +18,10 @@ from keel.mesh.lifecycle import (
     network_change,
     reconnect,
 )
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring import command_log, notify
-from keel.mesh.node import commands, self_record, spec_file, store
+from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.recovery import first_key, key as recovery_keys, rollout
 from keel.outcome import Plan
@@ -233,7 +234,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
         notes.append(f"could not reach {unreachable}, so the mesh may still list {name}")
         notes.append(
             f"hint: if `keel mesh status` on a member still lists {name},"
-            f" run `{commands.remove(node, name)}` on that member"
+            f" run `{commands.remove(node.view, node.key)}` on that member"
         )
     text = f"Removed {name} (this node) from the mesh."
     return report("keel.leave/1", text, **fields_of(left), notes=notes)

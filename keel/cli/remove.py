@@ -11,6 +11,7 @@ from keel.cli.help_text import special
 from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow, stolen as stolen_flow
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import join_names
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means
@@ -194,17 +195,18 @@ def _confirm_block(host: Host, view: removal_policy.RemovalView, plan: Plan) -> 
     host.console.say("\n".join(lines))
     if prompt.agrees(f"Block {name} on this node?"):
         return
+    spell = partial(commands.remove_named, view.exact_name)
     if view.has_recovery_key:
-        removal = f"run `keel mesh remove {name} --key FILE`, where FILE is the recovery key"
+        removal = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
     elif view.admitter:
-        removal = f"run `keel mesh remove {name}` on {view.admitter}"
+        removal = f"run `{spell()}` on {view.admitter}"
     else:
-        removal = f"run `keel mesh remove --vote {name}` on more than half of the members"
+        removal = f"run `{spell('--vote')}` on more than half of the members"
     raise Refused(
         "block-not-confirmed",
         f"the block of {name} was not confirmed, so nothing was changed",
         f"to remove {name} from the mesh, {removal}. To block {name} on this node, run"
-        f" `keel mesh remove {name} --confirm {name}`",
+        f" `{spell(confirm=name)}`",
     )
 
 
@@ -269,20 +271,22 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
 def _for_all(removed: remove_flow.Removed) -> str:
     """Return the hint on how to remove a blocked member from the whole mesh."""
     name = removed.name
+    spell = partial(commands.remove_named, removed.exact_name)
     if removed.has_recovery_key:
-        with_key = f"run `keel mesh remove {name} --key FILE`, where FILE is the recovery key"
+        with_key = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
         if not removed.admitter:
             return with_key
-        return f"run `keel mesh remove {name}` on {removed.admitter}, or {with_key}"
+        return f"run `{spell()}` on {removed.admitter}, or {with_key}"
     if not removed.majority_possible:
         by_votes = "invite more members, and then vote. Too few members are left for a majority"
     elif removed.is_signer:  # --vote is refused for the signer
-        by_votes = f"run `keel mesh remove --lost {name} --confirm {name}` on more members"
+        vote = spell("--lost", confirm=name)
+        by_votes = f"run `{vote}` on more members"
     elif removed.means is Means.VOTE:
-        by_votes = f"run `keel mesh remove --vote {name}` on more members"
+        by_votes = f"run `{spell('--vote')}` on more members"
     else:
-        by_votes = f"run `keel mesh remove --vote {name}` on more than half of the members"
+        by_votes = f"run `{spell('--vote')}` on more than half of the members"
     if not removed.admitter or removed.is_signer:
         return by_votes
-    by_right = f"run `keel mesh remove {name}` on {removed.admitter}, which invited {name}"
+    by_right = f"run `{spell()}` on {removed.admitter}, which invited {name}"
     return f"{by_right}, or {by_votes}" if removed.majority_possible else by_right

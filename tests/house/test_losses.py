@@ -34,7 +34,7 @@ def text_of(node):
         return "".join(text_of(part) or "{}" for part in node.values)
     if isinstance(node, ast.FormattedValue) and "commands.remove(" in ast.unparse(node):
         return "keel mesh remove"
-    if isinstance(node, ast.Attribute) and ast.unparse(node) == "commands.remove":
+    if isinstance(node, ast.Attribute) and ast.unparse(node).startswith("commands.remove"):
         return "keel mesh remove"
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else ""
 

@@ -49,17 +49,13 @@ def lost_refusal(state: State) -> Refused | None:
     removed = lost(state)
     if removed is None:
         return None
+    command = commands.replace(state.node.view, [removed])
+    take_over = run(command, "to make that member the signer", on=Place.ETCD_MEMBER)
     return Refused(
         "signer-lost",
         f"{_removed_text(state.node, removed)}, so no member can issue certificates",
-        Remedy.of(replace_signer(state.node.view, removed), "see `signer-lost` in docs/trouble.md"),
+        Remedy.of(take_over, "see `signer-lost` in docs/trouble.md"),
     )
-
-
-def replace_signer(view: View, removed: SigningKey) -> Remedy:
-    """Return the remedy for a signer that was removed."""
-    command = commands.replace(view, [removed])
-    return run(command, "to make that member the signer", on=Place.ETCD_MEMBER)
 
 
 def revive_or_replace(view: View, signer: Member, dead: Iterable[Member] = ()) -> Remedy:

@@ -16,6 +16,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.mesh.membership import commands
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
 from keel.mesh.node.pending_change import WINDOW_SECONDS, Means
@@ -84,7 +85,9 @@ def decide(view: RemovalView, mode: Mode) -> Means:
         return Means.BLOCK
     if view.has_recovery_key:
         with_key = when(
-            Case.UNWANTED, (name,), run(f"keel mesh remove {name} --key FILE", WITH_KEY)
+            Case.UNWANTED,
+            (name,),
+            run(commands.remove_named(view.exact_name, *commands.KEY_OPTION), WITH_KEY),
         )
         raise Refused(
             "vote-recovery-key",
@@ -95,8 +98,8 @@ def decide(view: RemovalView, mode: Mode) -> Means:
 
 
 def _remove_command(view: RemovalView) -> str:
-    other_way = "--key FILE " if view.has_recovery_key else "--vote "
-    return f"keel mesh remove {other_way if view.right is Right.NONE else ''}{view.name}"
+    other_way = commands.KEY_OPTION if view.has_recovery_key else ("--vote",)
+    return commands.remove_named(view.exact_name, *(other_way if view.right is Right.NONE else ()))
 
 
 def _retire_signer(view: RemovalView) -> Remedy:
@@ -131,7 +134,7 @@ def if_stolen(name: str) -> Remedy:
 
 
 def stolen_command(name: str) -> str:
-    return f"keel mesh remove {name} --stolen --key FILE --confirm {name}"
+    return commands.remove_named(name, "--stolen", *commands.KEY_OPTION, confirm=name)
 
 
 def require_typed_name(name: str, typed: str | None) -> None:

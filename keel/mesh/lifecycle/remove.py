@@ -59,6 +59,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     """The result of a removal, a vote or a block."""
 
     name: str
+    exact_name: str  # for commands
     address: IPv6Address
     means: Means
     counts: bool  # the member is removed from the whole mesh
@@ -113,10 +114,10 @@ def remove(
         removal_policy.require_typed_name(member.display, typed)
     if removal_policy.is_done(view, means):
         return Done(value=_result(host, node, removing))
-    option = "" if mode is Mode.PLAIN else f"--{mode.value} "
     commit_confirm.refuse_pending(host)
-    option += "" if recovery is None else "--key FILE "
-    command = f"keel mesh remove {option}{member.display}"
+    options = [] if mode is Mode.PLAIN else [f"--{mode.value}"]
+    options += () if recovery is None else commands.KEY_OPTION
+    command = commands.remove(node.view, member.key, options)
 
     def check() -> tuple[tuple[str, ...], Member | None]:
         """Return the warnings, and the voter that is to take over the leadership."""
@@ -351,6 +352,7 @@ def _result(host: Host, node: Node, removing: PeerRemoval) -> Removed:
     votes = removal_policy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
     return Removed(
         name=removing.name,
+        exact_name=succession.of(node.view, subject).exact_name,
         address=removing.address,
         means=Means.BLOCK if means is Means.REMOVAL and not counts else means,
         counts=counts,

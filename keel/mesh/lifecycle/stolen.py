@@ -53,7 +53,7 @@ def without_key(node: Node, text: str) -> Refused:
             "no-recovery-key",
             "--stolen needs a recovery key, and this mesh has none",
             Remedy.of(
-                run(f"keel mesh remove {text}"),
+                run(commands.remove_named(text)),
                 "SECURITY.md says what a thief can do in a mesh without a recovery key",
             ),
         )
@@ -85,6 +85,7 @@ def remove_stolen(
         untold = [one for one in node.view.members if one.key != node.key and one not in told]
         result = Removed(
             name=name,
+            exact_name=succession.of(node.view, subject).exact_name,
             address=node.roster.founding.address_of(subject),
             means=Means.REMOVAL,
             counts=True,

@@ -30,10 +30,16 @@ def remove(
 ) -> str:
     """The default is as in `replace`. Without the key, most nodes only block the member."""
     name = succession.of(view, key).exact_name
-    words = map(shlex.quote, _key_option(view) if options is None else options)
     member = view.by_key(key)
-    confirmation = ("--confirm", member.display if member else name) if confirm else ()
-    return " ".join(("keel mesh remove", name, *words, *confirmation))
+    shown = member.display if member else name
+    options = _key_option(view) if options is None else options
+    return remove_named(name, *options, confirm=shown if confirm else "")
+
+
+def remove_named(exact_name: str, *options: str, confirm: str = "") -> str:
+    """For a caller that has no view. `confirm` is the name that the status shows."""
+    confirmation = ("--confirm", confirm) if confirm else ()
+    return " ".join(("keel mesh remove", exact_name, *map(shlex.quote, options), *confirmation))
 
 
 def _key_option(view: View) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from msgspec import Struct
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcdstate import signer as signer_state
 from keel.mesh.membership import commands, record_builder
-from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.members import Member, find, join_names
 from keel.mesh.monitoring import path_warnings, silent_members
 from keel.mesh.monitoring.etcd_warnings import CHECK_FIREWALL
 from keel.mesh.monitoring.situation import Situation
@@ -281,7 +281,9 @@ def replace_signer(seen: Situation) -> Remedy:
 
 def unblock_or_vote(seen: Situation) -> Remedy:
     name = seen.warning.subject
-    vote = run(f"keel mesh remove --lost {name} --confirm {name}", on=Place.MAJORITY)
+    view = seen.node.view
+    command = commands.remove(view, find(view, name).key, ["--lost"], confirm=True)
+    vote = run(command, on=Place.MAJORITY)
     unblock = run(f"keel mesh unblock {name}")
     return Remedy.of(when(Case.WANTED, [name], unblock), when(Case.LOST, [name], vote))
 

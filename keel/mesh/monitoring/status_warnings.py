@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
+from functools import partial
 
 from keel import codec
 from keel.mesh.lifecycle import removal_policy
-from keel.mesh.membership import record_builder
+from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import (
     causes,
@@ -140,15 +141,15 @@ def _blocks(mesh: MeshReport) -> Iterator[StatusWarning]:
 
 def _how_to_remove(mesh: MeshReport, member: Member) -> str:
     """Return the ways that can work. A plain `keel mesh remove` elsewhere would only block."""
-    name = member.display
+    spell = partial(commands.remove, mesh.node.view, member.key)
     remover = mesh.node.view.by_key(member.remover) if member.remover else None
     majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, member.key)
-    by_votes = f"`keel mesh remove --vote {name}` on more than half of the members"
+    by_votes = f"`{spell(['--vote'])}` on more than half of the members"
     if mesh.node.view.recovery_key is not None:
         where = " on another member," if member.key == mesh.node.key else ""
-        return f"run `keel mesh remove {name} --key FILE`{where} with the recovery key"
+        return f"run `{spell(commands.KEY_OPTION)}`{where} with the recovery key"
     if remover is not None:
-        removal = f"run `keel mesh remove {name}` on {remover.display}, which invited it"
+        removal = f"run `{spell(())}` on {remover.display}, which invited it"
         return f"{removal}, or {by_votes}" if majority_is_possible else removal
     if majority_is_possible:
         return f"run {by_votes}"

@@ -14,7 +14,7 @@ def test_a_single_vote_does_not_claim_that_the_member_stays(world):
         "keel: 1 of 3 votes counted so far, 2 are needed",
         "keel: sent the vote to c",
         "keel: a is removed from the mesh as soon as the votes reach a majority",
-        "keel: hint: run `keel mesh remove --vote a` on more members",
+        "keel: hint: run `keel mesh remove a --vote` on more members",
     ]
     assert typed(world, "c", "mesh remove --vote a")[:2] == (0, "Removed a from the mesh.")
 
@@ -31,7 +31,7 @@ def test_no_vote_is_advised_if_too_few_members_are_left(world):
 def test_the_hint_for_a_lost_member_that_responds_does_more_than_block_it(world):
     _, refusal = document(world, "b", "mesh remove --lost c --confirm c")
     assert refusal["rule"] == "lost-answers"
-    assert "`keel mesh remove --vote c`" in refusal["remedy"]
+    assert "`keel mesh remove c --vote`" in refusal["remedy"]
 
 
 def test_a_new_node_with_a_removed_key_joins_by_following_the_hint(world):

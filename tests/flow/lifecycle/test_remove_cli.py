@@ -56,7 +56,7 @@ def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
     assert err[0] == "keel: c is still a member, because this node has no right to remove it"
     assert "`keel mesh unblock c`" in err[1]
     assert err[2].startswith("keel: hint: run `keel mesh remove c` on a, which invited c, or")
-    assert "`keel mesh remove --vote c`" in err[2]
+    assert "`keel mesh remove c --vote`" in err[2]
     again = typed(world, "b", "mesh remove c")
     assert again[:2] == (6, "Nothing to do: c is already blocked on this node.")
     blocked = document(world, "b", "mesh status")[1]["warnings"][0]

@@ -92,7 +92,7 @@ def test_a_signer_that_answers_is_removed_and_the_notice_leads_to_a_new_signer(w
 
 
 def test_a_vote_is_refused_and_the_hint_removes_the_member(mesh):
-    assert "remove --key FILE c`" in refused(mesh, "b", "mesh remove --lost c", "lost-answers")
+    assert "remove c --key FILE`" in refused(mesh, "b", "mesh remove --lost c", "lost-answers")
     hint = refused(mesh, "b", "mesh remove --vote c", "vote-recovery-key")
     assert type_first(mesh, "b", hint, "mesh remove") == "Removed c from the mesh."
 

@@ -121,7 +121,7 @@ def test_without_a_key_a_dead_voter_and_a_signer_without_data_are_repaired(tmp_p
     line = f"{command(hint_of(world, 'a', 'etcd-no-quorum'), 'mesh replace')} --yes"
     assert elsewhere(refusal(world, "a", line)) == "b"
     votes = refusal(world, "b", line)["remedy"]
-    for voter, vote in re.findall(r"on (\w+): `keel ([^`]+)`", votes):
+    for vote, voter in re.findall(r"`keel ([^`]+)` on (\w+) to vote", votes):
         run(world, voter, vote)
         world.settle()
     join(world, "x", run(world, "b", line))
@@ -135,7 +135,9 @@ def test_without_a_key_a_dead_signer_and_a_voter_without_data_are_repaired(tmp_p
     world.timers(*"bc", rounds=2)
     line = command(hint_of(world, "c", "etcd-no-quorum"), "mesh replace")
     line += f" --from {disk_of(world, 'a')} --yes"
-    for voter, vote in re.findall(r"on (\w+): `keel ([^`]+)`", refusal(world, "c", line)["remedy"]):
+    for vote, voter in re.findall(
+        r"`keel ([^`]+)` on (\w+) to vote", refusal(world, "c", line)["remedy"]
+    ):
         run(world, voter, vote)
         world.settle()
     join(world, "x", run(world, "c", line))

@@ -29,9 +29,9 @@ def test_the_hints_after_one_vote_name_commands_that_work(fresh):
     fresh.cluster("abc")
     fresh.off("a")
     _, _, err = typed(fresh, "b", "mesh remove --lost a --confirm a")
-    assert "keel: hint: run `keel mesh remove --lost a --confirm a` on more members" in err
+    assert "keel: hint: run `keel mesh remove a --lost --confirm a` on more members" in err
     (blocked,) = [one for one in warned(fresh, "b") if one["code"] == "member-blocked"]
-    assert "`keel mesh remove --lost a --confirm a`" in blocked["remedy"]
+    assert "`keel mesh remove a --lost --confirm a`" in blocked["remedy"]
     assert "--vote" not in blocked["remedy"]
     fresh.boot("a")
     status, _, err = typed(fresh, "c", "mesh remove --lost a --confirm a")
