@@ -1,7 +1,7 @@
 """`keel mesh etcd credentials` lists, installs, exports and revokes programs' certificates."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime
 from pathlib import Path
 
@@ -16,7 +16,7 @@ from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, Issued
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import store
+from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
@@ -27,6 +27,10 @@ NEW_DIRECTORY = (
     "name a directory that does not exist yet. If an interrupted run of this command created the"
     " directory, its files are complete and can be used"
 )
+ENROL = "get this node's own certificate, which the signer requires first"
+
+Enrol = Callable[[Host], None] | None
+"""Gets the first certificate of a member without etcd. None if that is not needed."""
 
 
 class ListedProgram(Struct, frozen=True, kw_only=True):
@@ -69,14 +73,14 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
 
 
 def provide(
-    host: Host, node: Node, name: str, owner: str, run: str | None
+    host: Host, node: Node, name: str, owner: str, run: str | None, enrol: Enrol = None
 ) -> ListedProgram | Waiting:
     """Install a certificate for a local user, and have the tend renew it.
 
     `run` is the command to run after each renewal. None keeps the current command.
     """
     with store.between_passes(host):
-        note = _load_note(host, name)
+        note = _load_note(host, name, enrol)
         credentials.require_user(host, name, owner)
         if note.certificate is not None and note.owner is None:
             raise Refused(
@@ -95,10 +99,13 @@ def provide(
         sign = f"get a certificate for {name} that is valid for a year and renewed every month"
         write = f"install the certificate, its key and the roots in {directory} for user {owner}"
         host.begin(
+            (enrol is not None, "sign", "this node", ENROL),
             (is_new, "sign", name, sign),
             (changes, "write", str(directory), write),
             Plan(waiting=(waiting,) if waiting else ()),
         )
+        if enrol is not None:
+            enrol(host)
         if run != old_run:
             credentials.make_directory(host, name)
             host.files.write(
@@ -109,10 +116,10 @@ def provide(
         return credentials.reconcile(host, node, name) or _local_row(host, node, name)
 
 
-def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
+def export(host: Host, node: Node, name: str, to: Path, enrol: Enrol = None) -> ListedProgram:
     """Write a certificate for use elsewhere to a new directory. keel keeps no copy of the key."""
     with store.between_passes(host):
-        note = _load_note(host, name)
+        note = _load_note(host, name, enrol)
         if note.owner is not None:
             raise Refused(
                 "credential-here",
@@ -124,9 +131,12 @@ def export(host: Host, node: Node, name: str, to: Path) -> ListedProgram:
             raise _not_now(waiting)
         write = f"write the certificate, its key and the roots to {to}, readable only by root"
         host.begin(
+            (enrol is not None, "sign", "this node", ENROL),
             (True, "sign", name, f"get a certificate for {name} that is valid for a year"),
             (True, "write", str(to), write),
         )
+        if enrol is not None:
+            enrol(host)
         key = files.new_key(host, signer.algorithm(State(host), programs=True))
         leaf = credentials.request_certificate(host, node, name, key)
         if isinstance(leaf, Waiting):
@@ -147,11 +157,13 @@ def _not_now(waiting: Waiting) -> Refused:
 
 
 def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str:
-    """Test the new files against the local etcd, and refuse them if the request fails.
+    """Test the new files against etcd, and refuse them if the request fails.
 
     If etcd does not respond at all, return the reason why the files were not tested.
     """
-    etcd = host.etcd_at(LOCALHOST)
+    state = State(host)
+    remote = None if self_record.is_capable(host, state.spec) else signer.signer_member(state)
+    etcd = host.etcd_at(remote.address if remote else LOCALHOST)
     try:
         etcd.status(timeout_seconds=renew.HANDSHAKE_SECONDS)
     except EtcdError as error:
@@ -163,9 +175,9 @@ def _try_with_etcd(host: Host, file: Path, contents: Mapping[str, bytes]) -> str
         host.files.remove(file.parent)
         raise Refused(
             "credential-not-now",
-            f"a test request to the local etcd with the new certificate failed: {error.summary()}",
-            "run the same command again once `keel mesh etcd status` shows this node as healthy."
-            " No files were written",
+            f"a test request to etcd with the new certificate failed: {error.summary()}",
+            "run the same command again once `keel mesh status` shows that etcd serves on"
+            f" {remote.display if remote else 'this node'}. No files were written",
         ) from error
     host.files.remove(file)
     return ""
@@ -199,8 +211,8 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
         return credentials.reconcile(host, node, name)
 
 
-def _load_note(host: Host, name: str) -> files.CredentialNote:
-    if files.load_intermediate(host) is None:
+def _load_note(host: Host, name: str, enrol: Enrol) -> files.CredentialNote:
+    if enrol is None and files.load_intermediate(host) is None:
         raise Refused(
             "no-certificate",
             "this node cannot get certificates for programs, because it has no etcd certificate",

@@ -25,6 +25,7 @@ from cryptography import x509
 from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RevokeAnswer, credentialmessages as messages
 from keel.mesh.etcdmsg.credentialmessages import Program, ProgramsAnswer, SignCredentialAnswer
@@ -140,7 +141,7 @@ def request_certificate(
         return waiting
     request = etcdpki.new_request(key, node.address)
     body = messages.SignCredential(name=NodeName(name) if name else None, request=request)
-    answer = ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
+    answer = _ask_to_sign(host, node, what, body)
     if isinstance(answer, Waiting):
         return answer
     now = host.clock.now()
@@ -152,6 +153,20 @@ def request_certificate(
     except PkiRejected as error:
         return Waiting(what=what, waiting_for="the signer", why=error.summary())
     return new.leaf
+
+
+def _ask_to_sign(
+    host: Host, node: Node, what: str, body: messages.SignCredential
+) -> SignCredentialAnswer | Waiting:
+    """A restored signer may lack the grant of a member without etcd, which it never probes."""
+    try:
+        return ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
+    except Refused as error:
+        if error.rule != "credential-not-granted" or node.me is None or node.me.capable:
+            raise
+    if waiting := enrol.enrol(host, node, what):
+        return waiting
+    return ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
 
 
 def describe(name: str | None) -> str:

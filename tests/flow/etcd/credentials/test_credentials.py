@@ -353,11 +353,11 @@ def test_a_certificate_that_etcd_rejects_is_not_exported(world):
     line, process.accepts = f"mesh etcd credentials laptop --out {before}/laptop", frozenset()
     status, _, err = typed(world, "b", line)
     assert (status, list(before.iterdir())) == (4, [])  # the signer has signed a certificate
-    assert "a test request to the local etcd with the new certificate failed" in err[0]
+    assert "a test request to etcd with the new certificate failed" in err[0]
     world.net.nodes["b"].units.stop(ETCD_UNIT)
     status, out, err = typed(world, "b", line)
     assert (status, len(out.splitlines()), len(list((before / "laptop").iterdir()))) == (0, 3, 3)
-    assert err[0].startswith("keel: The new files could not be tested against the local etcd: ")
+    assert err[0].startswith("keel: The new files could not be tested against etcd: ")
 
 
 def test_nothing_is_exported_while_the_signer_is_unreachable(world):
