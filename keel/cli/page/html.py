@@ -22,6 +22,7 @@ from keel.cli import render
 from keel.cli.page import backups, drawing, timeline
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.monitoring import stories, verdict
+from keel.mesh.monitoring.site_status import SiteRow
 from keel.mesh.monitoring.status_document import Status
 from keel.ports import Host
 from keel.ports.page_server import Page
@@ -35,6 +36,7 @@ FILE_MODE = 0o644
 def status_page(
     status: Status, stored: backups.Backups, now: datetime, refresh_seconds: int | None = None
 ) -> Page:
+    groups = _by_site(status)
     return _render(
         "status.html",
         now,
@@ -44,10 +46,21 @@ def status_page(
         stories=stories.critical_first(status.warnings),
         health_text=verdict.health_text(status.verdict),
         facts_text=verdict.facts_text(status.verdict),
-        drawing=drawing.draw(status.overview, status.paths),
+        groups=groups,
+        drawing=drawing.draw([row for _, rows in groups for row in rows], status.paths),
         bars=timeline.bars(status.etcd, now),
         marks=timeline.marks(),
     )
+
+
+def _by_site(status: Status) -> list[tuple[SiteRow | None, list[verdict.OverviewRow]]]:
+    """Group the members. The last group has those that are alone at a site without a name."""
+    site_of = {name: site for site in status.sites for name in site.members}
+    groups = (
+        (site, [row for row in status.overview if site_of.get(row.name) is site])
+        for site in (*status.sites, None)
+    )
+    return [(site, rows) for site, rows in groups if rows]
 
 
 def error_page(error: KeelError, now: datetime, refresh_seconds: int) -> Page:

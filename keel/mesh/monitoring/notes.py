@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from itertools import combinations
 
 from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring import site_status
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport, fault_tolerance
@@ -32,6 +33,7 @@ def advice(
     if limited_by is not None and "etcd-voters-apart" not in codes:
         text = limit_text(sorted(map(mesh.node.name_of, limited_by)))
         yield Note(code="path-relayed", text=text, remedy=LIMIT_HINT)
+    yield from site_status.advice(mesh, etcd)
     recovery = mesh.recovery
     if not recovery.recoverable and codes.isdisjoint(("recovery-outdated", "signer-unexported")):
         yield Note(

@@ -97,17 +97,10 @@ def fault_tolerance(topology: Topology, serving: Collection[SigningKey], quorum:
     """`serving` are the voters whose etcd serves. `quorum` is a majority of all voters."""
     voters = sorted(serving)
     spare = len(voters) - quorum
-    indirect = {
-        pair: kind
-        for pair in combinations(voters, 2)
-        if (kind := topology.link(*pair).kind) in (LinkKind.RELAYED, LinkKind.NONE)
-    }
+    indirect = _indirect_pairs(topology, voters)
     if spare <= 0 or not indirect or len(voters) > MAX_EXACT_VOTERS:
         return Tolerance(failures=max(0, spare - _voters_to_ignore(indirect)))
-    relays = {
-        pair: topology.possible_relays(*pair) if kind is LinkKind.RELAYED else Keys()
-        for pair, kind in indirect.items()
-    }
+    relays = _relays(topology, indirect)
     # Failures that stop the cluster must include a member of every working quorum, or one of its
     # relays. So each round extends each set only by the members that one such quorum needs.
     candidates = {Keys()}
@@ -120,6 +113,30 @@ def fault_tolerance(topology: Topology, serving: Collection[SigningKey], quorum:
             larger |= {failed | {member} for member in needed}
         candidates = larger
     return Tolerance(failures=spare)
+
+
+def survives(topology: Topology, voters: Keys, quorum: int, failed: Keys) -> bool:
+    """Whether a working quorum remains after these failures. A large cluster is only counted."""
+    if len(voters) > MAX_EXACT_VOTERS:
+        return len(voters - failed) >= quorum
+    remaining = sorted(voters - failed)
+    relays = _relays(topology, _indirect_pairs(topology, remaining))
+    return _working_quorum(remaining, quorum, relays, failed) is not None
+
+
+def _indirect_pairs(topology: Topology, voters: Sequence[SigningKey]) -> dict[Pair, LinkKind]:
+    return {
+        pair: kind
+        for pair in combinations(voters, 2)
+        if (kind := topology.link(*pair).kind) in (LinkKind.RELAYED, LinkKind.NONE)
+    }
+
+
+def _relays(topology: Topology, indirect: Mapping[Pair, LinkKind]) -> dict[Pair, Keys]:
+    return {
+        pair: topology.possible_relays(*pair) if kind is LinkKind.RELAYED else Keys()
+        for pair, kind in indirect.items()
+    }
 
 
 def _voters_to_ignore(indirect: Collection[Pair]) -> int:
