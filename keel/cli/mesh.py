@@ -13,6 +13,7 @@ from keel.mesh.lifecycle import (
     create as create_flow,
     join_mode,
     join_report,
+    join_site,
     joiner,
     leave as leave_flow,
     network_change,
@@ -170,6 +171,8 @@ def join(
     elif no_etcd or host.overlay.installed():
         etcd = join_report.EtcdNews(join_report.NO_ETCD)
     notes = [f"etcd: {note}" for note in etcd.notes]
+    if done.changed and not joined.was_member and self_record.is_capable(host, spec):
+        notes += join_site.notes(host, joined.inviter)
     if spec.node.name not in (None, joined.node.name):
         notes.append(f"hint: set node.name in {host.paths.spec} to {joined.node.name}")
     if done.changed:

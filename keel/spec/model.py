@@ -52,6 +52,7 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 class Node(Struct, frozen=True, kw_only=True):
     name: NodeName | None = None  # None: the host name's first label
+    site: str | None = None  # None: guessed from the public address
 
 
 class WireGuardSpec(Struct, frozen=True, kw_only=True):

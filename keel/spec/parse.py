@@ -324,6 +324,7 @@ _copy = partial(
 READERS: Mapping[str, Reader] = {
     "installation.mode": partial(_choice, Mode),
     "node.name": _name,
+    "node.site": _name,
     "network.wireguard.interface": _interface,
     "network.wireguard.port": partial(_number, 1, 65535),
     "network.wireguard.mtu": partial(_number, model.MIN_MTU, model.MAX_MTU),

@@ -16,7 +16,9 @@ from keel.mesh.etcd.credentials import (
 )
 from keel.mesh.etcd.signer import offline
 from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
+from keel.mesh.reconcile import etcd_client
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.types import parse_name
@@ -108,15 +110,17 @@ def credentials(
     if bundle:
         return _from_bundle(host, name, bundle, passphrase_file, out or absolute(name))
     node = store.require(host)
+    state = State(host, node)
     answer = partial(report, "keel.credential/1")
     if acknowledge:
         credential_gate.acknowledge(host, name, acknowledge)
         return answer(f"Acknowledged that {name} uses its new files.", name=name, acknowledged=True)
     result: credential_commands.ListedProgram | Waiting | None
+    enrol = etcd_client.get_certificate if etcd_client.needs_certificate(state) else None
     if owner:
-        result = credential_commands.provide(host, node, name, owner, run)
+        result = credential_commands.provide(host, node, name, owner, run, enrol)
     elif out:
-        result = credential_commands.export(host, node, name, out)
+        result = credential_commands.export(host, node, name, out, enrol)
     else:
         result = credential_commands.revoke(host, node, name)
     if isinstance(result, Waiting):
@@ -124,8 +128,11 @@ def credentials(
         return answer(pending, name=name, waiting=result.text)
     if result is None:
         return answer(f"Revoked the certificates of {name}.", name=name, revoked=True)
-    untested = f"The new files could not be tested against the local etcd: {result.untried}"
-    notes = (untested,) if result.untried else ()
+    untested = f"The new files could not be tested against etcd: {result.untried}"
+    notes = [untested] if result.untried else []
+    if owner and etcd_client.is_client(state):
+        voters = ",".join(etcd_client.endpoints(state))
+        notes.append(f"this node runs no etcd, so the program's endpoints are {voters}")
     text = "\n".join(_files(result.path).values())
     return answer(text, **_document(result), notes=notes)
 

@@ -12,9 +12,10 @@ from keel.mesh.etcd.cluster import (
     restart as restart_flow,
 )
 from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring import heartbeat, notify
 from keel.mesh.node import spec_file, store
-from keel.mesh.reconcile import tend
+from keel.mesh.reconcile import etcd_client, tend
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.record_types import replace
@@ -32,8 +33,15 @@ def env(host: Host) -> Report:
     The variables name the endpoint, the client certificate, its key and the root certificate. Only
     root can read these files.
 
+    On a member without etcd, the endpoints are the voters. The first run on such a member gets the
+    certificate from the signer, and keel renews it from then on.
+
     To use the variables, run: eval "$(keel mesh etcd env)"; etcdctl get KEY
     """
+    state = State(host)
+    if etcd_client.needs_certificate(state):
+        with store.between_passes(host):
+            etcd_client.get_certificate(host)
     try:
         variables = local_status.etcdctl_environment(host)
     except Refused as error:
@@ -42,7 +50,9 @@ def env(host: Host) -> Report:
             raise Refused(error.rule, *unable) from error
         raise
     notes: tuple[str, ...] = ()
-    if outside := non_member.why_outside(host):
+    if etcd_client.is_client(state):
+        variables["ETCDCTL_ENDPOINTS"] = ",".join(etcd_client.endpoints(state))
+    elif outside := non_member.why_outside(host):
         summary, remedy = outside
         notes = (summary, f"hint: {remedy}")
     text = "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())

@@ -21,13 +21,13 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.membership.records import Admission, Genesis, RecoveryKey, SelfRecord
+from keel.mesh.membership.records import SITE_PREFIX, Admission, Genesis, RecoveryKey, SelfRecord
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
 from keel.remedy import join_names as join_names  # belongs beside `list_names`
-from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey
+from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey, parse_name
 
 SHORT_LIST_COLUMNS = 22
 
@@ -72,6 +72,16 @@ class Member(Struct, frozen=True, kw_only=True):
     @property
     def lived(self) -> int:
         return self.self_record.lived if self.self_record else 0
+
+    @property
+    def site(self) -> str | None:
+        """The member's node.site. A value that no spec accepts is ignored."""
+        words = self.self_record.versions if self.self_record else ()
+        word = next((word for word in words if word.startswith(SITE_PREFIX)), None)
+        try:
+            return parse_name(word.removeprefix(SITE_PREFIX)) if word else None
+        except ValueError:
+            return None
 
     def speaks(self, kind: str) -> bool:
         """Return whether the member's version of keel supports this kind of record or message."""

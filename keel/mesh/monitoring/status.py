@@ -45,6 +45,7 @@ from keel.mesh.reach import last_paths, path_status, tolerance
 from keel.mesh.reach.current_paths import load_findings
 from keel.mesh.reach.hints import LastPath
 from keel.mesh.reach.messages import ReachAnswer
+from keel.mesh.reach.sites import Site
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice, WgPeerState
 from keel.record_types import replace
@@ -87,6 +88,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     removed: Refused | None
     tend_silent_since: Mapping[SigningKey, datetime]
     recovery: recovery_status.RecoverySummary
+    sites: tuple[Site, ...] = ()
     rosters_agree: bool
     """All other members responded and have this node's roster, so this node knows every member."""
 
@@ -165,12 +167,15 @@ def collect(
     down = {report.member.key for report in reports if report.state is liveness.Liveness.DOWN}
     change = store.load_pending_change(host)
     recovery = recovery_status.summarize(state)
+    topology = path_status.topology(host, node, device, paths, down)
+    silent = [report.member.key for report in reports if report.member.key not in hellos]
     return MeshReport(
         recovery=recovery,
         node=node,
         device=device,
         members=tuple(replace(r, small_packets_only=r.member in small) for r in reports),
-        topology=path_status.topology(host, node, device, paths, down),
+        topology=topology,
+        sites=path_status.find_sites(host, node, topology, silent),
         tcp_bound=host.machine.tcp_bound_now(),
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},

@@ -20,7 +20,7 @@ from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki import certs
 from keel.mesh.membership import roster
-from keel.mesh.monitoring import notes, unreachable
+from keel.mesh.monitoring import notes, site_status, unreachable
 from keel.mesh.monitoring.etcd_status import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.path_warnings import relay_name
@@ -168,6 +168,7 @@ class Status(Struct, frozen=True, kw_only=True):
     node: NodeSummary = field(name="self")
     members: tuple[MemberRow, ...]
     paths: tuple[PathRow, ...]
+    sites: tuple[site_status.SiteRow, ...] = ()
     pending_change: PendingChangeSummary | None = field(name="window")
     etcd: EtcdSummary
     rotation: RotationSummary | None
@@ -218,6 +219,7 @@ def summarize(
         ),
         members=tuple(_member(mesh, report, now) for report in mesh.members),
         paths=tuple(_paths(mesh)),
+        sites=site_status.rows(mesh),
         pending_change=_pending_change(mesh.pending_change) if mesh.pending_change else None,
         etcd=_etcd(mesh, etcd),
         rotation=etcd.rotation,

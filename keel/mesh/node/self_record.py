@@ -18,6 +18,7 @@ from keel.mesh.membership.records import (
     MAX_ENDPOINTS,
     SELF,
     SENDS_ALERTS,
+    SITE_PREFIX,
     SLOW_DISK,
     VERSIONS,
     SelfRecord,
@@ -59,6 +60,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     rotation = node.key_rotation
     last = me.self_record
     now = host.clock.now()
+    site = (SITE_PREFIX + spec.node.site,) if spec.node.site else ()
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -68,7 +70,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *_duties(spec), *_faults(host)),
+        versions=(*VERSIONS, *_duties(spec), *_faults(host), *site),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,

@@ -176,6 +176,9 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             spec_file.update_cache(host)
+        if Action.PUBLISH_SITE in due:
+            self_record.refresh(host, net_settings.in_force(host, spec), node)
+            units.kick_sync(host)
     if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
         steps = tuple(step for step in steps if step.action != Action.WRITE_HOSTS)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
@@ -193,6 +196,7 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
         in_force=net_settings.load(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
+        site=node.me.site if node.me else spec.node.site,
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )
 

@@ -49,6 +49,7 @@ class Action(StrEnum):
     ENABLE = "enable-unit"
     KEEP_CHANNELS = "keep-channels"
     WRITE_HOSTS = "write-hosts"
+    PUBLISH_SITE = "publish-site"
 
 
 class NodeView(Struct, frozen=True, kw_only=True):
@@ -61,6 +62,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
+    site: str | None = None  # As this node has published it.
 
 
 class Difference(Struct, frozen=True):
@@ -103,6 +105,8 @@ def _describe_step(change: Difference) -> str:
             return "remove the members' names from /etc/hosts"
         case Action.WRITE_HOSTS:
             return "update the members' names in /etc/hosts"
+        case Action.PUBLISH_SITE:
+            return "announce node.site to the other members"
         case _:
             return _describe_interface_step(change)
 
@@ -143,6 +147,9 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     yield _tcp_bound(spec, view)
     yield _channel_address(view)
     yield _alert_channels(spec, view)
+    yield Difference(
+        "node.site", view.site or ABSENT, spec.node.site or ABSENT, Action.PUBLISH_SITE
+    )
     if view.hosts_outdated:
         wanted = spec.network.hosts_file
         block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value

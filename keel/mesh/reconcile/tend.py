@@ -156,20 +156,27 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         if node.is_removed:
             results = (current.run(REMOVED), current.run("alerts"))
         elif not self_record.is_capable(host, current.state.spec):
-            results = (CANNOT_RUN_ETCD, *map(current.run, ("relay", "recovery", "alerts")))
+            results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(host)))
         else:
-            results = _run_all(current)
+            results = _run_all(current, tuple(STEPS))
         last_pass.note_tend(host)
         _switch_fast_timer(host, node, results)
     return results
 
 
-def _run_all(current: Pass) -> tuple[StepResult, ...]:
-    """Run every step. Repeat at once if a step did what an earlier step may have waited for."""
+def _steps_without_etcd(host: Host) -> tuple[str, ...]:
+    """A client of the cluster has certificates to renew (keel.mesh.reconcile.etcd_client)."""
+    paths = host.paths
+    is_client = host.files.exists(paths.etcd_trust) and not host.files.exists(paths.etcd_cluster)
+    return (*(CLIENT_STEPS if is_client else ()), "relay", "recovery", "alerts")
+
+
+def _run_all(current: Pass, names: tuple[str, ...]) -> tuple[StepResult, ...]:
+    """Run these steps. Repeat at once if a step did what an earlier step may have waited for."""
     results: tuple[StepResult, ...] = ()
     deadline = Deadline.after(current.host.clock, ROUNDS_SECONDS)
     for _ in range(MAX_ROUNDS):
-        latest = tuple(current.run(name) for name in STEPS)
+        latest = tuple(current.run(name) for name in names)
         results = tuple(map(_merge, results, latest)) if results else latest
         needs_another_round = any(step.result is Result.DONE and step.open for step in latest)
         if not needs_another_round or deadline.passed(current.host.clock):
@@ -315,5 +322,6 @@ STEPS: dict[str, Callable[[Pass], StepResult]] = {
 """The steps of a pass, in order. A step may depend on an earlier step. The names appear in JSON and
 in failures.json. keel.mesh.node.step_titles has the titles for people."""
 
+CLIENT_STEPS = ("signer", "credentials", "renewal", "crl", "served", "programs")
 SIGNER_STEPS = frozenset({"memory", "claims", "revocation", "birth", "membership"})
 RENEWAL_STEPS = frozenset({"renewal", "served"})

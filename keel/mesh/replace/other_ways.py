@@ -159,7 +159,7 @@ def without_data(retry: Retry, voter: Member) -> Refused:
 def without_certificate(retry: Retry, able: Member) -> Refused:
     return Refused(
         "replace-not-in-cluster",
-        "the signer is dead, and this node has no certificate for etcd",
+        "the signer is dead, and this node does not run etcd",
         run(retry.command(), on=able.display),
     )
 

@@ -24,7 +24,7 @@ from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy
-from keel.mesh.node import removed, store
+from keel.mesh.node import removed, self_record, store
 from keel.mesh.node.store import Node
 from keel.mesh.reach.hints import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover
@@ -337,7 +337,8 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     state = State(host, found.node)
     if not _signer_is_dead(state, found):
         return found
-    if verified_signer(state) is None or not state.roots:
+    may_sign = state.roots and self_record.is_capable(host, state.spec)
+    if verified_signer(state) is None or not may_sign:
         lost_signer.refuse_without_root(
             state, found.retry, found.survivors, is_futile=found.have_joined
         )

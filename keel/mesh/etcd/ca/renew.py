@@ -10,7 +10,7 @@ Invariants:
 (N2) Nothing is requested or issued while this node's clock is wrong, or unconfirmed since the boot.
 (N3) The leaves are renewed when they are due, even while the signer is offline.
 (N4) Old keys are removed only after etcd has presented the newest member certificate in a TLS
-     handshake.
+     handshake. A member without etcd has no such handshake to wait for.
 (N5) Renewals on demand leave room below the signer's limit, so that a new root can still sign.
 """
 
@@ -28,7 +28,7 @@ from keel.mesh.etcdpki.renewalpolicy import ChainView, Term
 from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.signer import algorithm, lost, lost_refusal, signing_root
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import store
+from keel.mesh.node import self_record, store
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 
@@ -155,6 +155,9 @@ def check_served(state: State) -> StepResult:
     """Check both of etcd's ports with a TLS handshake, and then remove old keys (N4)."""
     host, leaves = state.host, state.leaves
     if leaves is None or state.cluster.stage is Stage.IDLE:
+        is_client = leaves is not None and not self_record.is_capable(host, state.spec)
+        if is_client and _remove_old_keys(state):
+            return done("removed old keys")
         return nothing("keel runs no etcd on this node")
     try:
         served = host.etcd_at(state.node.address).served(timeout_seconds=HANDSHAKE_SECONDS)
@@ -170,10 +173,15 @@ def check_served(state: State) -> StepResult:
             "etcd does not serve this node's newest certificate",
             "run `keel spec apply`. If the problem remains, run `keel mesh etcd restart`",
         )
-    old = numbered.outdated(host, KEPT)
-    if not old:
+    if not _remove_old_keys(state):
         return nothing("etcd serves the newest certificate")
-    with state.locked():
-        for path in old:
-            host.files.remove(path)
     return done("removed old keys, because etcd serves the newest certificate")
+
+
+def _remove_old_keys(state: State) -> bool:
+    old = numbered.outdated(state.host, KEPT)
+    if old:
+        with state.locked():
+            for path in old:
+                state.host.files.remove(path)
+    return bool(old)

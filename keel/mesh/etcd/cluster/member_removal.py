@@ -157,7 +157,11 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
 
     This function raises no KeelError. The tend completes any part that has to wait.
     """
-    if key not in node.view.removed or not was_capable(node, key):
+    if key not in node.view.removed:
+        return Enforced()
+    if not was_capable(node, key):
+        if host.files.names(host.paths.roots):  # The signer's pass revokes a client's certificates.
+            units.kick_tend(host)
         return Enforced()
     holds: list[str] = []
     waiting: list[Waiting] = []

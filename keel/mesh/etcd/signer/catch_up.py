@@ -67,12 +67,13 @@ def catch_up(state: State) -> StepResult:
         _report_unproven(host, node)
         return nothing("the signer's records are up to date")
     others = capable_others(node)
-    evidence = rpc.poll(host, node, others, Tell(), stale_signer.TELL, TellAnswer)
+    # A member without etcd is not awaited, but may have certificates that must stay revocable.
+    evidence = rpc.poll(host, node, store.others(node), Tell(), stale_signer.TELL, TellAnswer)
     # A new signer has received certificates and CRLs that its imported files may lack.
     evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
     programs = credentials.fetch_programs(host, node, {m.key for m in evidence})
     credential_signing.recover_ledger(host, node, programs)
-    unready = _until_root_loaded(host, evidence)
+    unready = _until_root_loaded(host, (member for member in evidence if member.capable))
     with store.locked(host):
         if files.load_restored(host) is None:
             return nothing("another process has completed the catch-up")

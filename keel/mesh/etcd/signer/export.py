@@ -41,7 +41,7 @@ from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import Direction
-from keel.mesh.node import removed, store, units
+from keel.mesh.node import removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.remedy import Case, Place, Remedy, run, when
@@ -152,10 +152,10 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
     """Refuse unless another member is the signer and does not respond (X2). Return its key."""
     state = State(host, node)
     key = signer.verified_signer(state)
-    if key is None or not state.roots:
+    if key is None or not state.roots or not self_record.is_capable(host, state.spec):
         raise Refused(
             "no-certificate",
-            "this node cannot become the signer, because it has no etcd certificate",
+            "this node cannot become the signer, because it does not run etcd",
             "run this command on a member that runs etcd",
         )
     if key == node.key:

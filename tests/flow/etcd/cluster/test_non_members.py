@@ -11,7 +11,6 @@ from tests.flow.growing import grow, three_in_a_cluster
 from tests.flow.world import World
 
 RULES = {
-    "env": "no-certificate",
     "restart": "start-not-laid",
     "leader b": "leader-none",
     "defrag": "space-no-leader",
@@ -78,11 +77,12 @@ def test_every_command_says_why_this_node_cannot_run_etcd_and_keeps_its_rule(wor
         "both": (False, "local", f"{PACKAGE} and {MODE}"),
     },
 )
-def test_the_hint_of_env_makes_the_node_a_member_of_etcd(world, has_package, mode, cause):
+def test_the_hint_makes_the_node_a_member_of_etcd(world, has_package, mode, cause):
     if has_package:
         world.make_capable("d")
     set_mode(world, "d", mode)
-    error = refusal(world, "d", "env")
+    assert typed(world, "d", "mesh etcd env")[0] == 0  # d has been a client before.
+    error = refusal(world, "d", "restart")
     assert error["summary"] == f"this node cannot run etcd: {cause}"
 
     hint = error["remedy"]
@@ -100,7 +100,7 @@ def test_the_hint_of_env_makes_the_node_a_member_of_etcd(world, has_package, mod
 @pytest.mark.lives
 def test_an_installation_without_the_packages_is_told_to_install_etcd_itself(world):
     world.host("d").paths.packaged.unlink()
-    assert "install the package etcd-server," in refusal(world, "d", "env")["remedy"]
+    assert "install the package etcd-server," in refusal(world, "d", "restart")["remedy"]
 
 
 @pytest.mark.lives
@@ -111,7 +111,7 @@ def test_a_voter_whose_mode_was_changed_is_not_sent_to_another_member(world):
 
 
 def test_a_node_that_waits_for_a_cluster_is_sent_to_the_status(pair):
-    for command in RULES.keys() - {"env", "recover --replace"}:
+    for command in RULES.keys() - {"recover --replace"}:
         error = refusal(pair, "b", command)
         assert error["rule"] == RULES[command]
         assert error["summary"] == "this node is not a member of an etcd cluster"
