@@ -28,6 +28,7 @@ from netns.benches import (
     cuts,
     database,
     failover,
+    footprint,
     idle,
     keys,
     paths,
@@ -59,6 +60,8 @@ class Part(StrEnum):
     JOIN = "join"
     LEARNER = "learner"
     WEIGHT = "weight"
+    TRAFFIC = "traffic"
+    MEMORY = "memory"
     WRITES = "writes"
     REJOIN = "rejoin"
     ROTATION = "rotation"
@@ -83,6 +86,8 @@ parts:
   join       duration of a join without etcd
   learner    time from a learner's start to its promotion
   weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
+  traffic    traffic of an idle voter
+  memory     etcd's memory with large values
   writes     latency of writes in a healthy cluster
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
@@ -136,7 +141,7 @@ def wanted(argv: Sequence[str]) -> Wanted:
         type=float,
         default=STABLE_SECONDS,
         metavar="SECONDS",
-        help=f"run the part `writes` for this long (default: {STABLE_SECONDS:g})",
+        help=f"run `writes` and `traffic` for this long (default: {STABLE_SECONDS:g})",
     )
     top.add_argument(
         "--idle",
@@ -215,6 +220,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
     if Part.FAILOVER in asked.parts:
         yield from failed_over(asked)
     yield from sites_killed(asked)
+    yield from footprints(asked)
     if Part.ALERT in asked.parts:
         yield from alerted(asked)
     if Part.REPLACE in asked.parts:
@@ -391,6 +397,18 @@ def many_keys(asked: Wanted) -> list[Row]:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         return keys.measure(lab, THREE, asked.rounds)
+
+
+def footprints(asked: Wanted) -> Iterator[Row]:
+    """Measure on a fast link, so that no retransmission counts as traffic."""
+    for part in sorted({Part.TRAFFIC, Part.MEMORY}.intersection(asked.parts)):
+        with BenchLab(f"{_instance()}-{part}") as lab:
+            lab.up(members=len(THREE), link=SHORT)
+            mesh.join_all(lab, THREE)
+            if part is Part.TRAFFIC:
+                yield from footprint.traffic(lab, THREE, asked.stable)
+            else:
+                yield footprint.memory(lab, THREE)
 
 
 def make_ready(side: Side) -> None:

@@ -1,4 +1,4 @@
-"""Judges this machine's clock, disk, proxy variables and other etcd servers. Pure."""
+"""Judges this machine's clock, disk, memory, proxy variables and other etcd servers. Pure."""
 
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,6 +15,8 @@ from keel.ports.local_etcd import ForeignEtcd
 from keel.types import NAME_DOMAIN
 
 STATE_BYTES = 16 << 20  # keel's own state is small, even with a large roster.
+BASE_MEMORY_MB = 128  # for keel and an empty etcd
+MEMORY_PER_QUOTA = 3  # etcd keeps its recent writes in memory (docs/figures.md).
 PROXIES = ("all_proxy", "http_proxy", "https_proxy")
 _FOREIGN = {
     ForeignEtcd.STRAY: "/var/lib/etcd/default has etcd data that keel did not create",
@@ -97,6 +99,28 @@ def _disk_full(directory: Path, free_bytes: int, least_bytes: int, user: str) ->
             f" {least_bytes >> 20} MiB on it"
         ),
     )
+
+
+def memory(total_bytes: int, quota_mb: int) -> Check:
+    """Too little memory is only advice, because the database may never reach its quota."""
+    total_mb = total_bytes >> 20
+    needed_mb = BASE_MEMORY_MB + MEMORY_PER_QUOTA * quota_mb
+    detail = f"{total_mb} MiB"
+    if total_mb >= needed_mb:
+        return Check(Topic.MEMORY, detail)
+    finding = Finding(
+        code="memory-low",
+        text="this node has too little memory for a full etcd database",
+        evidence=(
+            f"it has {total_mb} MiB, and etcd.quota_mb: {quota_mb} needs about {needed_mb} MiB",
+        ),
+        remedy=(
+            "add memory. Or lower etcd.quota_mb in /etc/keel/spec.yaml on every voter, but not"
+            " below the size of the database, and run `keel spec apply` there"
+        ),
+        is_advice=True,
+    )
+    return Check(Topic.MEMORY, detail, (finding,))
 
 
 def foreign_etcd(foreign: ForeignEtcd, listeners: Sequence[Listener]) -> Check:

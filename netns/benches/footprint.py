@@ -1,0 +1,109 @@
+"""Measures a voter's idle traffic and etcd's memory, with keel and then with bare etcd.
+
+Both clusters run on the same appliances. The traffic is counted on the underlay, so it includes
+WireGuard's headers.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeVar
+
+from netns import etcdcluster, inside
+from netns.benches import bare, rows
+from netns.benches.cuts import leader_of
+from netns.benches.rows import Row
+from netns.lab import ExecFailed, Lab
+from netns.topology import Name
+from netns.tunnels import Counter
+
+T = TypeVar("T")
+
+FILL = Path(inside.__file__).parent / "fill_keys.py"
+SETTLE_SECONDS = 45.0  # The passes that follow a join end within this time.
+MONTH_SECONDS = 30 * 86400
+RATIO = 1.1
+VALUE_BYTES = 500_000
+VALUES = 240  # about half of the default quota
+NEW_CONNECTION = "tcp dport 2380 tcp flags == syn"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Traffic:
+    """The mean of the voters."""
+
+    gigabytes: float  # sent and received in a month
+    connections: float  # accepted on etcd's peer port in a second
+
+
+def traffic(lab: Lab, names: Sequence[Name], seconds: float) -> list[Row]:
+    counters = [Counter(lab, name, "connections", NEW_CONNECTION) for name in names]
+
+    def totals() -> tuple[float, int, int]:
+        carried = sum(direction.carried_bytes for direction in lab.counters().values())
+        return time.monotonic(), carried, sum(counter.packets() for counter in counters)
+
+    def measure(_unit: str) -> Traffic:
+        time.sleep(SETTLE_SECONDS)
+        before = totals()
+        time.sleep(seconds)
+        took, carried, opened = (new - old for new, old in zip(totals(), before, strict=True))
+        # Each byte counts for its sender and for its receiver.
+        monthly = 2 * carried / took * MONTH_SECONDS / 1e9
+        return Traffic(gigabytes=monthly / len(names), connections=opened / took / len(names))
+
+    ours, theirs = with_both(lab, names, measure)
+    return [
+        Row(
+            what=f"traffic of an idle voter of {len(names)}, from {seconds:.0f} s (GB a month)",
+            keel=f"{ours.gigabytes:.1f}",
+            beside=f"bare etcd {theirs.gigabytes:.1f}",
+            goal=rows.ratios([ours.gigabytes], [theirs.gigabytes], RATIO),
+        ),
+        Row(
+            what="new connections to a voter's port 2380 (per second)",
+            keel=f"{ours.connections:.2f}",
+            beside=f"bare etcd {theirs.connections:.2f}",
+        ),
+    ]
+
+
+def memory(lab: Lab, names: Sequence[Name]) -> Row:
+    def measure(unit: str) -> str:
+        peaks = [peak_mebibytes(lab, names, unit)]
+        leader = leader_of(lab, names)
+        for prefix, count in (("half/", VALUES), ("full/", 2 * VALUES)):
+            argv = ["python3", "-", prefix, "0", str(count), str(VALUE_BYTES)]
+            done = lab.exec(leader, argv, input=FILL.read_text(), check=False)
+            if done.returncode and "database space exceeded" not in done.stderr:
+                raise ExecFailed(leader, argv, done)
+            peaks.append(peak_mebibytes(lab, names, unit))
+        etcdcluster.etcdctl(lab, leader, "alarm", "disarm")
+        return rows.listed(peaks, 0)
+
+    ours, theirs = with_both(lab, names, measure)
+    what = "etcd's peak memory with values of 500 kB: empty, half full and full (MiB)"
+    return Row(what=what, keel=ours, beside=f"bare etcd {theirs}")
+
+
+def peak_mebibytes(lab: Lab, names: Sequence[Name], unit: str) -> float:
+    """The highest resident size of any voter's etcd. It includes the mapped database."""
+    pids = [pid for name in names for pid in lab.machine(name).processes_of(unit)]
+    status = "".join(Path(f"/proc/{pid}/status").read_text() for pid in pids)
+    return max(map(int, re.findall(r"VmHWM:\s+(\d+) kB", status))) / 1024
+
+
+def with_both(lab: Lab, names: Sequence[Name], measure: Callable[[str], T]) -> tuple[T, T]:
+    """Measure keel's cluster, and then replace it with bare etcd. `measure` gets etcd's unit."""
+    ours = measure("etcd.service")
+    bare.install(lab, names, "bare")
+    bare.without_keel(lab, names)
+    for name in names:
+        lab.exec(name, ["rm", "-r", "/var/lib/keel-etcd/data"])  # The disks are in memory.
+        lab.exec(name, bare.START)
+    etcdcluster.wait_for_voters(lab, names)
+    return ours, measure(f"{bare.UNIT}.service")
