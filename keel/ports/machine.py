@@ -66,6 +66,9 @@ class Machine(Protocol):
 
     def free_bytes(self, directory: Path) -> int: ...
 
+    def memory_bytes(self) -> int:
+        """The machine's memory without swap, or the lower limit of its container."""
+
     def etcd_version(self) -> str | None:
         """The upstream version of the installed etcd, or None without one."""
 

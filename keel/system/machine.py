@@ -25,6 +25,7 @@ from keel.ports import Clock, Deadline, Processes
 from keel.ports.packets import Count, Flow
 from keel.system import packet_counters
 from keel.system.disk import open_descriptor
+from keel.system.files import disk_errors
 from keel.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
@@ -201,6 +202,16 @@ class LinuxMachine:
     def free_bytes(self, directory: Path) -> int:
         info = os.statvfs(directory)
         return info.f_bavail * info.f_frsize
+
+    def memory_bytes(self) -> int:
+        """The root of the control groups has a limit only in a container."""
+        info = self._root / "proc/meminfo"
+        with disk_errors(info):
+            total = int(info.read_text().split()[1]) << 10  # "MemTotal: N kB"
+        try:
+            return min(total, int((self._root / "sys/fs/cgroup/memory.max").read_text()))
+        except (OSError, ValueError):  # Without a limit, the file is missing or says "max".
+            return total
 
     def etcd_version(self) -> str | None:
         try:

@@ -251,6 +251,7 @@ class FakeMachine:
     links: dict[IPv6Address, tuple[float | None, ...]] = field(default_factory=dict)
     sync: float | None = 0.002
     free: int = 10 << 30
+    memory: int = 16 << 30
     etcd: str | None = "3.5.16"
     revision: str = "4"
     """The Debian revision of the installed etcd-server."""
@@ -341,6 +342,9 @@ class FakeMachine:
     def sync_seconds(self, directory: Path) -> float | None:
         assert directory.is_dir()
         return self.sync
+
+    def memory_bytes(self) -> int:
+        return self.memory
 
     def free_bytes(self, directory: Path) -> int:
         assert directory.is_dir()

@@ -5,6 +5,8 @@ import socket
 from ipaddress import IPv6Address
 from pathlib import Path
 
+import pytest
+
 from keel.mesh.channel.rpc import TIMEOUT_SECONDS
 from keel.ports import Completed
 from keel.system.clock import SystemClock
@@ -102,3 +104,13 @@ def test_a_slow_disk_is_measured_before_the_request_times_out(tmp_path):
     clock = SlowDisk()
     assert LinuxMachine(FakeProc(), clock).sync_seconds(tmp_path) == 3.0
     assert clock.passed < TIMEOUT_SECONDS / 2
+
+
+@pytest.mark.parametrize(("limit", "mebibytes"), [(None, 1024), ("max", 1024), (512 << 20, 512)])
+def test_the_memory_is_that_of_the_machine_or_of_its_container(tmp_path, limit, mebibytes):
+    (tmp_path / "proc").mkdir()
+    (tmp_path / "proc/meminfo").write_text("MemTotal:  1048576 kB\nMemFree:  5 kB\n")
+    if limit:
+        (tmp_path / "sys/fs/cgroup").mkdir(parents=True)
+        (tmp_path / "sys/fs/cgroup/memory.max").write_text(f"{limit}\n")
+    assert LinuxMachine(FakeProc(), VirtualClock(), root=tmp_path).memory_bytes() == mebibytes << 20

@@ -96,6 +96,7 @@ class _Examination:
         self._run(Topic.UNITS, self._units)
         self._run(Topic.PROXY, self._proxy)
         if self.runs_etcd:
+            self._run(Topic.MEMORY, self._memory)
             self._run(Topic.FOREIGN_ETCD, self._foreign_etcd)
         if self.mesh and self.mesh.removed:  # The warnings of these two checks are left out.
             del self.checks[Topic.STATUS], self.checks[Topic.UNITS]
@@ -278,6 +279,9 @@ class _Examination:
         etcd = self.etcd_disk if self.runs_etcd else None
         free_bytes = host.machine.free_bytes(state)
         return machine_checks.disk(state, free_bytes, measure.data_directory(host), etcd)
+
+    def _memory(self) -> Check:
+        return machine_checks.memory(self.host.machine.memory_bytes(), self.spec.etcd.quota_mb)
 
     def _units(self) -> Check:
         """On a member the status has the findings. Before a join, only a mask is a problem."""

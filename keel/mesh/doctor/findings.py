@@ -22,6 +22,7 @@ class Topic(StrEnum):
     FIREWALL = "firewall"
     CLOCK = "clock"
     DISK = "disk"
+    MEMORY = "memory"
     FOREIGN_ETCD = "foreign-etcd"
     UNITS = "units"
     UDP = "udp"

@@ -202,3 +202,11 @@ def test_a_missing_recovery_key_is_advice_until_the_status_warns(tmp_path):
     found = diagnosis(world)
     assert "signer-unexported" in [one["code"] for one in found["findings"] if not one["is_advice"]]
     assert "recovery-key-missing" not in [one["code"] for one in found["advice"]]
+
+
+def test_too_little_memory_is_advice_until_the_quota_fits(world):
+    world.net.nodes["b"].machine.memory = 480 << 20
+    finding = first(world, "b")
+    assert (finding["code"], finding["is_advice"]) == ("memory-low", True)
+    add_to_spec(world, "b", "etcd: {quota_mb: 64}\n")
+    assert "memory-low" not in codes(world, "b")
