@@ -184,7 +184,9 @@ def bring_relay_back(seen: Situation) -> Remedy:
 def start_or_replace(seen: Situation) -> Remedy:
     """Several nodes that were removed while offline still reach each other, but see no leader."""
     long_silent = seen.long_silent()
+    is_rotation = seen.warning.code == "rotation-waits"  # It can wait for a running member too.
     return Remedy.of(
+        "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
         silent_members.first_checks(seen.mesh, seen.down()),
         if_moved(seen.mesh) if seen.is_alone() else "",
         _if_unlisted(long_silent) if long_silent and not seen.etcd.known.leader else "",
