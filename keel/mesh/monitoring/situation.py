@@ -117,9 +117,6 @@ class Situation(Struct, frozen=True, kw_only=True):
     def is_heard(self) -> bool:
         return any(one.heard for one in self.concerned())
 
-    def is_cut_off(self) -> bool:
-        return any(one in self.cut_off() for one in self.concerned())
-
     def reached_by_others(self) -> list[MemberReport]:
         down = (one for one in self.concerned() if one.state is Liveness.DOWN)
         return [one for one in down if unreachable.witnesses(self.mesh, one.member)]
