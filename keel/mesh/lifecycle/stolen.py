@@ -4,13 +4,13 @@ An ordinary removal protects the quorum and the paths between the members. The s
 needed for both, so this removal protects neither, and names the commands that repair them.
 
 Invariants:
-(T1) The removal is the first change, and is no pending network change. So nothing undoes it. If the
+(T1) The removal is stored at once, and is no pending network change. So nothing undoes it. If the
      command is killed, the next sync drops the peer and passes the removal on.
 (T2) The stolen member cannot prevent the removal, and can delay it by LAST_CALL_SECONDS at most.
 (T3) A member that is already removed gets no second removal, because that record would make the
      thief's admissions since the first removal count (keel.mesh.membership.resolver, S2).
-(T4) The command for the other members names the stolen member with digits of its key, because its
-     successor gets the same name. While that successor is new, the plain name is refused.
+(T4) The next commands name the stolen member with digits of its key, because its successor gets the
+     same name. While that successor is new, the plain name is refused.
 """
 
 from collections.abc import Iterator, Sequence
@@ -35,6 +35,7 @@ from keel.mesh.membership.records import RECOVERY_KEY, SignerRecord, SigningReco
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
+from keel.mesh.reach import last_paths
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
@@ -145,6 +146,7 @@ def _lock_out(
         if subject not in node.view.removed:  # T3
             own, now = node.identity.signing, host.clock.now()
             signed = record_builder.new_key_removal(node.roster, own, recovery, subject, now=now)
+            last_paths.note_relay(host, subject, dependents)
             node, _ = store.merge_locked(host, node, (dsse.encode(signed),))
     if subject not in node.view.removed:
         raise Refused(
@@ -208,7 +210,7 @@ def _next_commands(
     if signer_is_lost or is_listed or not line.successors:
         yield NextCommand(
             on=node.name,
-            command=commands.replace(node.view, (subject,), ("--key", str(key_file))),
+            command=commands.repeat_replace((exact,), ("--key", str(key_file))),
             why=f"to repair the mesh and add a new {name}. Follow the steps that it prints",
         )
     if _has_root_key(state, subject):
@@ -217,7 +219,7 @@ def _next_commands(
         yield NextCommand(
             on=on,
             command=f"keel mesh etcd replace-ca-now --confirm {on} --follow",
-            why=f"because the old {name} has the key of etcd's root certificate",
+            why=f"before you move the signer, because the old {name} has the root's key",
         )
 
 

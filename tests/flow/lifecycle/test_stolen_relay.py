@@ -35,6 +35,13 @@ def test_the_printed_commands_lead_to_a_successor_and_a_new_root(tmp_path, priva
     assert succeed(world, *printed(result, "mesh remove"))["next"] == []
 
 
+def test_a_path_that_no_sync_has_stored_yet_counts_as_cut_off(tmp_path):
+    world = behind_nat(tmp_path)
+    world.host("b").paths.reach_hints.unlink()
+    replace_relay(world, lock_out(world, "b", "a"))
+    assert member_names(world, "c") == "abc"
+
+
 def test_the_plan_names_the_costs(tmp_path):
     world = behind_nat(tmp_path)
     before = machines(world)
