@@ -25,6 +25,7 @@ from keel.mesh.reach import hints as hint_file
 from keel.mesh.reach.hints import Hints, LastPath
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.ports import Host
+from keel.record_types import replace
 from keel.types import Endpoint, SigningKey
 
 
@@ -69,6 +70,16 @@ def to_remember(node: Node, hints: Hints, member: Member, path: MemberPath) -> L
     if path.kind is PathKind.DIRECT:
         return _direct(node, hints, member, path.endpoint)
     return hints.of(member.key).last_path
+
+
+def note_relay(host: Host, relay: SigningKey, members: Collection[Member]) -> None:
+    """Store the paths through a relay that is being removed. The caller holds the lock.
+
+    The paths may be newer than the last sync, and these members would then count as down.
+    """
+    hints, path = hint_file.load(host), LastPath(relayed=True, needs=(relay,))
+    changed = {str(one.key): replace(hints.of(one.key), last_path=path) for one in members}
+    hint_file.save(host, replace(hints, members={**hints.members, **changed}))
 
 
 def _direct(node: Node, hints: Hints, member: Member, source: Endpoint | None) -> LastPath:
