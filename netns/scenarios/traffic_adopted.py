@@ -91,6 +91,8 @@ def rules_are_lost(lab: Lab, report: Report, found: Tunnels) -> None:
     for name in SPOKES:
         inside = found.endpoint(name, A) == f"{address_on_wg0(A)}:{KEEL_PORT}"
         report.expect(inside, f"{name} reaches a inside wg0")
+    # b's path finder would repair the path before the operator does. It must not keep the lock.
+    shell(lab, "flock /run/keel/lock systemctl kill --signal=STOP keel-channel.service", B)
     for name in SPOKES:
         lab.put(name, "/etc/systemd/network/lan0.network", LAN)
         shell(lab, "ip tuntap add lan0 mode tap; systemctl unmask systemd-networkd", name)
@@ -100,8 +102,9 @@ def rules_are_lost(lab: Lab, report: Report, found: Tunnels) -> None:
     report.expect(not found.carries(B, A), "b's packets no longer reach a")
     expect_results(lab, report, B, routes="unknown")
     command = expect_first(lab, report, B, "member-suspect").command("keel mesh sync --at").split()
-    output = lab.exec(B, command, check=False).stdout  # c does not respond yet.
+    output = lab.exec(B, command, check=False).stdout  # c may not respond yet.
     report.expect(output.startswith("Synchronized with a"), f"b# {' '.join(command)}\n{output}")
+    shell(lab, "systemctl kill --signal=CONT keel-channel.service", B)
     seconds = SESSION_SECONDS + PATIENCE_SECONDS
     took = lab.wait(partial(found.carries, C, A), seconds, "c to find another path to a")
     report.note(f"c reaches a at {found.endpoint(C, A)} by itself, {took:.0f} s later")
