@@ -6,7 +6,7 @@ import pytest
 
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.invite.files import load_invites
-from keel.mesh.invite.token import encode_token, parse_token
+from keel.mesh.invite.token import parse_token
 from keel.mesh.replace.replace import WAIT_SECONDS
 from tests.cli.typed import Typed, streams
 from tests.flow.commands import document, typed
@@ -433,12 +433,11 @@ def test_nothing_waits_for_a_successor_if_the_relay_is_removed_and_most_members_
     assert steps(finished) == [(None, "keel mesh join"), ("c", "keel mesh join")]
 
 
-def test_a_relay_that_was_already_removed_needs_an_ordinary_invite(tmp_path):
+def test_the_successor_of_a_relay_that_was_already_removed_prints_the_tokens(tmp_path):
     world = relay_dead(tmp_path, "bc", "cloud")
     typed(world, "b", f"mesh remove a --key {key(world)}")
     run(world, "b", "network confirm")
-    assert join_successor(world, "b", begin(world, "b"), mode="cloud") == {}
-    reconnect(world, {"c": encode_token(world.invite("x"))})
+    reconnect(world, join_successor(world, "b", begin(world, "b"), mode="cloud"))
     finish(world, "b")
     assert [member_names(world, name) for name in "bcx"] == ["abc"] * 3
 
