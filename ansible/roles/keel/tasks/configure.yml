@@ -16,6 +16,23 @@
   failed_when: false
   no_log: true
 
+# Only `keel mesh leave` checks that etcd can do without a vote.
+- name: Check whether a host without etcd still votes
+  when: not keel_etcd | default(true) | bool
+  block:
+    - name: Look for etcd's state
+      ansible.builtin.stat:
+        path: /var/lib/keel/etcd/cluster.json
+      register: keel_cluster
+
+    - name: Require that the host has left etcd
+      ansible.builtin.assert:
+        that: not keel_cluster.stat.exists
+        fail_msg: >-
+          {{ inventory_hostname }} is a member of etcd, but keel_etcd is false.
+          Run `keel mesh leave` on {{ inventory_hostname }}, and then run the playbook again.
+        quiet: true
+
 # keel itself writes overlays.etcd, and `keel mesh adopt` writes the port and the endpoints.
 - name: Combine keel's settings with the inventory's
   vars:
@@ -30,8 +47,12 @@
     keel_fixed:
       node: {name: "{{ inventory_hostname }}"}
       overlays: "{{ keel_shown.json.spec.overlays }}"
+    keel_without_etcd: {installation: {mode: cloud}, overlays: {etcd: disabled}}
+    keel_with_etcd: {installation: {mode: cloud_advanced}}
+    keel_mode: "{{ {} if keel_etcd is undefined else keel_with_etcd if keel_etcd | bool else keel_without_etcd }}"
+    keel_place: "{{ {'node': {'site': keel_site}} if keel_site is defined else {} }}"
   ansible.builtin.set_fact:
-    keel_settings: "{{ keel_kept | combine(keel_spec, keel_fixed, recursive=true) }}"
+    keel_settings: "{{ keel_kept | combine(keel_spec, keel_fixed, keel_mode, keel_place, recursive=true) }}"
   no_log: true
 
 # The defaults of the section `network` work on any host.
@@ -61,7 +82,7 @@
     that: keel_checked.rc == 0
     fail_msg: >-
       {{ keel_checked.json.summary | default('') | regex_replace('/dev/stdin: | [(]line [0-9]+[)]', '') }}.
-      Correct keel_spec or keel_endpoints in the inventory.
+      Correct keel_spec, keel_site or keel_endpoints in the inventory.
     quiet: true
 
 - name: Look for missing firewall rules

@@ -13,10 +13,12 @@
     keel_confirmed: "{{ keel_members | reject('in', keel_unconfirmed) or keel_members }}"
     keel_others: >-
       {{ (keel_public_hosts + groups.keel) | unique | select('in', ansible_play_hosts) | reject('in', keel_confirmed) }}
+    # The first member becomes the signer, so it has to run etcd.
+    keel_first: "{{ (keel_others | reject('in', keel_hosts_without_etcd) or keel_others)[:1] }}"
   ansible.builtin.set_fact:
     keel_creates: "{{ keel_unfinished or keel_members | length == 0 }}"
-    keel_inside: "{{ keel_confirmed or keel_others[:1] }}"
-    keel_new: "{{ keel_others if keel_confirmed else keel_others[1:] }}"
+    keel_inside: "{{ keel_confirmed or keel_first }}"
+    keel_new: "{{ keel_others if keel_confirmed else keel_others | reject('in', keel_first) }}"
 
 - name: Show the hosts that would create or join the mesh
   ansible.builtin.debug:

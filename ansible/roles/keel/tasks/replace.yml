@@ -8,7 +8,9 @@
 
 - name: Replace {{ keel_dead | join(', ') }}
   vars:
-    keel_operator: "{{ keel_survivor | default(keel_members | reject('in', keel_dead) | first) }}"
+    keel_living: "{{ keel_members | reject('in', keel_dead) }}"
+    keel_operator: >-
+      {{ keel_survivor | default(keel_living | reject('in', keel_hosts_without_etcd) | first) | default(keel_living[0]) }}
     keel_command: "{{ ['mesh', 'replace', '--key', '/dev/stdin', '--yes'] + keel_dead }}"
     keel_key: "{{ lookup('file', keel_key_path) }}"
   block:

@@ -16,7 +16,9 @@
     that:
       - keel_endpoints | default([]) | type_debug == 'list'
       - keel_spec is mapping
+      - keel_etcd | default(true) | string | lower in ['true', 'false', 'yes', 'no']
     fail_msg: >-
       keel_endpoints must be a list, such as ["203.0.113.7:51820"].
+      keel_etcd must be true or false.
       keel_spec must be a mapping, such as {etcd: {quota_mb: 512}}. Correct the inventory.
     quiet: true

@@ -5,9 +5,9 @@
     read_only: true
   register: keel_ready
 
-- name: Show keel's warnings
+- name: Show keel's warnings, and its advice about sites
   ansible.builtin.debug:
     msg: "{{ item.text }}. Hint: {{ item.remedy }}"
-  loop: "{{ keel_ready.json.warnings }}"
+  loop: "{{ keel_ready.json.warnings + keel_ready.json.advice | default([]) | selectattr('code', 'eq', 'site-stops-etcd') }}"
   loop_control:
     label: "{{ item.code }}"
