@@ -26,14 +26,17 @@ def assert_removes_only_the_lost(commands):
             assert {"b", "c"} & set(one["command"].split()) <= lost, one
 
 
-def test_before_the_successor_the_only_advice_is_to_replace_the_relay(tmp_path):
+def test_before_the_successor_the_advice_is_to_lock_out_and_replace_the_relay(tmp_path):
     world = behind_nat(tmp_path)
     lock_out(world, "b", "a")
     for _ in range(4):
         pass_time(world)
         for host in "bc":
             commands = {one["command"] for one in advised(world, host)}
-            assert commands == {"keel mesh replace a --key FILE"}
+            assert commands == {
+                "keel mesh remove a --stolen --key FILE --confirm a",
+                "keel mesh replace a --key FILE",
+            }
 
 
 def test_after_the_successor_the_advice_is_to_reconnect(tmp_path):
