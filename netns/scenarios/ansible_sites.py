@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from netns import mesh
+from netns import mesh, postgresql
 from netns.lab import Lab
 from netns.laptop import Laptop
 from netns.scenario import Report
@@ -36,6 +36,11 @@ def run(lab: Lab, report: Report) -> None:
     erase(laptop, A)
     laptop.play("replace", keel_replace=A)
     expect_voters(laptop, "the new a runs no etcd either")
+
+    laptop.prepare(*EVERYONE, layers=["patroni"])
+    laptop.play("postgresql")
+    postgresql.wait_for_primary(lab, EVERYONE)
+    report.note("Patroni also runs on the host without etcd")
 
 
 def write_inventory(laptop: Laptop, **of_a: Any) -> None:
