@@ -53,7 +53,9 @@
 
     - name: Require etcd
       ansible.builtin.assert:
-        that: postgresql_status.json.etcd.leader | default(none) is truthy
+        that: >-
+          postgresql_status.json.etcd.leader | default(none) is truthy
+          or postgresql_status.json.verdict.etcd | default('') == 'has-leader'
         fail_msg: >-
           This host finds no leader of etcd.
           Hint: run `keel mesh status` on this host, and follow its hints.

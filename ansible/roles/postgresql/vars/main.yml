@@ -37,6 +37,9 @@ postgresql_may_create: >-
      or ('content' in postgresql_old_config and 'bootstrap' in postgresql_old_config.content | b64decode | from_yaml) }}
 
 # Two members of etcd: this host and the next by name, so that no member serves all hosts.
-postgresql_etcd_names: "{{ postgresql_status.json.etcd.members | map(attribute='name') | sort }}"
+# A host without etcd has no list of etcd's members, and takes the next two hosts that run etcd.
+postgresql_etcd_names: >-
+  {{ (postgresql_status.json.etcd.members or postgresql_status.json.overview | rejectattr('etcd', 'eq', 'none'))
+     | map(attribute='name') | sort }}
 postgresql_etcd_hosts: >-
   {{ (postgresql_etcd_names | select('ge', postgresql_self.name) | list + postgresql_etcd_names)[:2] }}
