@@ -1,5 +1,8 @@
 """etcd's metric shows slow syncs of its log. The scenario slow_disk delays real ones."""
 
+import pytest
+
+from keel.mesh.monitoring.alert_watch import load_alerts
 from keel.ports.etcd import LogSyncs
 from tests.cases import cases
 from tests.flow.arranged import given
@@ -48,7 +51,8 @@ def test_rare_writes_add_up_also_after_a_restart(world):
 
 @cases("fast, seconds", {"fast writes": (5, 0), "an hour without writes": (0, 3601)})
 def test_the_warning_ends(world, fast, seconds):
-    write(world, "a", slow=40)
+    for _ in range(2):
+        write(world, "a", slow=40)
     write(world, "a")
     assert CODE in codes(world, "b")
     world.net.clock.sleep(seconds)
@@ -60,3 +64,13 @@ def test_no_new_leader_helps_if_every_quorum_has_a_slow_disk(world):
     for name in "ab":
         write(world, name, slow=40)
     assert ["etcd leader" in warning["remedy"] for warning in warned(world, "c")] == [False] * 2
+
+
+@pytest.mark.lives
+@cases("samples, alerts", {"one busy minute": (1, []), "slow again": (2, [CODE])})
+def test_an_idle_cluster_raises_an_alert_only_for_a_repeated_verdict(world, samples, alerts):
+    for _ in range(samples):
+        write(world, "a", slow=6)
+    for _ in range(10):
+        world.timers(seconds=61)
+    assert [past.code for past in load_alerts(world.host("b")).history] == alerts
