@@ -10,11 +10,13 @@ never quotes Apprise's log, which contains parts of the URL.
 import json
 import re
 import sys
+from typing import Any
 
 TYPES = {"critical": "failure", "warning": "warning", "resolved": "success"}
 READ_MARKUP = ("Discord", "Guilded", "Mattermost", "Zulip")
 """These services interpret markup, although Apprise sends them plain text."""
-FRAME_LENGTH = 16  # for the code block, and for the line break after the title
+FRAME_LENGTH = 32  # for the code block, and for what Apprise puts around the title
+MORE = "See 'keel mesh status'."
 BRACKETS = str.maketrans("<>", "\u2039\u203a")
 """Apprise turns angle brackets into mentions and links at Slack, even if they are escaped."""
 
@@ -27,15 +29,33 @@ def send(url: str, title: str, body: str, news: str) -> str:
     service = apprise.Apprise.instantiate(url)
     if service is None:
         return "Apprise does not accept the URL. `apprise --details` lists the valid forms"
-    if service.notify_format == "markdown" or str(service.service_name) in READ_MARKUP:
-        room = max(0, service.body_maxlen - len(title) - FRAME_LENGTH)
-        body = f"```\n{body.translate(BRACKETS)[:room]}\n```"
+    body = body_for(service, title, body)
     if service.overflow_mode == "upstream":  # The service would reject a long message forever.
         service.overflow_mode = "truncate"
     with apprise.LogCapture(level=apprise.logging.WARNING) as log:
         sender = apprise.Apprise(service)
         is_sent = sender.notify(body, title, notify_type=TYPES[news], body_format="text")
         return "" if is_sent else cause_in(log.getvalue())
+
+
+def body_for(service: Any, title: str, body: str) -> str:
+    """Leave out the lines that do not fit. Apprise would cut a hint, and half a hint can do harm.
+
+    The first line is never a hint, and may be cut.
+    """
+
+    def length(text: str) -> int:
+        is_html = service.notify_format == "html"  # Apprise then counts each space as "&nbsp;".
+        return len(service.escape_html(text, convert_new_lines=True) if is_html else text)
+
+    room = max(0, service.body_maxlen - length(title) - FRAME_LENGTH)
+    lines = body.splitlines()
+    while length(body) > room and len(lines) > 1:
+        lines.pop()
+        body = "\n".join((*lines, MORE))
+    if service.notify_format == "markdown" or str(service.service_name) in READ_MARKUP:
+        return f"```\n{body.translate(BRACKETS)[:room]}\n```"
+    return body
 
 
 def cause_in(log: str) -> str:

@@ -68,6 +68,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.put(B, "/root/receivers.py", (Path(inside.__file__).parent / "receivers.py").read_text())
     lab.exec(B, ["systemd-run", "python3", "/root/receivers.py", str(PORT), RECEIVED])
     set_up_channels(lab, report)
+    read_urls(lab, report)
     odd_checks(lab, report)
     healthy(lab, report)
     outage(lab, report)
@@ -90,6 +91,12 @@ def set_up_channels(lab: Lab, report: Report) -> None:
     lab.put(A, SPEC, spec)
     for path in (NTFY, MATTERMOST, SLACK, DISCORD, HEARTBEAT):
         report.expect(bool(received(lab, path)), f"the test reached {path}")
+
+
+def read_urls(lab: Lab, report: Report) -> None:
+    program = (Path(inside.__file__).parent / "apprise_urls.py").read_text()
+    faults = lab.exec(A, ["python3", "-"], input=program).stdout
+    report.expect(not faults, f"Apprise reads the manual's URLs: {faults!r}")
 
 
 def odd_checks(lab: Lab, report: Report) -> None:
