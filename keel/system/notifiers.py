@@ -92,16 +92,11 @@ class Notifiers:
                 stream=True,
             )
         except requests.exceptions.SSLError as error:
-            why = (
-                "the TLS handshake failed. Check that the server supports TLS, and that this"
-                " machine trusts the server's certificate"
-            )
-            raise AlertFailed(why) from error
+            raise AlertFailed(_why_no_tls(error)) from error
         except requests.ReadTimeout as error:
             raise AlertFailed(_no_answer(timeout_seconds)) from error
         except requests.ConnectionError as error:
-            why = "the server is unreachable. Check the URL's host and port, and the firewall"
-            raise AlertFailed(why) from error
+            raise AlertFailed(_why_unreachable(error)) from error
         except (requests.RequestException, ValueError) as error:  # urllib3 rejects invalid hosts
             why = f"the request could not be sent ({type(error).__name__}). Check the URL"
             raise AlertFailed(why) from error
@@ -162,6 +157,28 @@ def _send(name: str, send: Callable[[], None], ended: queue.SimpleQueue[_Ended])
         ended.put((name, error))
     else:
         ended.put((name, None))
+
+
+def _why_no_tls(error: BaseException) -> str:
+    if cause := _first_in_chain(error, "verify_message"):
+        return f"the server's certificate is not trusted: {cause.removesuffix('.')}"
+    return "the TLS handshake failed. Check that the server supports TLS on the URL's port"
+
+
+def _why_unreachable(error: BaseException) -> str:
+    """The kernel and the resolver name a cause. A timeout has none."""
+    if cause := _first_in_chain(error, "strerror"):
+        return f"the server is unreachable: {cause.lower()}"
+    return "the server is unreachable. Check the URL's host and port, and the firewall"
+
+
+def _first_in_chain(error: BaseException | None, attribute: str) -> str:
+    """Find a text of the original error. The errors that wrap it quote the URL (M4)."""
+    while error is not None:
+        if isinstance(text := getattr(error, attribute, None), str):
+            return text
+        error = error.__cause__ or error.__context__
+    return ""
 
 
 def _hint_for(status: int) -> str:

@@ -1,14 +1,19 @@
 """The alert channels, against a real web server and real programs."""
 
 import socket
+import ssl
 import sys
 import threading
 import time
 from contextlib import contextmanager, nullcontext, suppress
+from datetime import UTC, datetime
 from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from keel.errors import AlertFailed, ProcFailed
 from keel.ports import Completed
@@ -115,6 +120,13 @@ def silent():
 
 
 @contextmanager
+def closed_port():
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{bound.getsockname()[1]}/s3cret"
+
+
+@contextmanager
 def without_tls():
     with server(204) as (url, _):
         yield url.replace("http:", "https:")
@@ -123,11 +135,8 @@ def without_tls():
 @pytest.mark.parametrize(
     ("there", "problem"),
     [
-        (
-            nullcontext("http://127.0.0.1:1/s3cret"),
-            "the server is unreachable. Check the URL's host",
-        ),
-        (without_tls(), "the TLS handshake failed. Check that the server supports TLS, and"),
+        (closed_port(), "the server is unreachable: connection refused"),
+        (without_tls(), "the TLS handshake failed. Check that the server supports TLS on"),
         (silent(), "the delivery timed out after 1 s. Check that the receiver is running"),
         (nullcontext("http://a..b/s3cret"), "the request could not be sent ("),
         (nullcontext("http://*x/s3cret"), "the request could not be sent ("),
@@ -140,6 +149,28 @@ def test_a_webhooks_failure_is_explained_without_its_secret(there, problem):
         Notifiers(Programs()).webhook(url, b"{}", timeout_seconds=1.0)
     assert caught.value.problem.startswith(problem)
     assert "s3cret" not in caught.value.problem
+
+
+def self_signed():
+    key = Ed25519PrivateKey.generate()
+    name = x509.Name.from_rfc4514_string("CN=hook")
+    validity = datetime(2020, 1, 1, tzinfo=UTC), datetime(2120, 1, 1, tzinfo=UTC)
+    signed = x509.CertificateBuilder(name, name, key.public_key(), 1, *validity).sign(key, None)
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    return private + signed.public_bytes(Encoding.PEM)
+
+
+def test_an_untrusted_certificate_is_named_as_the_cause(tmp_path):
+    pem = tmp_path / "server.pem"
+    pem.write_bytes(self_signed())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(pem)
+    with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as listener:
+        threading.Thread(target=dribble, args=(listener, b""), daemon=True).start()
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}/s3cret"
+        with pytest.raises(AlertFailed) as caught:
+            Notifiers(Programs()).heartbeat(url, timeout_seconds=60.0)
+    assert caught.value.problem.endswith("is not trusted: self-signed certificate")
 
 
 def dribble(listener, head):
