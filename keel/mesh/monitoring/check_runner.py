@@ -33,7 +33,12 @@ _PROPERTIES = (
     "TimeoutStopSec=5",  # A check that ignores SIGTERM must be gone before the next run.
     "LogLevelMax=err",  # systemd would log each start and each failure, every minute.
 )
-_NOT_STARTED = (b"Failed to start transient", b"Failed to find executable")
+_NOT_STARTED = (
+    b"Failed to start transient",
+    b"Failed to find executable",
+    b"Failed to connect to bus",  # Debian 12
+    b"Failed to connect to system scope bus",  # Debian 13
+)
 """systemd-run's own errors. They come with exit status 1, like the warning of a check."""
 
 
@@ -107,7 +112,9 @@ def _read_result(name: str, done: Completed) -> CheckResult:
     text = as_text(line.decode(errors="replace")) or "no output"
     if done.returncode == launcher.NOT_EXECUTED:
         return unknown(name, "the file cannot be executed. A script needs a valid #! line")
-    if done.returncode not in _STATES or done.stderr.startswith(_NOT_STARTED):  # (R3)
+    if done.returncode == 1 and not done.stdout and done.stderr.startswith(_NOT_STARTED):  # (R3)
+        return unknown(name, f"systemd could not start the check: {text}")
+    if done.returncode not in _STATES:
         return unknown(name, f"the check failed with status {done.returncode}: {text}")
     return CheckResult(name=name, state=_STATES[done.returncode], text=text)
 

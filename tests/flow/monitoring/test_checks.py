@@ -70,6 +70,13 @@ def test_a_node_without_checks_or_channels_does_nothing_new(world):
     assert typed(world, "b", "mesh checks")[0] == Exit.DONE
 
 
+def test_a_check_lets_systemd_run_the_tend_on_a_node_without_etcd_or_channels(world):
+    paths = world.host("b").paths
+    paths.checks.mkdir()
+    world.sync("b")
+    assert paths.monitored.exists()
+
+
 def test_a_missing_or_old_result_is_unknown_and_status_and_tend_run_no_check(world):
     put_check(world, "echo fine")
     assert "has not run yet" in warnings(world)[0][1]
@@ -88,7 +95,10 @@ def test_a_check_that_hangs_is_unknown(world):
     assert results(world) == [("unknown", "the check timed out after 30 s")]
 
 
-@pytest.mark.parametrize(("status", "error"), [(203, b""), (1, b"Failed to start transient unit")])
+@pytest.mark.parametrize(
+    ("status", "error"),
+    [(203, b""), (1, b"Failed to start transient unit"), (1, b"Failed to connect to bus")],
+)
 def test_a_check_that_systemd_cannot_start_is_unknown(world, status, error):
     put_check(world, "echo fine")
     failure = Completed(returncode=status, stdout=b"", stderr=error)
