@@ -34,3 +34,5 @@ def run(lab: Lab, report: Report) -> None:
     expect_sync_to_say("connection refused", "`keel mesh doctor` on a")
     lab.exec(B, ["ip", "route", "flush", "dev", "wan0"])
     expect_sync_to_say("no route to any member")
+    unit = lab.exec(B, ["systemctl", "start", "keel-mesh-sync.service"], check=False)
+    report.expect(unit.returncode == 0, "the sync also reads the routes inside its sandbox")
