@@ -1,7 +1,8 @@
 """Reads interfaces, addresses and routes from the kernel, with pyroute2.
 
-pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module. The
-module uses only calls that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
+pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module, and a
+join or a sync that has reached no member. The module uses only calls that behave alike in pyroute2
+0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
 """
 
 import socket
