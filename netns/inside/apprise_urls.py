@@ -8,7 +8,7 @@ import apprise  # type: ignore[import-not-found]
 from keel.spec.parse import parse_spec
 from keel.system.apprise_program import body_for
 
-URLS = {
+URLS: dict[str, dict[str, object]] = {
     "ntfys://ntfy.example/ops": {"mode": "private", "host": "ntfy.example", "topics": ["ops"]},
     "tgram://1234:a-b_C/-100567": {"bot_token": "1234:a-b_C", "targets": [(-100567, None)]},
     "matrixs://me:a%2Fb@chat.example/#ops": {"password": "a/b", "rooms": ["#ops"]},
