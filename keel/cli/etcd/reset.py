@@ -42,6 +42,9 @@ def reset(
     join the new cluster automatically. So does a member that you declared dead, if it does return.
     Their old data is moved aside, not deleted.
 
+    The new cluster may lack writes that reached only the lost members. If you use Patroni, first
+    follow "When etcd goes back in time" in docs/postgresql.md, because old keys can cost commits.
+
     If the command is interrupted, run it again.
     """
     if only_snapshot and dead:

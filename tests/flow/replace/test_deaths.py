@@ -248,3 +248,11 @@ def test_the_founder_of_a_mesh_without_etcd_is_replaced(tmp_path):
     world.timers(*"bcx")
     assert [member_names(world, host) for host in "bcx"] == ["abc"] * 3
     assert [world.loaded(host).address in world.peers("b") for host in "ax"] == [False, True]
+
+
+@pytest.mark.parametrize(("dead", "resets"), [("c", False), ("b c", True)])
+def test_only_a_plan_with_a_reset_has_the_caution_for_patroni(tmp_path, dead, resets):
+    world = three(tmp_path)
+    die(world, dead.split())
+    plan = run(world, "a", f"mesh replace {dead} --key {key(world)} --dry-run")
+    assert ("Patroni" in plan) == resets

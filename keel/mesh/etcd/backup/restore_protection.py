@@ -25,6 +25,7 @@ MAX_PREFIX_BYTES = 4096
 PATRONI_STEPS = '"When etcd goes back in time" in docs/postgresql.md'
 BEFORE_A_RESET = f"If you use Patroni, first follow {PATRONI_STEPS}"
 """A reset cannot protect a prefix, because the newer values are lost."""
+DURING_A_RESET = f"If Patroni is running, stop it on every host now, and follow {PATRONI_STEPS}"
 
 
 Declared = dict[bytes, bytes]

@@ -30,7 +30,7 @@ from keel.errors import (
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
-from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
+from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET, DURING_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca.health_probe import probe_capable
@@ -280,6 +280,7 @@ def _begin(
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
     host.begin()
+    host.console.say(f"The new cluster may lack the newest writes. {DURING_A_RESET}.")
     if prepare_signer is not None:
         prepare_signer(host, node)
     was_active = _stop(host)

@@ -37,13 +37,21 @@ def command(dead: Iterable[Member]) -> str:
 
 
 def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
-    """A blocked member cannot respond, although it may be running and have the newest data."""
+    """A blocked member cannot respond, although it may be running and have the newest data.
+
+    The operator may have blocked a stolen machine, so the hint to unblock has a condition.
+    """
     blocked = {block.key for block in node.trust.blocks}
-    if name := next((member.display for member in members if member.key in blocked), None):
+    if member := next((member for member in members if member.key in blocked), None):
+        name = member.display
+        unblock = run(f"keel mesh unblock {name}")
         raise Refused(
             "reset-silent",
             f"cannot reset the cluster: {name} is blocked on this node, and may be running",
-            Remedy.of(run(f"keel mesh unblock {name}"), run(again(()), "again")),
+            Remedy.of(
+                when(Case.TRUSTED, [name], unblock, run(again(()), "again")),
+                when(Case.LOST, [name], run(again([member]))),
+            ),
         )
 
 

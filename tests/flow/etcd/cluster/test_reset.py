@@ -30,7 +30,7 @@ from keel.ports import Completed
 from keel.types import LOCALHOST, Fingerprint, FormationId
 from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
-from tests.flow.commands import typed
+from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.member_replacement_kit import refused
 from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
 from tests.flow.etcd.rotation.rotation_kit import age
@@ -72,6 +72,26 @@ def test_the_survivor_serves_all_keys_alone(world):
     kept = world.net.nodes["a"].paths.etcd_data.parent
     assert [one.name for one in kept.iterdir() if one.name.startswith("data.")]
     assert refused(lambda: reset(world, "b", "c")) == "reset-has-leader"
+
+
+def test_the_refusal_for_a_blocked_voter_does_not_always_unblock_it(world):
+    assert typed(world, "c", "mesh remove b --confirm b")[0] == Exit.HERE_ONLY
+    die(world, "b")
+    world.net.nodes["a"].units.stop(UNIT)
+    steps = document(world, "c", "mesh etcd reset")[1]["next"]
+    assert [(one["only_if"][0]["kind"], one["command"]) for one in steps] == [
+        ("trusted", "keel mesh unblock b"),
+        ("trusted", "keel mesh etcd reset"),
+        ("lost", "keel mesh etcd reset --dead b"),
+    ]
+
+
+def test_the_plan_and_the_reset_itself_have_the_caution_for_patroni(world):
+    die(world, *"bc")
+    assert "Patroni" in typed(world, "a", "mesh etcd reset --dead b --dead c --dry-run")[1]
+    reset(world, "b", "c")
+    said = "\n".join(world.host("a").console.said)
+    assert said.index("Patroni") < said.index("Saved this member's data")
 
 
 @pytest.mark.lives
