@@ -205,7 +205,8 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
         yield (
             "The old signer's disk has the key of etcd's root certificate. If that disk is\n"
             "not in your hands, run `keel mesh etcd rotate-ca start --follow` on the signer\n"
-            "after the replacement. If the machine was stolen, run this command instead:\n"
+            "after the replacement. If the machine was stolen, a rotation is too slow.\n"
+            "In that case, run this command on this node after the replacement:\n"
             f"  keel mesh etcd replace-ca-now --confirm {found.node.name} --follow"
         )
     if _maybe_running(found):
