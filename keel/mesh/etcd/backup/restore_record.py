@@ -151,14 +151,35 @@ def describe_unfinished(host: Host, mesh: MeshId) -> str | None:
     return ". ".join(texts) or None
 
 
+def how_to_settle(host: Host, mesh: MeshId) -> str:
+    """Return the hint for the newest unfinished restore, because restores are undone in reverse."""
+    keep = f"to keep the data as it is, run `rm {host.paths.unfinished_restore}`"
+    try:
+        restores = unfinished(host, mesh)
+    except Refused as refusal:
+        return refusal.remedy()
+    if not restores:  # The restore has just completed.
+        return "run `keel mesh status` again"
+    begun = restores[-1]
+    source, undo = (host.paths.snapshots / name for name in (begun.source, begun.undo))
+    options = _options(begun.scope, leased_keys=begun.leased_keys)
+    repeat = f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
+    if host.files.exists(source):
+        repeat = f"`keel mesh etcd restore {_shell_word(bytes(source))}{options}`"
+    sentences = [f"if the restore is still running, wait. To finish the restore, run {repeat}"]
+    if host.files.exists(undo):
+        command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)
+        sentences.append(f"If it was a mistake, run `{command}`, which also reverts later writes")
+    return ". ".join((*sentences, f"If another member has completed the restore, or {keep}"))
+
+
 def refuse_leaving(host: Host, mesh: MeshId) -> None:
     """No other member has the record, so the warning would leave with this node (U4)."""
     if restores := describe_unfinished(host, mesh):
         raise Refused(
             "leave-restore-unfinished",
             f"cannot leave: a restore on this node has not finished. {restores}",
-            "repeat or undo that restore. To keep etcd's data as it is, run"
-            f" `rm {host.paths.unfinished_restore}`. Then run this command again",
+            f"{how_to_settle(host, mesh)}. Then run this command again",
         )
 
 
