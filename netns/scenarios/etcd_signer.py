@@ -68,11 +68,10 @@ def run(lab: Lab, report: Report) -> None:
 
 def gone_with_its_keys(lab: Lab, report: Report) -> None:
     lab.kill(A)
-    output = lab.exec(B, [*SIGNER, "replace"], check=False).stderr
-    report.note(f"a is offline, and its keys are lost: {output.strip()}")
-    _, here, _, there, *_ = output.split("`")
-    lab.exec(B, ["sh", "-euc", here])
-    lab.exec(C, ["sh", "-euc", there])
+    refusal = json.loads(lab.exec(B, [*SIGNER, "replace", "--json"], check=False).stdout)
+    report.note(f"a is offline, and its keys are lost: {refusal['remedy']}")
+    for one in refusal["next"][:-1]:  # The last command is the refused one.
+        lab.exec(B if one["on"] == "this node" else Name(one["on"]), one["command"].split())
     lab.wait(partial(makes_root, lab), PATIENCE_SECONDS, "b to create a root")
     for step, phase in ((), "switched"), (("drop-old",), "idle"):
         argv = ["keel", "mesh", "etcd", "rotate-ca", *step, "--follow", "--json"]

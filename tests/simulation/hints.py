@@ -27,7 +27,7 @@ SHELL = ("rm ", "systemctl stop etcd")
 DISASTER = re.compile(r"mesh (replace|remove|etcd (reset|recover|signer replace|replace-ca-now))\b")
 READS_ONLY = re.compile(r"mesh (etcd )?(status|log|doctor|backup list|compare)|mesh etcd signer$")
 FOR_ANOTHER_CASE = re.compile(
-    r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join"
+    r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join|etcd restore /"
 )
 """Texts offer these commands for an operator who has changed their mind, or who has a token."""
 

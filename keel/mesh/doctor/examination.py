@@ -131,7 +131,7 @@ class _Examination:
 
     @property
     def is_set_up(self) -> bool:
-        return self.checks[Topic.SETUP].detail != findings.FAILED
+        return not self.checks[Topic.SETUP].has_failed
 
     @cached_property
     def runs_etcd(self) -> bool:

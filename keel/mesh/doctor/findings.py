@@ -9,7 +9,6 @@ from keel.errors import KeelError, Refused
 from keel.mesh.monitoring.warning_catalog import Note, StatusWarning
 from keel.remedy import NextCommand
 
-FAILED = "the check failed"
 SEE_BELOW = "see below"
 FROM_STATUS = "`keel mesh status` shows this"
 
@@ -77,6 +76,7 @@ class Check(Struct, frozen=True):
     detail: str
     findings: tuple[Finding, ...] = ()
     is_known: bool = True  # False if there was nothing to observe.
+    has_failed: bool = False  # An error has stopped the check.
 
     @property
     def result(self) -> str:
@@ -129,7 +129,7 @@ def of_error(topic: Topic, error: KeelError) -> Check:
         remedy=error.remedy(),
         next=error.advice.commands,
     )
-    return Check(topic, FAILED, (finding,))
+    return Check(topic, "the check failed", (finding,), has_failed=True)
 
 
 def combine(checks: Iterable[Check], warnings: Iterable[StatusWarning]) -> tuple[Check, ...]:

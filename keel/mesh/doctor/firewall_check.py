@@ -82,6 +82,7 @@ def check(ruleset: str, ufw_settings: str, counts: Mapping[Flow, Count], needs: 
         for finding in judge(firewall, needs, hook)
     ]
     if findings:
+        # One setting of ufw explains all these findings, so its hint is shown only once.
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
     if untested := _untested(firewall, needs):

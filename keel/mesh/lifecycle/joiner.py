@@ -235,7 +235,7 @@ def _first_contact(
         if before is not None and error.rule == KEY_REMOVED:
             with store.locked(host):
                 host.files.write(host.paths.told_removed, b"")
-            raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).remedy()) from error
+            raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).advice) from error
         raise
     peer = join_contact.inviter_peer(host, spec, token)
     heard_at = peer.endpoint if peer else None

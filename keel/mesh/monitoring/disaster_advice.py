@@ -3,6 +3,10 @@
 Read `TABLE`, at the end, first. The first row that matches a warning gives its remedy. A warning
 that matches no row is no disaster, and keeps the text that it was found with.
 
+The advice of a typed command depends on its arguments, and is therefore beside that command: in
+keel.mesh.replace.other_ways, keel.mesh.etcd.cluster.reset_checks, keel.mesh.etcd.signer.export,
+keel.mesh.lifecycle.removal_policy and keel.mesh.lifecycle.stolen.
+
 Invariants:
 (N1) A command that removes a member or discards data has a condition that only a person can judge,
      unless the command only completes what the operator has begun.

@@ -290,7 +290,9 @@ def _unfinished_commands(
     elif node.key_rotation is not None:
         yield warn("key-rotation-open", detail="the old key is still in use")
     if restore := restore_record.describe_unfinished(host, node.mesh):
-        yield warn("restore-unfinished", subject=str(host.paths.unfinished_restore), detail=restore)
+        record = str(host.paths.unfinished_restore)
+        remedy = restore_record.how_to_settle(host, node.mesh)
+        yield warn("restore-unfinished", subject=record, detail=restore, remedy=remedy)
     if change is not None:
         yield warn("window-open", detail=_describe_pending(change))
 

@@ -30,7 +30,7 @@ P = TypeVar("P", bound=Problem)
 
 
 class Story(Struct, Generic[P], frozen=True):
-    """The `causes` have the same remedy."""
+    """The `causes` have the same remedy, word for word, so that no hint is printed twice."""
 
     causes: list[P]
     consequences: list[P]

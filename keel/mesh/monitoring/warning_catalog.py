@@ -27,8 +27,8 @@ class Severity(StrEnum):
 class WarningKind(Struct, frozen=True):
     """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
 
-    `title` is for a subject that names a step of `keel mesh etcd tend`. The remedy for a disaster
-    comes from keel.mesh.monitoring.disaster_advice, so a kind that is always one has none here.
+    `title` is for a subject that names a step of `keel mesh etcd tend`. A kind has no remedy here
+    if its remedy always comes from keel.mesh.monitoring.disaster_advice, or from its detector.
     """
 
     severity: Severity
@@ -89,11 +89,7 @@ KINDS: Mapping[str, WarningKind] = {
         " `keel mesh etcd recover` on the original. Erase /var/lib/keel and"
         " /var/lib/keel-etcd on the copy before it joins as a new member",
     ),
-    "wireguard-key-twice": _critical(
-        "{subject} cannot connect to the mesh: {detail}",
-        "run `keel mesh remove {subject} --key FILE` on another member, and `keel mesh leave` on"
-        " {subject}. Then join {subject} again, which creates new keys",
-    ),
+    "wireguard-key-twice": _critical("{subject} cannot connect to the mesh: {detail}"),
     "name-twice": _warning("{detail}"),
     "endpoint-twice": _warning(
         "{subject} has a duplicate endpoint: {detail}",
@@ -309,11 +305,7 @@ KINDS: Mapping[str, WarningKind] = {
     ),
     "snapshot-failed": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "restore-unfinished": _warning(
-        "a restore has not finished, so etcd may have a mixture of old and new data. {detail}",
-        "unless that restore is still running, repeat it on this node with the same options. If it"
-        " was a mistake, restore the snapshot from before it instead, with the same --prefix. If"
-        " another member has completed the restore, or to keep the data as it is, run"
-        " `rm {subject}`",
+        "a restore has not finished, so etcd may have a mixture of old and new data. {detail}"
     ),
     "snapshot-unreadable": _warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     "snapshot-not-copied": _warning("{detail}", "run `keel mesh etcd backup copy` to retry"),

@@ -353,6 +353,7 @@ def test_the_token_of_a_removed_member_admits_nobody(tmp_path):
     finish(world, "b", replace_line(world, "a c"))
     status, error = document(world, "c", join_line(world, "c", world.tokens["c"]))
     assert (status, error["rule"]) == (3, "join-key-removed")
+    assert [one["command"] for one in error["next"]] == ["keel mesh leave"]
 
 
 def test_a_members_sync_does_not_break_its_join(tmp_path):

@@ -314,7 +314,11 @@ def _request(host: Host, etcds: Etcds, request: Callable[[EtcdApi], object]) -> 
 
 
 def remedy_for(why: str) -> str:
-    """Return the way out if every voter refuses (C5). `why` may be the text of another member."""
+    """Return the way out if every voter refuses (C5).
+
+    The signer sends a waiting member only the text `why`, and no code. So these words are part of
+    the protocol, and must stay the same in every version.
+    """
     if not why.endswith(REFUSALS[Cause.UNHEALTHY]):
         return ""
     return (

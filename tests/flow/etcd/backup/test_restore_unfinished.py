@@ -81,6 +81,26 @@ def test_only_a_restore_of_all_the_same_keys_ends_the_warning(world, file, first
     assert (undo.exists(), file.exists()) == (True, not settles)
 
 
+def hinted_restores(world):
+    (hint,) = (one["remedy"] for one in warned(world) if one["code"] == "restore-unfinished")
+    return re.findall("`keel (.*?)`", hint)
+
+
+@pytest.mark.parametrize("is_mistake", [False, True])
+def test_the_hint_finishes_or_undoes_a_restore_with_its_options(world, file, is_mistake):
+    interrupt(world, file, scope=Scope(prefix=b"key-"), leased_keys=True)
+    finish, undo = hinted_restores(world)
+    assert typed(world, "a", undo if is_mistake else finish)[0] == Exit.DONE
+    expected = NOW if is_mistake else {key: b"old " + key for key in NOW}
+    assert (cluster(world).data, undo_snapshots(world)) == (expected, [])
+
+
+def test_the_hint_names_no_file_that_is_missing(world, file, tmp_path):
+    interrupt(world, file.rename(tmp_path / "copy.db"))
+    undo_snapshots(world)[0].unlink()
+    assert hinted_restores(world) == ["mesh etcd restore FILE"]
+
+
 def test_a_full_restore_does_not_finish_a_restore_of_protected_keys(world, file):
     put(world, {b"/keel/protected/mine": b"key-"})
     interrupt(world, file, scope=Scope(prefix=b"key-"))
