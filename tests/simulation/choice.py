@@ -185,7 +185,7 @@ class Choice:
             (7 * bool(lost), [f"{machine}# mesh replace {names}{key} --yes"]),
             (10 * (not has_leader), [f"{signer}# mesh etcd reset {dead}".strip()]),
             (1.5 * bool(key), [f"edit {machine} copies", f"{machine}# mesh etcd backup now"]),
-            (8 * has_copy, [f"{machine}# mesh etcd restore {{copy}}{key} --yes"]),
+            (30 * has_copy, [f"{machine}# mesh etcd restore {{copy}}{key} --yes"]),
             (0.7, ["update", f"{machine}# mesh etcd upgrade"]),
             (0.5, [f"edit {machine} port", f"{machine}# spec apply"]),
             (0.5, [f"edit {machine} quota", f"{machine}# spec apply"]),

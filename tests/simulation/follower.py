@@ -175,6 +175,7 @@ class Follower:
                 for other in filter(site.node_of, site.nodes):
                     site.discard(other)
                 site.world.net.heal()
+                site.writes.note_new_mesh()
             if line == INVITE:
                 self._desk.tokens.clear()
                 self.joins.add_machines()

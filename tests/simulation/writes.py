@@ -31,6 +31,7 @@ class Excuse(Enum):
     OUT_OF_REACH = "A reset began, and no running member within its reach had the write"
     OLD_CLUSTER = "The old cluster acknowledged the write after a reset had started a new one"
     ABANDONED_CLUSTER = "The only relay reset the cluster and then died"
+    NEW_MESH = "The data has moved into a new mesh, and the key is protected"
 
 
 class Writes:
@@ -86,6 +87,11 @@ class Writes:
         else:
             self._excused[key] = dict.fromkeys(earlier, Excuse.OLD_CLUSTER)
         return True
+
+    def note_new_mesh(self):
+        for key in self._written:
+            if key.startswith(PRESENT):
+                self._excuse(key, None, Excuse.NEW_MESH)
 
     def _excuse(self, key, value, excuse):
         self._excused.setdefault(key, {}).setdefault(value, excuse)
