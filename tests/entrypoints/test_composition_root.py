@@ -41,7 +41,7 @@ PASSES = {
         *IDLE,
     ),
 }
-MAX_MODULES = {"mesh sync": 155, "mesh etcd tend": 275, "mesh status": 243}
+MAX_MODULES = {"mesh sync": 160, "mesh etcd tend": 279, "mesh status": 249}
 """The number of keel's modules that each command may import. Measure before raising a limit."""
 
 

@@ -14,10 +14,15 @@ Invariants:
 (P4) The playbook's prefix is always protected, because older installations have declared nothing.
 """
 
-from collections.abc import Iterable
+from __future__ import annotations
 
-from keel.mesh.etcd.backup.compare import Change
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 from keel.ports.etcd import KeyValue
+
+if TYPE_CHECKING:  # The status imports this module, and compares no keys.
+    from keel.mesh.etcd.backup.compare import Change
 
 DECLARATIONS = b"/keel/protected/"
 PLAYBOOK = b"/service/keel/"
