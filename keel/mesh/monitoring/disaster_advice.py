@@ -372,7 +372,7 @@ def always(_: Situation) -> bool:
 
 NO_QUORUM = "etcd-no-quorum"
 SILENCE = {*SILENT_MEMBER, "all-silent", NO_QUORUM}
-NEED_MEMBERS = {*SILENCE, "etcd-waits", "rotation-waits"}
+NEED_MEMBERS = {*SILENCE, "etcd-waits"}
 NEED_RESET = {NO_QUORUM, "etcd-down", "etcd-starting", "etcd-still-listed"}
 NEED_RELAY = {*NEED_MEMBERS, "etcd-still-listed", "signer-lost"}
 NEED_BLOCKED = {*NEED_RELAY, "member-blocked"}
@@ -405,7 +405,7 @@ TABLE = (
     # Members are silent.
     Row({"all-silent", NO_QUORUM}, Situation.may_be_forgotten, ask_if_forgotten),
     Row({*NEED_MEMBERS, "name-twice"}, Situation.is_half_replaced, replace_if_lost),
-    Row({*NEED_MEMBERS, "name-twice"}, Situation.is_down, start_or_replace),
+    Row({*NEED_MEMBERS, "name-twice", "rotation-waits"}, Situation.is_down, start_or_replace),
     Row(NEED_MEMBERS, Situation.reached_by_others, look_there),
     Row({"etcd-waits"}, Situation.awaits_stopped_etcd, look_at_voters),
     # A removal or a replacement has begun.

@@ -10,6 +10,7 @@ from tests.flow.growing import three_voters
 from tests.flow.replace.replace_kit import (
     assert_whole,
     command,
+    commands,
     die,
     disk_of,
     follow_next,
@@ -65,7 +66,7 @@ def test_the_hint_works_without_a_recovery_key(tmp_path):
     die(world, "a")
     vote_out(world, "a", "bc")
     join_as_a(world)
-    line = command(hint_of(world, "c", "signer-lost"), "mesh replace")
+    (line,) = (one for one in commands(hint_of(world, "c", "signer-lost")) if "--from" in one)
     run(world, "c", f"{line.replace('PATH', str(disk_of(world, 'a')))} --yes")
     assert_whole(world, "bcx", "abc")
 
