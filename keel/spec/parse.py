@@ -29,6 +29,7 @@ _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
 _SERVICE_URL = re.compile(r"[a-zA-Z0-9]{1,32}://.+")
 _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
 _ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
+_SECRET_KEYS = frozenset({"url", "argv", "heartbeat"})
 MAX_KEEPALIVE = 25  # a member becomes suspect after 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
@@ -47,7 +48,7 @@ def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
         problem = error.problem
         if error.where:  # the YAML itself is valid
             problem = yaml_text.add_line(yaml_text.decode(raw), error.where, problem)
-        raise SpecError(error.where, problem, file=file) from error.__cause__
+        raise SpecError(yaml_text.hide_urls(error.where), problem, file=file) from error.__cause__
 
 
 def render_spec(spec: model.Spec) -> str:
@@ -104,7 +105,13 @@ def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, An
         lacks_space = isinstance(value, str) and ":" in value
         hint = ". Put a space after the colon" if lacks_space else " of keys to values"
         raise SpecError(path, f"expected a mapping{hint}")
-    for key in value:
+    for key, item in value.items():
+        if key not in keys and _may_be_secret(item, keys):
+            raise SpecError(
+                path,
+                "unknown key, which is not shown because it may be part of a secret. Put a space"
+                f" after a key's colon, and put a URL in quotes. Valid keys: {', '.join(keys)}",
+            )
         if not isinstance(key, str):
             raise SpecError(path, f"{_quote(key)} is not a key. Valid keys: {', '.join(keys)}")
         if key not in keys:
@@ -113,6 +120,11 @@ def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, An
                 raise SpecError(where, _how_to_nest(key))
             raise SpecError(where, f"unknown key. Valid keys: {', '.join(keys)}")
     return value
+
+
+def _may_be_secret(item: object, keys: tuple[str, ...]) -> bool:
+    """In braces, a comma or a missing space turns the rest of a value into a key with no value."""
+    return item is None and not _SECRET_KEYS.isdisjoint(keys)
 
 
 def _how_to_nest(dotted: str) -> str:
@@ -135,7 +147,9 @@ def _quote(value: object) -> str:
         return "a huge number"
     import textwrap  # slow to import, and seldom needed
 
-    return textwrap.shorten(text, 80, placeholder="...")
+    from keel.spec.yaml_text import hide_urls
+
+    return textwrap.shorten(hide_urls(text), 80, placeholder="...")
 
 
 def _text(value: object, path: str) -> str:

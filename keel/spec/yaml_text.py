@@ -101,12 +101,18 @@ def explain_yaml(text: str, error: YAMLError) -> str:
         return "the file cannot be parsed"
     if twice := re.match(r'found duplicate key ("[^"]*")', error.problem or ""):
         # The parser's own message quotes both values, which may be secret.
-        return f"line {mark.line + 1}: the key {twice[1]} appears twice. Merge the two entries"
+        key = hide_urls(twice[1])
+        return f"line {mark.line + 1}: the key {key} appears twice. Merge the two entries"
     bare = _BARE_ENDPOINT.search(_strip_quoted(text).split("\n")[mark.line])
     if bare:
         return f'line {mark.line + 1}: put the IPv6 endpoint in quotes, as in "{bare[0]}"'
     # The parser may fail several lines after the character that caused the error.
     return _find_odd_character(text, 0, mark.line) or f"line {mark.line + 1}: {error.problem}"
+
+
+def hide_urls(quoted: str) -> str:
+    """Leave only the scheme of each URL. A secret URL may have been pasted in the wrong place."""
+    return re.sub(r'://[^\s"]+', "://...", quoted)
 
 
 def add_line(text: str, where: str, problem: str) -> str:

@@ -174,3 +174,22 @@ def test_a_setting_that_is_spelled_with_dots_is_shown_nested(text, nested):
     with pytest.raises(SpecError) as raised:
         parse_spec(text.encode())
     assert nested in raised.value.problem
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "monitor: {channels: [{type: apprise, url:json://h.example/s3cret}]}",
+        "monitor: {channels: [{type: apprise, url: json://h.example/a,s3cret}]}",
+        "monitor: {channels: [{type: webhook, [http://h.example/s3cret]}]}",
+        "monitor: {channels: [{http://h.example/s3cret, http://h.example/s3cret}]}",
+        "monitor: {heartbeat: http://h.example/a,s3cret}",
+        "http://h.example/s3cret: heartbeat",
+        "backup: {copies: [{type: command, argv: /bin/upload, s3cret}]}",
+        "backup:\n  keep: 7\n    http://h.example/s3cret",
+    ],
+)
+def test_a_typing_error_does_not_reveal_a_secret(text):
+    with pytest.raises(SpecError, match=r"line \d") as caught:
+        parse_spec(text.encode())
+    assert "s3cret" not in str(caught.value)
