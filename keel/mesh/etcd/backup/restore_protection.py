@@ -38,8 +38,11 @@ Declared = dict[bytes, bytes]
 
 
 def declared(declarations: Iterable[KeyValue]) -> Declared:
-    """A prefix that is too long is cut, and so protects more keys instead of none."""
-    return {one.key: one.value[:MAX_PREFIX_BYTES] for one in declarations}
+    """A prefix that is too long is cut, and so protects more keys instead of none.
+
+    The same holds for a final line break, which `echo PREFIX | etcdctl put KEY` stores.
+    """
+    return {one.key: one.value[:MAX_PREFIX_BYTES].rstrip(b"\r\n") for one in declarations}
 
 
 class Protection:

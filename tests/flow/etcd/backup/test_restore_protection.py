@@ -94,3 +94,12 @@ def test_the_plan_names_only_the_first_prefixes(world):
     line = f"mesh etcd restore {snapshot(world)}"
     put(world, dict.fromkeys(prefixes, b"new"))
     assert steps(world, line)[19:] == [("keep", "app19/"), ("keep", "other prefixes")]
+
+
+@pytest.mark.parametrize("ending", [b"\n", b"\r\n"])
+def test_a_declaration_from_a_pipe_or_a_file_protects_its_prefix(world, ending):
+    put(world, {DECLARATION: b"app/" + ending, b"app/key": b"old"})
+    file = snapshot(world)
+    put(world, {b"app/key": b"new"})
+    restored(world.host("a"), file)
+    assert cluster(world).data[b"app/key"] == b"new"
