@@ -125,3 +125,5 @@ def _save(host: Host, names: Collection[str], new: Iterable[CheckResult]) -> Non
         newest = {result.name: result for result in by_age if result.name in names}  # (R4)
         results = CheckResults(results=tuple(newest.values()))
         store.save_hint(host, host.paths.check_results, results)
+        if checks.load(host) != newest:  # /run is full. The older results may say ok.
+            host.files.remove(host.paths.check_results)

@@ -78,7 +78,10 @@ def installed(host: Host) -> tuple[list[str], list[CheckResult]]:
         why = f"keel runs only the first {MAX_CHECKS} of {len(names)} checks"
         return names[:MAX_CHECKS], [unknown(directory, why)]
     if odd := [name for name in files if name not in names]:
-        why = f"rename {odd[0]!a}. Use up to 64 letters, digits, dots, hyphens and underscores"
+        why = (
+            f"rename {odd[0]!a}. Use up to 64 letters, digits, dots, hyphens and underscores, and"
+            " do not begin with a hyphen"
+        )
         return names, [unknown(directory, why)]
     return names, []
 

@@ -1,5 +1,6 @@
 """The checks of the operator's services, in the status, the metrics, the alerts and the log."""
 
+import errno
 import json
 from functools import partial
 
@@ -11,6 +12,7 @@ from keel.ports import Completed
 from keel.unit_names import CHECKS_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
+from tests.flow.faults.full_disk import GROWS
 from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels
 from tests.flow.monitoring.checks_kit import put_check, run_script
 from tests.monitoring.textfile import exporter_on, gauges
@@ -208,3 +210,17 @@ def test_every_member_s_log_has_the_alert_even_after_a_reboot(world):
         assert raised["text"].startswith("alert raised: the check db has the state critical: down")
         assert raised["alert"]["since"] < raised["time"] < resolved["time"]
         assert (resolved["node"], resolved["alert"]["event"]) == ("a", "closed")
+
+
+def test_a_result_that_cannot_be_stored_does_not_leave_the_check_ok(world):
+    put_check(world, "echo fine")
+    assert results(world) == [("ok", "fine")]
+    put_check(world, "echo down; exit 2")
+    world.net.nodes["a"].disk.refuse = lambda step: errno.ENOSPC if step.name in GROWS else None
+    assert results(world) == [("critical", "down")]
+    assert "unknown" in warnings(world)[0][1]
+
+
+def test_a_name_that_looks_like_an_option_gets_the_rule_that_it_breaks(world):
+    put_check(world, "echo fine", name="-db")
+    assert "do not begin with a hyphen" in results(world)[0][1]
