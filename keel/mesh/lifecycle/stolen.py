@@ -18,7 +18,7 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
-from keel.errors import PkiRejected, Refused, after_change
+from keel.errors import DiskTrouble, PkiRejected, Refused, after_change
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
@@ -39,7 +39,7 @@ from keel.mesh.reach import last_paths
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan, Waiting
 from keel.ports import Host
-from keel.remedy import Case, NextCommand, Remedy, run, when
+from keel.remedy import Case, NextCommand, Place, Remedy, run, when
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
@@ -77,7 +77,16 @@ def remove_stolen(
         removal_policy.require_typed_name(name, typed)
     dependents = remove.reached_through(host, spec, node, subject) if is_member else ()
     host.begin(_plan(node, subject, dependents))
-    records = _lock_out(host, spec, subject, recovery, dependents)
+    try:
+        records = _lock_out(host, spec, subject, recovery, dependents)
+    except DiskTrouble as trouble:
+        why = "to protect the other members in the meantime"
+        trouble.advice = Remedy.of(
+            trouble.remedy(),
+            f"until then, {name} may still have access through this node",
+            run(removal_policy.stolen_command(text), why, on=Place.ANOTHER),
+        )
+        raise
     if is_member:
         host.console.say(f"Disconnected this node from {name} permanently.")
     with after_change():

@@ -1,11 +1,14 @@
 """`keel mesh remove --stolen` in a mesh whose members reach each other directly."""
 
+import errno
+
 import pytest
 
 from keel.mesh.membership.records import KeyRemoval
 from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
+from tests.flow.faults.full_disk import GROWS
 from tests.flow.growing import voters
 from tests.flow.held import crl
 from tests.flow.lifecycle.stolen_kit import (
@@ -163,3 +166,17 @@ def test_each_case_of_the_refusal_for_the_signer_removes_it(world, case):
         line = one["command"].replace("NAME", "c") + (" --yes" if case == "lost" else "")
         succeed(world, "b" if one["on"] == "this node" else one["on"], line)
     assert member_names(world, "c") == "bc"
+
+
+def test_a_full_disk_says_that_the_thief_has_access_and_names_another_member(world):
+    world.net.nodes["b"].disk.refuse = lambda step: errno.ENOSPC if step.name in GROWS else None
+    status, error = document(world, "b", stolen_line(world, "c"))
+    assert (status, error["code"]) == (4, "disk-trouble")
+    assert "c may still have access" in error["remedy"]
+    (command,) = error["next"]
+    assert command["on"] == "another member"
+    succeed(world, "a", command["command"])
+    assert not is_peer(world, "c", of="a")
+    world.net.nodes["b"].disk.refuse = lambda _: None
+    lock_out(world, "b", "c")
+    assert not can_write(world, "c")
