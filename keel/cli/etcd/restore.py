@@ -12,8 +12,8 @@ from keel.cli.values import UNSET_VARIABLE
 from keel.errors import Refused
 from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow, snapshots
 from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Request, Survey, count_of
-from keel.mesh.etcd.backup.restore_protection import MAX_PREFIX_BYTES
-from keel.mesh.etcd.backup.restore_record import Begun, Scope, undo_command
+from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
+from keel.mesh.etcd.backup.restore_record import Begun, Scope, shell_word, undo_command
 from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
@@ -172,6 +172,12 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
     else:
         text = "Nothing to do: the cluster already has the snapshot's data."
     notes = [f"left {keys} unchanged" for _, keys in result.survey.kept()]
+    # A full restore gets no such hint, because nothing shows that the operator wants these keys.
+    if scope.prefix and (kept := result.survey.protected.keys() - {DECLARATIONS}):
+        notes.append(
+            "hint: to restore protected keys, give their whole prefix, as in"
+            f" --prefix={shell_word(min(kept))} (see docs/backup.md). {OLD_STATE}"
+        )
     if result.survey.changes_protected:
         notes.append(f"restored protected keys. {OLD_STATE}")
     if counts[LEASED]:

@@ -165,7 +165,7 @@ def how_to_settle(host: Host, mesh: MeshId) -> str:
     options = _options(begun.scope, leased_keys=begun.leased_keys)
     repeat = f"`keel mesh etcd restore FILE{options}`, where FILE is the path of {begun.source}"
     if host.files.exists(source):
-        repeat = f"`keel mesh etcd restore {_shell_word(bytes(source))}{options}`"
+        repeat = f"`keel mesh etcd restore {shell_word(bytes(source))}{options}`"
     sentences = [f"if the restore is still running, wait. To finish the restore, run {repeat}"]
     if host.files.exists(undo):
         command = undo_command(undo, begun.scope, leased_keys=begun.leased_keys)
@@ -195,12 +195,12 @@ def undo_command(undo: Path, scope: Scope, *, leased_keys: bool) -> str:
 
 
 def _options(scope: Scope, *, leased_keys: bool) -> str:
-    options = f" --prefix={_shell_word(scope.prefix)}" if scope.prefix else ""
+    options = f" --prefix={shell_word(scope.prefix)}" if scope.prefix else ""
     options += " --only-missing" if scope.only_missing else ""
     return options + (" --leased-keys" if leased_keys else "")
 
 
-def _shell_word(raw: bytes) -> str:
+def shell_word(raw: bytes) -> str:
     """Quote any bytes for a shell, in printable characters."""
     text = os.fsdecode(raw)
     if text.isprintable():

@@ -1,5 +1,7 @@
 """A restore leaves alone the keys that describe the present."""
 
+import re
+
 import pytest
 
 from keel.errors import Exit
@@ -56,6 +58,17 @@ def test_no_restore_reverts_a_declaration(world, options):
     _, text, _ = typed(world, "a", f"mesh etcd restore {file} {options}")
     assert text == "Nothing to do: only protected keys differ from the snapshot."
     assert cluster(world).data == now
+
+
+def test_a_prefix_that_is_too_short_gets_a_hint_with_the_whole_prefix(world):
+    put(world, {DECLARATION: b"/shop/", b"/shop/key": b"old"})
+    line = f"mesh etcd restore {snapshot(world)}"
+    put(world, {b"/shop/key": b"new"})
+    assert "--prefix" not in " ".join(typed(world, "a", line)[2])
+    notes = " ".join(typed(world, "a", f"{line} --prefix /shop")[2])
+    (option,) = re.findall(r"--prefix=\S+", notes)
+    typed(world, "a", f"{line} {option}")
+    assert cluster(world).data[b"/shop/key"] == b"old"
 
 
 def test_an_empty_cluster_obeys_and_gets_the_snapshot_s_declaration(world):
