@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable, Mapping
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
-from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe_capable
+from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe
 from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
@@ -87,7 +87,7 @@ def catch_up(state: State) -> StepResult:
         if unready is not None:
             return waits(unready, is_open=True)
         number = _resume_signing(host, node, note)
-    answers = rpc.bodies(ask(host, node, others))
+    answers = rpc.bodies(ask(host, node, store.others(node)))
     stale_signer.ignore_claims(host, stale_signer.claimants(State(host), answers))
     return done(f"learned from the members what was signed, and published revocation list {number}")
 
@@ -143,14 +143,15 @@ def _is_behind(state: State) -> bool:
         return True
     if host.files.exists(host.paths.signer_compared):
         return False
-    answers = probe_capable(State(host, state.node))  # suspends signing if this signer is behind
+    # This suspends signing if the signer is behind. A member without etcd may be the only witness.
+    answers = probe(State(host, state.node), store.others(state.node))
     if files.load_restored(host) is not None:
         return True
     if state.cluster.stage is Stage.FORMED:  # A probe does not cover programs' certificates.
         keys = {state.node.key, *(member.key for member in answers)}
         programs = credentials.fetch_programs(host, state.node, keys)
         credential_signing.recover_ledger(host, state.node, programs)
-    if len(answers) * 2 > len(capable_others(state.node)):
+    if sum(member.capable for member in answers) * 2 > len(capable_others(state.node)):
         store.save_hint(host, host.paths.signer_compared, b"")
     return False
 

@@ -195,6 +195,21 @@ def test_a_new_signer_learns_of_the_certificates_and_can_revoke_them(new):
     assert_revoked(new, "b", certificates)
 
 
+def test_a_reboot_of_the_signer_finds_the_certificates_of_a_member_that_was_off(new):
+    options = with_old_export(new)
+    new.off("d")
+    replace(new, "b", "a", options)
+    new.timers(*"bc", rounds=2)
+    new.boot("d")
+    new.off("b")
+    new.boot("b")
+    new.timers(*"bc", rounds=2)
+    certificates = owned(new)
+    run(new, "d", "mesh leave --yes")
+    new.settle()
+    assert_revoked(new, "b", certificates)
+
+
 def test_a_member_that_the_new_signer_could_not_ask_still_gets_certificates(new):
     options = with_old_export(new)
     new.off("d")
@@ -202,3 +217,21 @@ def test_a_member_that_the_new_signer_could_not_ask_still_gets_certificates(new)
     new.boot("d")
     new.timers(rounds=2)
     assert "cert.pem" in run(new, "d", "mesh etcd credentials other --owner 1000")
+
+
+@pytest.mark.parametrize("before", ["mesh status", "mesh etcd env"])
+def test_a_signer_with_old_files_learns_of_the_certificates_and_can_revoke_them(new, before):
+    """With `env`, the old files have the member's certificate, and lack only the program's."""
+    run(new, "d", before)
+    directory = new.host("a").paths.etcd
+    old = shutil.copytree(directory, new.node("a").root / "old", symlinks=True)
+    run(new, "d", CREATE)
+    new.off("a")
+    shutil.rmtree(directory)
+    old.rename(directory)
+    new.boot("a")
+    new.timers(rounds=2)
+    certificates = owned(new)
+    run(new, "a", f"mesh remove d --key {key(new)}")
+    new.settle()
+    assert_revoked(new, "a", certificates)
