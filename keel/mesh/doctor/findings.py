@@ -116,6 +116,7 @@ def of_note(note: Note, *, is_advice: bool = False) -> Finding:
         text=note.text,
         evidence=(evidence,),
         remedy=note.remedy,
+        next=note.next,
         is_advice=is_advice,
     )
 

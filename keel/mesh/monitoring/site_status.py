@@ -44,7 +44,8 @@ def advice(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Note]:
             remedy = Remedy.of(f"the status shows the cure once etcd serves on {names} again")
         else:
             continue  # The cause is the silent voter, which has its own warning.
-        yield Note(code=site_loss.CODE, text=site_loss.describe(layout, site), remedy=str(remedy))
+        text = site_loss.describe(layout, site)
+        yield Note(code=site_loss.CODE, text=text, remedy=str(remedy), next=remedy.commands)
 
 
 def _voters(mesh: MeshReport, etcd: EtcdReport) -> Keys:

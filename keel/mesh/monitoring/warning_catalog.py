@@ -60,6 +60,7 @@ class Note(Struct, frozen=True, kw_only=True):
     code: str
     text: str
     remedy: str
+    next: tuple[NextCommand, ...] = ()
 
 
 _critical = partial(WarningKind, Severity.CRITICAL)

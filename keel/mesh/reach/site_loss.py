@@ -77,11 +77,18 @@ def _change(layout: Layout, site: Site) -> Remedy:
     if with_voters < NEEDED_SITES:  # (L1)
         return Remedy.of(
             f"add {missing} {'voter' if missing == 1 else 'voters'} elsewhere, so that at least"
-            " three sites have voters and none has half of them (docs/sites.md)"
+            " three sites have voters and none has half of them (docs/sites.md)",
+            "or move one voter from that site to a third site" if _move_cures(layout, site) else "",
         )
     voters = [m for m in site.members if m.key in layout.voters and m.display != layout.signer]
     voters.sort(key=lambda member: member.admission.time, reverse=True)
     return _join_again(voters[:missing], _inviter(layout, site))
+
+
+def _move_cures(layout: Layout, site: Site) -> bool:
+    """Whether no site has half of the votes once a voter of this site is at a new site."""
+    here, elsewhere = len(layout.voters & site.keys), len(layout.voters - site.keys)
+    return 2 * max(here - 1, elsewhere, 1) < len(layout.voters)
 
 
 def _join_again(members: Sequence[Member], inviter: str) -> Remedy:

@@ -170,11 +170,27 @@ def test_a_name_unites_members_with_different_addresses(world):
     assert rack["text"].startswith("etcd stops if the site rack (a and b) is lost")
     assert "guess" not in rack["text"] + rack["remedy"]
     assert home["remedy"].startswith("add 1 voter elsewhere")
+    assert "move" not in home["remedy"], "the rack would keep half of the votes"
     world.admit("e")
     settle(world)
     grow(world, *"abcde")
     # c and d have no direct path, and e can relay between them.
     assert advice(world) == []
+
+
+def test_moving_one_of_three_voters_is_a_cure(spread):
+    name_sites(spread, b="home", c="home")
+    assert "Or move one voter from that site to a third site" in advice(spread)[0]["remedy"]
+
+
+@pytest.mark.parametrize("line", ["mesh status", "mesh doctor"])
+def test_the_advice_has_its_commands_as_data(world, line):
+    (note,) = advice(world, line=line)
+    assert [(one["on"], one["command"]) for one in note["next"]] == [
+        ("d", "keel mesh leave"),
+        ("a", "keel mesh invite"),
+        ("d", "keel mesh join --no-etcd"),
+    ]
 
 
 def test_a_broken_spec_keeps_the_site(spread):
