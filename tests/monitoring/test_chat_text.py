@@ -20,7 +20,7 @@ def notice(text, remedy="fix it", severity=Severity.WARNING, event=Event.RAISED)
 def test_the_worst_news_comes_first():
     notices = [notice("old", event=Event.CLOSED), notice("bad", "ssh root@b", Severity.CRITICAL)]
     fields = chat_text.webhook_fields("a", notices)
-    body = "critical: bad (x)\nhint: ssh root@b\n\nresolved: old (x)"
+    body = "critical: bad (x)\nhint: ssh root@b\n\nresolved: no longer true: old (x)"
     assert fields["text"] == fields["content"] == f"keel on a: critical, resolved\n```\n{body}\n```"
 
 

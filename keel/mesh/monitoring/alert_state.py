@@ -34,6 +34,8 @@ AT_ONCE = frozenset(
         "tend-silent",
     }
 )
+RESOLVED = "resolved: no longer true"
+"""Precedes the text of a resolved alert, which still describes the problem in the present tense."""
 JOURNAL = "journal"  # This channel always exists.
 MAX_OPEN = 256
 MAX_HISTORY = 100
@@ -97,7 +99,7 @@ class Notice(Struct, frozen=True):
     @property
     def text(self) -> str:
         alert = self.alert
-        prefixes = {Event.REMINDER: f"{alert.severity} (reminder)", Event.CLOSED: "resolved"}
+        prefixes = {Event.REMINDER: f"{alert.severity} (reminder)", Event.CLOSED: RESOLVED}
         return f"{prefixes.get(self.event, alert.severity)}: {alert.text} ({alert.code})"
 
 

@@ -9,6 +9,7 @@ Invariants:
 (R4) A result never replaces that of a run which began later.
 """
 
+import shlex
 import stat
 from collections.abc import Collection, Iterable
 from functools import partial
@@ -102,7 +103,9 @@ def _wrong_access(path: Path, access: tuple[int, str] | None) -> str:
         return f"{path} is owned by {owner} instead of root"
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
         return f"other users can write to {path}"
-    return "" if mode & stat.S_IXUSR else f"{path} is not executable"
+    if not mode & stat.S_IXUSR:
+        return f"{path} is not executable. Run: chmod +x {shlex.quote(str(path))}"
+    return ""
 
 
 def _read_result(name: str, done: Completed) -> CheckResult:

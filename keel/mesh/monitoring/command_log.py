@@ -15,7 +15,6 @@ from keel import codec
 from keel.errors import Exit, KeelError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
-from keel.mesh.membership.members import View, name_of
 from keel.mesh.membership.records import (
     ALERT_LOG,
     TYPED,
@@ -26,7 +25,6 @@ from keel.mesh.membership.records import (
     SigningRecord,
     Vote,
 )
-from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.mesh.monitoring import alert_state
 from keel.mesh.monitoring.alert_watch import load_alerts
@@ -129,7 +127,7 @@ def gather_alerts(
 
 def _of_alert(node: str, past: alert_state.PastEvent) -> Event:
     if past.event is alert_state.Event.CLOSED:
-        text = f"alert resolved: {past.text} ({past.code})"
+        text = f"alert {alert_state.RESOLVED}: {past.text} ({past.code})"
     else:
         since = codec.time_text(past.since)
         text = f"alert raised: {past.text} ({past.code}, {past.severity} since {since})"
@@ -137,46 +135,48 @@ def _of_alert(node: str, past: alert_state.PastEvent) -> Event:
     return Event(time=past.time, node=node, user="", command="", text=line, alert=past)
 
 
-def events(roster: Roster, view: View) -> tuple[Event, ...]:
+def events(node: Node) -> tuple[Event, ...]:
     """Return the roster's events, sorted by the times that their authors recorded."""
-    genesis = roster.founding.genesis
+    genesis = node.roster.founding.genesis
+    founder = node.name_of(genesis.ed25519)
     command = "keel mesh create"
-    text = f"{genesis.name} created the mesh"
-    first = Event(time=genesis.time, node=genesis.name, user="", command=command, text=text)
-    later = [_event(roster, view, entry) for entry in roster.entries.values()]
+    text = f"{founder} created the mesh"
+    first = Event(time=genesis.time, node=founder, user="", command=command, text=text)
+    later = [_event(node, entry) for entry in node.roster.entries.values()]
     return tuple(sorted((first, *filter(None, later)), key=lambda event: event.time))
 
 
-def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
+def _event(node: Node, entry: VerifiedRecord) -> Event | None:
+    view = node.view
     match entry.body:
         case Admission(time=time, admitted_by=by) as admission:
             command = "keel mesh invite"
-            text = f"{admission.name} joined"
+            text = f"{node.name_of(admission.ed25519)} joined"
         case Removal(time=time, subject=subject, removed_by=by):
-            name = name_of(roster, subject)
+            name = node.name_of(subject)
             command = "keel mesh leave" if subject == by else f"keel mesh remove {name}"
             text = f"{name} left" if subject == by else f"{name} was removed"
             if entry.record not in view.removed.get(subject, ()):
-                text = f"no effect: {name_of(roster, by)} was not allowed to remove {name}"
+                text = f"no effect: {node.name_of(by)} was not allowed to remove {name}"
         case KeyRemoval(time=time, subject=subject, ed25519=by):
             command = ""
-            name = name_of(roster, subject)
+            name = node.name_of(subject)
             text = f"{name} was removed with the recovery key"
             if entry.record not in view.removed.get(subject, ()):
-                text = f"no effect: {name_of(roster, by)} used an unknown key to remove {name}"
+                text = f"no effect: {node.name_of(by)} used an unknown key to remove {name}"
         case RecoveryKey(time=time, ed25519=by) as key:
             command = "keel mesh recovery-key"
             which = "the current recovery key" if key == view.recovery_key else "a recovery key"
-            text = f"{name_of(roster, by)} created {which}"
+            text = f"{node.name_of(by)} created {which}"
         case Vote(time=time, subject=subject, voter=by):
-            name = name_of(roster, subject)
+            name = node.name_of(subject)
             command = f"keel mesh remove {name}"
-            text = f"{name_of(roster, by)} voted to remove {name}"
+            text = f"{node.name_of(by)} voted to remove {name}"
         case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots):
             command = ""
-            text = f"{name_of(roster, by)} signs etcd's certificates with root g{signs}"
+            text = f"{node.name_of(by)} signs etcd's certificates with root g{signs}"
             if len(roots) > 1:
                 text += "; a second root is also trusted"
         case _:
             return None
-    return Event(time=time, node=name_of(roster, by), user="", command=command, text=text)
+    return Event(time=time, node=node.name_of(by), user="", command=command, text=text)

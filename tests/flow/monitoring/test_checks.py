@@ -130,7 +130,7 @@ def test_a_file_that_cannot_run_is_reported_and_a_leftover_is_ignored(world):
     check.chmod(0o644)
     check.with_name("b").symlink_to("nowhere")
     check.with_name("c").symlink_to("c")
-    causes = ("is not executable", "does not exist", "too many symbolic links", "rename 'my check'")
+    causes = ("chmod +x /", "does not exist", "too many symbolic links", "rename 'my check'")
     for (state, text), cause in zip(results(world), causes, strict=True):
         assert state == "unknown"
         assert cause in text
@@ -208,6 +208,7 @@ def test_every_member_s_log_has_the_alert_even_after_a_reboot(world):
     for name in "ab":
         raised, resolved = document(world, name, "mesh log")[1]["events"][-2:]
         assert raised["text"].startswith("alert raised: the check db has the state critical: down")
+        assert resolved["text"].startswith("alert resolved: no longer true: the check db has")
         assert raised["alert"]["since"] < raised["time"] < resolved["time"]
         assert (resolved["node"], resolved["alert"]["event"]) == ("a", "closed")
 
