@@ -46,7 +46,13 @@ class Theft(Disaster):
         self.report.expect(bool(tokens), f"the join has printed tokens for {list(tokens)}")
         for member, token in tokens.items():
             self.start_join(member, token).finish()
-        replace.finish()
+        hints = replace.finish().rpartition("Replaced a.")[2]
+        self.report.expect("replace-ca-now" in hints, "the last hints name the new root")
+        self.report.expect(self._advises_new_root(name), "the status advises a new root")
+
+    def _advises_new_root(self, name: Name) -> bool:
+        advice = json.loads(self.type(name, "keel mesh status --json"))["advice"]
+        return any(note["code"] == "root-key-exposed" for note in advice)
 
     def expect_locked_out(self, members: Sequence[Name]) -> None:
         for name in members:
@@ -61,6 +67,7 @@ class Theft(Disaster):
         for name in members:
             is_new = self._roots(name).isdisjoint(self.stolen_roots)
             self.report.expect(is_new, f"{name} trusts only a new root")
+        self.report.expect(not self._advises_new_root(machine), "the advice has ended")
         self.expect_locked_out(members)
         self.thief.judge(self.report, members)  # etcd has acknowledged these writes like any other.
         self._expect_backup_restores(machine)

@@ -144,17 +144,21 @@ def _remove_stolen(host: Host, member: str, key: Path | None, confirm: str | Non
 
 
 def _theft_notes(removed: remove_flow.Removed) -> Iterator[str]:
-    if removed.not_told:
+    if set(removed.not_told) - {removed.begun_on}:
         yield (
             "warning: the thief can still reach a member that lacks the removal, and may write to"
-            " etcd there. If keel on such a member has no --stolen, upgrade keel there first"
+            " etcd there"
         )
     if removed.next_commands:
         lines = ["run these commands in order, unless you already follow another member's list:"]
+        if first := removed.begun_on:
+            lines = [f"{first} has made the removal, so continue with the list from {first}:"]
         for number, one in enumerate(removed.next_commands, 1):
             where = ", if ".join((f"on {one.on}", *map(str, one.only_if)))
             lines += [f"  {number}. {where}: {one.command}", f"     ({one.why})"]
         yield "\n".join(lines)
+        if first:
+            yield f"if {first} is lost too, follow the hints of `keel mesh status` instead"
     yield (
         "hint: check `keel mesh status` for members that you do not know, and change every secret"
         " that was stored in etcd"

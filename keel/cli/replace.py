@@ -14,6 +14,9 @@ from keel.cli.help_text import special
 from keel.cli.invite import token_rows
 from keel.errors import Exit, Refused, UsageError
 from keel.mesh.etcd.signer import export as signer_export, state as signer_state
+from keel.mesh.etcdstate import exposed_root
+from keel.mesh.etcdstate.signer import signer_member
+from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import accept
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, join_names
@@ -106,7 +109,7 @@ def replace(
     if result.found.must_wait:
         yield _waiting(result, waits=False)
     else:
-        yield _replaced(result, order, accept.notes_on_tokens(host, spec))
+        yield _replaced(host, result, order, accept.notes_on_tokens(host, spec))
 
 
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:
@@ -275,7 +278,7 @@ def _waiting(result: Replaced, *, waits: bool) -> Report:
     return _report(result, "", notes, exit=Exit.INCOMPLETE)
 
 
-def _replaced(result: Replaced, order: Order, token_notes: Sequence[str]) -> Report:
+def _replaced(host: Host, result: Replaced, order: Order, token_notes: Sequence[str]) -> Report:
     invites = {one.successor.name: one for one in result.invites if one.successor}
     notes = [f"not finished yet: {wait.text}" for wait in result.waiting]
     found = result.found
@@ -297,14 +300,28 @@ def _replaced(result: Replaced, order: Order, token_notes: Sequence[str]) -> Rep
             "a new machine does not inherit the settings for alerts and copies. Add them to its"
             " /etc/keel/spec.yaml"
         )
-    notes += [
-        f"hint: run `{one.command}` on {one.on} ({one.why})"
-        for one in result.next_commands
-        if one.on
-    ]
+    notes += _hints(State(host), result)
     if joined:
         return _report(result, f"Replaced {joined}.", notes)
     return _report(result, "Nothing to do.", notes)
+
+
+def _hints(state: State, result: Replaced) -> list[str]:
+    """The command for a new root names the signer, so it comes before a move of the signer.
+
+    That command is not in `next`, because a script for keel 0.4 runs those without a condition.
+    """
+    hints: list[str] = []
+    moves: list[str] = []
+    for one in result.next_commands:
+        if one.on:
+            group = moves if one.command.startswith(next_commands.MOVE_SIGNER) else hints
+            group.append(f"hint: run `{one.command}` on {one.on} ({one.why})")
+    if signer := signer_member(state):
+        first = ". Do that before you move the signer" if moves else ""
+        for name in exposed_root.holders(state, (one.key for one in result.found.targets)):
+            hints.append(f"hint: {exposed_root.if_stolen(name, signer.display)}{first}")
+    return hints + moves
 
 
 def _report(result: Replaced, text: str, notes: Sequence[str], *, exit: Exit = Exit.DONE) -> Report:

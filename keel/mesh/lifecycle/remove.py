@@ -72,6 +72,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     is_signer: bool = False  # then that right does not apply
     majority_possible: bool = True  # enough members are left to remove it by votes
     has_recovery_key: bool = False  # then votes do not count
+    begun_on: str = ""  # With --stolen, the other member that has made the removal.
     next_commands: tuple[NextCommand, ...] = ()
 
 

@@ -11,19 +11,18 @@ Invariants:
      thief's admissions since the first removal count (keel.mesh.membership.resolver, S2).
 (T4) The next commands name the stolen member with digits of its key, because its successor gets the
      same name. While that successor is new, the plain name is refused.
+(T5) A member that has received the removal sends the operator back to the member that made it.
+     Replacements on two members would add two successors.
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 
-from keel.errors import DiskTrouble, PkiRejected, Refused, after_change
+from keel.errors import DiskTrouble, Refused, after_change
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
-from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate import exposed_root, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.lifecycle import removal_policy, remove
@@ -31,7 +30,7 @@ from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import commands, dsse, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import RECOVERY_KEY, SignerRecord, SigningRecord
+from keel.mesh.membership.records import ALERT_LOG, RECOVERY_KEY, KeyRemoval
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
@@ -103,6 +102,7 @@ def remove_stolen(
             not_told=tuple(sorted(member.display for member in untold)),
             enforced=_enforce(host, node, subject, told, is_new=is_member),
             has_recovery_key=True,
+            begun_on=_begun_on(node, subject),
             next_commands=tuple(_next_commands(State(host), subject, untold, key_file)),
         )
     return Done(value=result, changed=(f"member/{name} removed",) if is_member else ())
@@ -201,6 +201,15 @@ def _enforce(
     return member_removal.finish_removal(host, node, subject, name)
 
 
+def _begun_on(node: Node, subject: SigningKey) -> str:
+    """Return the other member on which the operator has made the removal, or "" (T5)."""
+    bodies = (node.roster.entries[record].body for record in node.view.removed[subject])
+    authors = {body.ed25519 for body in bodies if isinstance(body, KeyRemoval)}
+    if node.key in authors:
+        return ""
+    return min((one.display for one in node.view.members if one.key in authors), default="")
+
+
 def _next_commands(
     state: State, subject: SigningKey, untold: Sequence[Member], key_file: Path
 ) -> Iterator[NextCommand]:
@@ -210,35 +219,30 @@ def _next_commands(
     name = line.name
     exact = f"{name}~{subject[:4]}" if line.exact_name == name else line.exact_name  # T4
     authors = {node.roster.entries[record].signer for record in node.view.removed[subject]}
-    for other in sorted(member.display for member in untold if member.key not in authors):
-        why = f"to lock {name} out there too, unless you have already done that"
-        command = run(removal_policy.stolen_command(exact), why, on=other)
-        yield from when(Case.RUNNING, (other,), command).commands
+    for other in sorted(untold, key=lambda member: member.display):
+        if other.key not in authors:
+            yield from _lock_out_on(other, name, exact).commands
+    begun_on = _begun_on(node, subject)
+    repairs_on = begun_on or node.name
     signer_is_lost = signer.lost(state) is not None
     is_listed = node.roster.founding.address_of(subject) in member_removal.recorded(state)
     if signer_is_lost or is_listed or not line.successors:
+        key_option = commands.KEY_OPTION if begun_on else ("--key", str(key_file))
         yield NextCommand(
-            on=node.name,
-            command=commands.repeat_replace((exact,), ("--key", str(key_file))),
+            on=repairs_on,
+            command=commands.repeat_replace((exact,), key_option),
             why=f"to repair the mesh and add a new {name}. Follow the steps that it prints",
         )
-    if _has_root_key(state, subject):
+    if exposed_root.had_key(state, subject):
         current = signer.signer_member(state)
-        on = current.display if current else node.name  # `replace` makes this node the signer.
-        yield NextCommand(
-            on=on,
-            command=f"keel mesh etcd replace-ca-now --confirm {on} --follow",
-            why=f"before you move the signer, because the old {name} has the root's key",
-        )
+        on = current.display if current else repairs_on  # `replace` makes that member the signer.
+        why = f"before you move the signer, because the old {name} has the root's key"
+        yield from exposed_root.replace_root(on, why).commands
 
 
-def _has_root_key(state: State, subject: SigningKey) -> bool:
-    """Whether the member is the signer, or has been the signer of a root that is still trusted."""
-    roster = state.node.roster
-    trusted = {certs.fingerprint(root) for root in state.roots}
-    held = [one.generations for one in roster.bodies(SignerRecord) if one.ed25519 == subject]
-    for record in roster.bodies(SigningRecord):
-        if record.ed25519 == subject:
-            with suppress(PkiRejected):  # The thief may have signed anything.
-                held.append(signer.generations(record))
-    return subject == signer.lost(state) or any(one.root in trusted for one in chain(*held))
+def _lock_out_on(other: Member, name: str, exact: str) -> Remedy:
+    there = other.display
+    why = f"to lock {name} out there too. First copy the recovery key to {there}, as FILE"
+    if not other.speaks(ALERT_LOG):  # That word and --stolen are both new in 0.5.
+        why += f". keel on {there} has no --stolen, so upgrade it if its status still lists {name}"
+    return when(Case.RUNNING, (there,), run(removal_policy.stolen_command(exact), why, on=there))

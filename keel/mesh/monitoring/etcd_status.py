@@ -24,7 +24,7 @@ from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import signer_view
+from keel.mesh.monitoring import recovery_status, signer_view
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node, others
 from keel.outcome import Waiting
@@ -91,6 +91,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     unverified_successor: str | None = None
     """A member that acts as the signer, while this node cannot verify that it was replaced."""
     root_unexported: bool = False
+    removed_root_holders: tuple[str, ...] = ()
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()
@@ -251,6 +252,7 @@ def _collect(
         successor=signer_name if has_successor and host.files.names(host.paths.roots) else None,
         unverified_successor=_unverified_successor(state),
         root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
+        removed_root_holders=recovery_status.removed_root_holders(state),
         rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,

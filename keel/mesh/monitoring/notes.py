@@ -7,14 +7,17 @@ alone. A problem of other members counts for the verdict, but those members send
 from collections.abc import Collection, Iterator
 from itertools import combinations
 
+from keel.mesh.etcdstate import exposed_root
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring import site_status
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
+from keel.mesh.monitoring.recovery_status import THEFT_REMEMBERED
 from keel.mesh.monitoring.status import MeshReport, fault_tolerance
 from keel.mesh.monitoring.verdict import EtcdState, overview
 from keel.mesh.monitoring.warning_catalog import Note, StatusWarning
 from keel.mesh.reach.tolerance import LinkKind
+from keel.remedy import Remedy
 
 LIMIT_HINT = (
     "make the UDP port of one more member reachable. See docs/nat.md, or docs/adopt.md if the"
@@ -28,6 +31,7 @@ def advice(
     """Leave out what a warning already says."""
     if mesh.node.is_removed:
         return
+    yield from _exposed_root(etcd)
     codes = {warning.code for warning in warnings}
     limited_by = fault_tolerance(mesh, etcd).limited_by
     if limited_by is not None and "etcd-voters-apart" not in codes:
@@ -41,6 +45,18 @@ def advice(
             text=f"recovery is not ready, because {recovery.why}",
             remedy=recovery.remedy or "",
         )
+
+
+def _exposed_root(etcd: EtcdReport) -> Iterator[Note]:
+    if etcd.signer is None:  # Only a signer can replace the root, and a warning asks for one.
+        return
+    ends = (
+        f"otherwise ignore this advice, which ends {THEFT_REMEMBERED.days} days after the removal"
+    )
+    for name in etcd.removed_root_holders:
+        text = f"the removed member {name} had the key of etcd's root certificate"
+        remedy = Remedy.of(exposed_root.if_stolen(name, etcd.signer), ends)
+        yield Note(code="root-key-exposed", text=text, remedy=str(remedy), next=remedy.commands)
 
 
 def limit_text(names: Collection[str]) -> str:

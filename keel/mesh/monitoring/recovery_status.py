@@ -8,6 +8,7 @@ from msgspec import Struct
 from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcdpki import bundle
+from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import record_builder
@@ -31,6 +32,8 @@ GRACE = timedelta(minutes=10)
 """After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
 DUTY_REMEMBERED = timedelta(days=30)
 """After this time, keel assumes that the operator wants no copies or no alerts."""
+THEFT_REMEMBERED = timedelta(days=7)
+"""After this time, keel assumes that a removed signer was not stolen."""
 DUTIES = {COPIES_SNAPSHOTS: "copies-ended", SENDS_ALERTS: "alerts-ended"}
 
 
@@ -143,14 +146,20 @@ def _ended_with(node: Node, duty: str, now: datetime) -> list[str]:
     return [
         node.name_of(record.ed25519)
         for record in node.roster.bodies(SelfRecord)
-        if f"{duty}.v1" in record.versions and _was_removed_lately(node, record.ed25519, now)
+        if f"{duty}.v1" in record.versions
+        and _was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
     ]
 
 
-def _was_removed_lately(node: Node, key: SigningKey, now: datetime) -> bool:
+def removed_root_holders(state: State) -> tuple[str, ...]:
+    """Return the recently removed members that had the key of a root that is still trusted."""
+    node, start = state.node, state.host.clock.now() - THEFT_REMEMBERED
+    recent = (key for key in node.view.removed if _was_removed_after(node, key, start))
+    return exposed_root.holders(state, recent)
+
+
+def _was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
     bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
     return any(
-        now - body.time < DUTY_REMEMBERED
-        for body in bodies
-        if isinstance(body, Removal | KeyRemoval | Vote)
+        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
     )

@@ -60,7 +60,7 @@ def removed_on_b(scratch):
 def replace_relay(world, result):
     """Follow the printed `replace`. The new a is the host x."""
     at, line = printed(result, "mesh replace")
-    line += " --yes"
+    line = line.replace("FILE", str(key(world))) + " --yes"
     reconnect(world, join_successor(world, at, begin(world, at, line)))
     finish(world, at, line)
 

@@ -9,7 +9,7 @@ from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.faults.full_disk import GROWS
-from tests.flow.growing import voters
+from tests.flow.growing import days, voters
 from tests.flow.held import crl
 from tests.flow.lifecycle.stolen_kit import (
     assert_recovered,
@@ -62,6 +62,52 @@ def test_an_ordinary_voter_is_revoked_and_needs_no_new_root(world):
     assert not can_write(world, "c")
     add_successor(world, result)
     assert_whole(world, "abx", "abc")
+    assert not root_advice(world, "b")
+
+
+def root_advice(world, at, line="mesh status"):
+    notes = document(world, at, line)[1]["advice"]
+    return [note for note in notes if note["code"] == "root-key-exposed"]
+
+
+def replace_signer(world):
+    """Returns the name of the old a."""
+    add_successor(world, lock_out(world, "b", "a"))
+    world.timers(*"bcx", rounds=3)
+    return f"a~{world.loaded('a').key[:4]}"
+
+
+def test_the_advice_for_a_new_root_follows_the_signer_and_ends_with_the_root(world):
+    old = replace_signer(world)
+    succeed(world, "b", "mesh etcd signer move c")
+    world.timers(*"bcx", rounds=2)
+    for at in "bcx":
+        assert typed(world, at, "mesh status --check")[0] == 0
+        for line in ("mesh status", "mesh doctor"):
+            (note,) = root_advice(world, at, line)
+            assert steps(note) == [("c", "replace-ca-now")]
+            assert note["next"][0]["only_if"] == [{"kind": "stolen", "members": [old]}]
+    replace_root(world, note)
+    assert_recovered(world, "bcx", "abc")
+    assert not any(root_advice(world, at) for at in "bcx")
+
+
+def test_the_advice_for_a_new_root_ends_after_a_week(world):
+    replace_signer(world)
+    days(world, 6)
+    assert root_advice(world, "b")
+    days(world, 1)
+    assert not root_advice(world, "b")
+
+
+def test_the_log_tells_the_old_machine_from_its_successor(world):
+    old = replace_signer(world)
+    events = {(one["node"], one["text"]) for one in succeed(world, "b", "mesh log")["events"]}
+    assert events >= {
+        (old, f"{old} created the mesh"),
+        ("b", f"{old} was removed with the recovery key"),
+        ("b", "a joined"),
+    }
 
 
 def test_the_new_root_is_named_until_it_exists(world):

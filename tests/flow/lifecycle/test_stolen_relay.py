@@ -35,6 +35,21 @@ def test_the_printed_commands_lead_to_a_successor_and_a_new_root(tmp_path, priva
     assert succeed(world, *printed(result, "mesh remove"))["next"] == []
 
 
+def test_the_second_member_sends_the_operator_back_to_the_first(tmp_path):
+    world = behind_nat(tmp_path)
+    why = lock_out(world, "b", "a")["next"][0]["why"]
+    assert "copy the recovery key to c" in why
+    assert "upgrade" not in why
+    notes = " ".join(typed(world, "c", stolen_line(world, "a"))[2])
+    assert "b has made the removal" in notes
+    assert "the thief can still" not in notes
+    result = lock_out(world, "c", "a")
+    assert steps(result) == [("b", "replace"), ("b", "replace-ca-now")]
+    replace_relay(world, result)
+    replace_root(world, result)
+    assert_recovered(world, "bcx", "abc")
+
+
 def test_a_path_that_no_sync_has_stored_yet_counts_as_cut_off(tmp_path):
     world = behind_nat(tmp_path)
     world.host("b").paths.reach_hints.unlink()

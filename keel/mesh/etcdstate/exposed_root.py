@@ -1,0 +1,43 @@
+"""Finds out whether a removed machine had the key of a root that is still trusted.
+
+The roster does not say whether a machine was stolen or has died, so the remedy has a condition.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from itertools import chain
+
+from keel.errors import PkiRejected
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import SignerRecord, SigningRecord
+from keel.remedy import Case, Remedy, run, when
+from keel.types import SigningKey
+
+
+def had_key(state: State, subject: SigningKey) -> bool:
+    """Whether the member is the signer, or has been the signer of a root that is still trusted."""
+    roster = state.node.roster
+    trusted = {certs.fingerprint(root) for root in state.roots}
+    held = [one.generations for one in roster.bodies(SignerRecord) if one.ed25519 == subject]
+    for record in roster.bodies(SigningRecord):
+        if record.ed25519 == subject:
+            with suppress(PkiRejected):  # The thief may have signed anything.
+                held.append(signer.generations(record))
+    return subject == signer.lost(state) or any(one.root in trusted for one in chain(*held))
+
+
+def holders(state: State, removed: Iterable[SigningKey]) -> tuple[str, ...]:
+    """Return the names of those removed machines that had the key."""
+    return tuple(sorted({state.node.name_of(key) for key in removed if had_key(state, key)}))
+
+
+def replace_root(signer_name: str, why: str) -> Remedy:
+    command = f"keel mesh etcd replace-ca-now --confirm {signer_name} --follow"
+    return run(command, why, on=signer_name)
+
+
+def if_stolen(holder: str, signer_name: str) -> Remedy:
+    why = "to replace the root certificate, because the thief has its key"
+    return when(Case.STOLEN, [holder], replace_root(signer_name, why))
