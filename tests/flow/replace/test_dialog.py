@@ -86,7 +86,8 @@ def test_a_yes_to_the_plan_prints_a_labelled_token(world):
     status, output, count = asked(world, Typed("y\n"))
     assert (status, count) == (0, 1)
     assert world.net.nodes["b"].console.said[-3].startswith("This command will:\n")
-    token, hint, _ = output.splitlines()
+    token, hint, _, new_root = output.splitlines()
+    assert new_root.startswith("keel: hint: if a is stolen, run `keel mesh etcd replace-ca-now ")
     assert parse_token(token.removeprefix("a: ")).mesh == world.loaded("b").mesh
     assert token.startswith("a: keel1.")
     assert hint.startswith("keel: hint: run `keel mesh join` on the new a before ")

@@ -201,6 +201,7 @@ def test_a_reboot_of_the_signer_finds_the_certificates_of_a_member_that_was_off(
     replace(new, "b", "a", options)
     new.timers(*"bc", rounds=2)
     new.boot("d")
+    new.timers(*"bcd", rounds=2)
     new.off("b")
     new.boot("b")
     new.timers(*"bc", rounds=2)
