@@ -139,7 +139,8 @@ def _explain_wait(host: Host, refusal: Refused, reported: set[str]) -> None:
     """Name each cause once, because the cause may need the operator."""
     if refusal.summary() not in reported:
         reported.add(refusal.summary())
-        hint = f"\nhint: {refusal.remedy()}" if refusal.rule in MAY_NEED_OPERATOR else ""
+        has_hint = refusal.rule in (*MAY_NEED_OPERATOR, *replace_survey.NEEDS_MORE_MEMBERS)
+        hint = f"\nhint: {refusal.remedy()}" if has_hint else ""
         host.console.say(f"Waiting, because {refusal.summary()}.{hint}")
 
 
@@ -168,7 +169,8 @@ def wait(
                 return replace(host, spec, order, confirm, found)
             _refuse_lapsed(found)
         except Refused as refusal:
-            if refusal.rule not in PASSING:
+            # A member with a new path no longer counts as cut off, but may have missed the survey.
+            if refusal.rule not in (*PASSING, *replace_survey.NEEDS_MORE_MEMBERS):
                 raise
             _explain_wait(host, refusal, reported)
     raise DeadlinePassed("the replacement", "the commands on the other machines")

@@ -2,6 +2,8 @@
 
 import pytest
 
+from keel.mesh.node import spec_file
+from keel.mesh.replace import replace, survey
 from keel.types import LOCALHOST
 from tests.flow.commands import document, typed
 from tests.flow.lifecycle.stolen_kit import (
@@ -15,7 +17,14 @@ from tests.flow.lifecycle.stolen_kit import (
     stolen_line,
     succeed,
 )
-from tests.flow.replace.relay_kit import behind_nat, pass_time, printed
+from tests.flow.replace.relay_kit import (
+    begin,
+    behind_nat,
+    join_successor,
+    pass_time,
+    printed,
+    reconnect,
+)
 from tests.flow.replace.replace_kit import join, key, machines, member_names, run
 
 pytestmark = pytest.mark.lives
@@ -48,6 +57,21 @@ def test_the_second_member_sends_the_operator_back_to_the_first(tmp_path):
     replace_relay(world, result)
     replace_root(world, result)
     assert_recovered(world, "bcx", "abc")
+
+
+def test_a_waiting_replace_outlasts_the_silence_of_a_member_that_has_reconnected(tmp_path):
+    world = behind_nat(tmp_path)
+    _, line = printed(lock_out(world, "b", "a"), "mesh replace")
+    begun, host = begin(world, "b", f"{line} --yes"), world.host("b")
+    spec, order = spec_file.load(host), survey.Order(names=(line.split()[2],), key_file=key(world))
+    earlier = survey.survey(host, spec, order)
+    reconnect(world, join_successor(world, "b", begun))
+    pass_time(world)
+    world.etcd.write_logs()
+    world.net.cut("c", "x")
+    world.net.clock.after(40.0, world.net.heal)
+    assert replace.wait(host, spec, order, lambda _: None, earlier).found.takes_over
+    assert any("bring c online" in said for said in host.console.said)
 
 
 def test_a_path_that_no_sync_has_stored_yet_counts_as_cut_off(tmp_path):
