@@ -242,7 +242,7 @@ def _next_commands(
 
 def _lock_out_on(other: Member, name: str, exact: str) -> Remedy:
     there = other.display
-    why = f"to lock {name} out there too. First copy the recovery key to {there}, as FILE"
+    why = f"to lock {name} out there too, if not done yet. First copy the recovery key to {there}"
     if not other.speaks(ALERT_LOG):  # That word and --stolen are both new in 0.5.
         why += f". keel on {there} has no --stolen, so upgrade it if its status still lists {name}"
     return when(Case.RUNNING, (there,), run(removal_policy.stolen_command(exact), why, on=there))
