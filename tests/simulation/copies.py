@@ -4,6 +4,7 @@ from functools import partial
 from pathlib import Path
 
 SPEC = "backup: {copies: [{type: command, argv: [/usr/bin/upload]}]}"
+HINT = "set backup.copies in the spec"
 INPUT = "--property=StandardInput=file:"
 
 

@@ -4,7 +4,7 @@ The operator knows what has happened to the machines (knowledge.py), and has new
 the operator knows only the README's command for a stolen machine.
 """
 
-from tests.simulation import health, hints
+from tests.simulation import copies, health, hints
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower
 
@@ -107,6 +107,8 @@ class Operator:
             self._follow(trouble)
         if any(trouble.code == health.ROTATION for trouble in troubles):
             self._finish_rotation()
+        if any(trouble.hint.startswith(copies.HINT) for trouble in troubles):
+            self._set_copies()
         if not troubles:
             self._finish_expulsions()
         elif not critical and not follower.attempts and follower.joins.lacks_voters():
@@ -119,6 +121,15 @@ class Operator:
             return
         if trouble.advice in (w.advice for w in health.warnings(machine, site.status(machine))):
             follower.follow(machine, trouble.advice)
+
+    def _set_copies(self):
+        """This hint asks for an edit of the spec, on one member that runs etcd."""
+        site = self._site
+        for machine in list(filter(site.may_vote, site.running_members()))[:1]:
+            spec = site.nodes[machine].paths.spec
+            if copies.SPEC not in spec.read_text():
+                spec.write_text(f"{spec.read_text()}\n{copies.SPEC}\n")
+            self._follower.type(machine, "mesh sync")
 
     def _finish_rotation(self):
         """Status shows an open rotation without a warning. The command then shows the next step."""

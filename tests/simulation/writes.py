@@ -18,6 +18,7 @@ from tests.simulation.fault import Fault
 
 LOG = "member/wal/1.wal"
 DATABASE = "member/snap/db"
+MAKE_DATA = ("etcdutl", "snapshot", "restore")
 SETTINGS = (b"app/one", b"app/two", b"other/one", b"/service/keel/sync")
 """The keys that are overwritten and deleted. All other keys are written once."""
 PRESENT = b"/service/keel/"
@@ -53,6 +54,8 @@ class Writes:
         stop = node.units.on_stop[fake_etcd.UNIT]
         node.units.on_stop[fake_etcd.UNIT] = partial(self._stop, node, stop)
         node.open_member = partial(self._open_for_reset, node, node.open_member)
+        answers = node.proc.answers
+        answers[MAKE_DATA] = partial(self._make_data, node, answers[MAKE_DATA])
 
     def write(self, key=None, *, deletes=False):
         """Write through a member of each cluster that has a leader. The default is a new key.
@@ -194,13 +197,21 @@ class Writes:
         """Like the fake's private etcd, but with only the keys that this disk has."""
         database = (data / DATABASE).read_bytes()
         own = _read(data / DATABASE)
+        self._note_reset(node, own)
+        with open_member(data):
+            yield fake_etcd.FakeKeys(own)
+        (data / DATABASE).write_bytes(database)
+
+    def _make_data(self, node, make_data, call):
+        """A reset does not open the data of a learner, so it is noticed only here."""
+        self._note_reset(node, _read(node.paths.etcd_data / DATABASE))
+        return make_data(call)
+
+    def _note_reset(self, node, own):
         self._reset_on = node.name
         newest = max([own, *self._disks_in_reach(node.name)], key=lambda disk: disk.revision)
         for key in self._written:
             self._excuse(key, newest.data.get(key), Excuse.OUT_OF_REACH)
-        with open_member(data):
-            yield fake_etcd.FakeKeys(own)
-        (data / DATABASE).write_bytes(database)
 
     def _disks_in_reach(self, machine):
         site = self._site
