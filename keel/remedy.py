@@ -22,6 +22,7 @@ class Case(StrEnum):
     RUNNING = "running"
     MOVED = "moved"
     UNLISTED = "unlisted"
+    UNKNOWN = "unknown"
     UNWANTED = "unwanted"
     INTERRUPTED = "interrupted"
     EXPORT = "export"
@@ -43,6 +44,7 @@ _CLAUSES = {
     Case.RUNNING: "{names} {is} running",
     Case.MOVED: "{names} {has} a new address",
     Case.UNLISTED: "`keel mesh status --long` on {names} does not list this node's address",
+    Case.UNKNOWN: "{names} {is} running but missing from this node's status",
     Case.UNWANTED: "{names} {is} not needed",
     Case.INTERRUPTED: "the replacement of {names} was interrupted",
     Case.EXPORT: "you have an export or the disk of {names}",

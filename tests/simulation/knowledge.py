@@ -66,6 +66,7 @@ class Knowledge:
             Case.TRUSTED: lambda machine: machine in site.running_members(),
             Case.MOVED: self._has_moved,
             Case.UNLISTED: self._omits_source,
+            Case.UNKNOWN: self._is_unknown,
             Case.UNWANTED: self._is_unwanted,
             Case.WANTED: lambda machine: not self._is_unwanted(machine),
             Case.INTERRUPTED: self._is_half_replaced,
@@ -101,6 +102,10 @@ class Knowledge:
         own, other = site.node_of(self._source), site.node_of(machine)
         is_known = own.view.by_key(other.key) or self._source not in site.members()
         return is_known and not other.view.by_key(own.key)
+
+    def _is_unknown(self, machine):
+        site = self._site
+        return not site.node_of(self._source).view.by_key(site.node_of(machine).key)
 
     def _is_unwanted(self, machine):
         """Of two living members with one name, the operator keeps the one that joined first."""

@@ -101,6 +101,11 @@ def _if_unlisted(names: Sequence[str] = ()) -> Remedy:
     return when(Case.UNLISTED, [Place.ANOTHER], _rejoin(Place.THAT))
 
 
+def _if_unknown() -> Remedy:
+    """A member that joined while this node was offline has newer data, which a reset would lose."""
+    return when(Case.UNKNOWN, [Place.ANOTHER], _rejoin(Place.THAT))
+
+
 def if_moved(mesh: MeshReport) -> Remedy:
     """If several members are reachable, only the operator knows which of them has moved."""
     name = path_warnings.only_way_in(mesh)
@@ -129,6 +134,7 @@ def ask_if_forgotten(seen: Situation) -> Remedy:
         _if_unlisted(),
         f"{join}. {path_warnings.needs(seen.mesh)}",
         if_moved(seen.mesh),
+        _if_unknown(),
         replace_if_lost(seen),
     )
 
@@ -188,12 +194,13 @@ def bring_relay_back(seen: Situation) -> Remedy:
 def start_or_replace(seen: Situation) -> Remedy:
     """Several nodes that were removed while offline still reach each other, but see no leader."""
     long_silent = seen.long_silent()
+    may_be_outdated = long_silent and not seen.etcd.known.leader
     is_rotation = seen.warning.code == "rotation-waits"  # It can wait for a running member too.
     return Remedy.of(
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
         silent_members.first_checks(seen.mesh, seen.down()),
         if_moved(seen.mesh) if seen.is_alone() else "",
-        _if_unlisted(long_silent) if long_silent and not seen.etcd.known.leader else "",
+        Remedy.of(_if_unlisted(long_silent), _if_unknown()) if may_be_outdated else "",
         replace_if_lost(seen),
     )
 

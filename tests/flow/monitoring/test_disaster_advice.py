@@ -361,7 +361,8 @@ def test_status_doctor_and_alert_have_the_same_commands(tmp_path):
 def test_a_wait_that_cannot_end_by_itself_has_a_command_that_works(cause, tmp_path):
     world, name = cause(tmp_path)
     (wait,) = (one for one in warned(world, name) if one["code"] == "etcd-waits")
-    steps = [one for one in wait["next"] if one["only_if"][0]["kind"] != Case.UNLISTED]
+    rejoins = (Case.UNLISTED, Case.UNKNOWN)
+    steps = [one for one in wait["next"] if one["only_if"][0]["kind"] not in rejoins]
     for step in steps:
         line = step["command"].removeprefix("keel ").replace("FILE", f"{key(world)} --yes")
         run(world, name if step["on"] == Place.HERE else step["on"], line)
