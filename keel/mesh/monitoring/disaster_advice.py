@@ -40,7 +40,6 @@ FINISH = "to finish the replacement"
 FURTHER_STEPS = "and follow the steps that it prints"
 DO_NOT_SPLIT = "do not replace members that are running, because that splits the mesh"
 IF_MISPLACED = when(Case.DATA_MISPLACED, (), "restore it", run(TEND))
-IF_MOST_DATA_LOST = when(Case.MOST_DATA_LOST, (), run(RESET, on=Place.WITH_DATA), BEFORE_A_RESET)
 
 # --- steps that several remedies share
 
@@ -78,6 +77,18 @@ def _replace_removed(seen: Situation, keys: Collection[SigningKey], why: str) ->
         when(Case.EXPORT, signer, _replace(seen, keys, why, "--from", "PATH"), path),
         when(Case.NO_EXPORT, signer, _replace(seen, keys)),
     )
+
+
+def _reset(seen: Situation, why: str = "", *, on: str = Place.HERE) -> Remedy:
+    """A reset needs a signer. The replacement of a removed signer includes the reset."""
+    command = replace_signer(seen) if seen.etcd.lost_signer else run(RESET, why, on=on)
+    return Remedy.of(command, BEFORE_A_RESET)
+
+
+def _if_quorum_is_gone(seen: Situation) -> Remedy:
+    if seen.is_down():
+        return replace_if_lost(seen)
+    return when(Case.MOST_DATA_LOST, (), _reset(seen, on=Place.WITH_DATA))
 
 
 def _remove(seen: Situation, member: Member) -> Remedy:
@@ -260,9 +271,7 @@ def examine_voters(seen: Situation) -> Remedy:
     look = (
         f"run `keel mesh status` on {', '.join(seen.not_serving())} to see why etcd is not serving"
     )
-    return Remedy.of(
-        look, CHECK_FIREWALL, replace_if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST
-    )
+    return Remedy.of(look, CHECK_FIREWALL, _if_quorum_is_gone(seen))
 
 
 def look_at_voters(seen: Situation) -> Remedy:
@@ -278,8 +287,7 @@ def finish_reset(seen: Situation) -> Remedy:
     """The member on which the reset was run may be down, with the new cluster on its disk."""
     if seen.down():
         return start_or_replace(seen)
-    reset = run(RESET, "to finish the reset that has replaced this node's cluster")
-    return Remedy.of(reset, BEFORE_A_RESET)
+    return _reset(seen, "to finish the reset that has replaced this node's cluster")
 
 
 # --- the signer and the certificates
@@ -334,9 +342,7 @@ def restore_or_reset(seen: Situation) -> Remedy:
     start = (
         "otherwise start the other voters, because this node can copy the data only from a quorum"
     )
-    return Remedy.of(
-        IF_MISPLACED, start, replace_if_lost(seen) if seen.is_down() else IF_MOST_DATA_LOST
-    )
+    return Remedy.of(IF_MISPLACED, start, _if_quorum_is_gone(seen))
 
 
 def restore_or_recover(seen: Situation) -> Remedy:
