@@ -29,6 +29,8 @@ OBSERVATIONS = re.compile(
 JOIN_KEYS = "var/lib/keel/mesh/pending-join/"
 """A refused join keeps its new keys, by which the inviter recognizes the next attempt."""
 RECORDS = "var/lib/keel/mesh/roster/"
+RECORD_FILES = "var/lib/keel/mesh/recovery/"
+"""Records name these files by their hashes. A check may fetch such a file, but not remove it."""
 
 
 @dataclass
@@ -133,18 +135,28 @@ class Conduct:
         for machine, path in sorted(_changed_files(command.effects)):
             if path.startswith(RECORDS):
                 changes += [f"{machine}: a new record: {new[name]}" for name in new if name in path]
+            elif path.startswith(RECORD_FILES) and (self._site.nodes[machine].root / path).exists():
+                continue
             elif not OBSERVATIONS.match(path) and not path.startswith(JOIN_KEYS):
                 changes.append(f"{machine}: {path}")
         return changes
 
 
 def _changed_files(effects):
-    """A file that the command has written and removed again does not count."""
-    changed = set()
+    """A file that the command has written and removed again does not count.
+
+    The same holds for a directory, with all its files.
+    """
+    changed, made = set(), set()
     for machine, effect in effects:
         match effect.split():
+            case ["disk", "rename", path, "->", to] if (machine, path) in made and "keel-tmp" in to:
+                # The removal of a directory begins with this step.
+                changed -= {(machine, file) for _, file in changed if file.startswith(f"{path}/")}
             case ["disk", "rename" | "link", _, "->", path] | ["disk", "create" | "write_at", path]:
                 changed.add((machine, path))
             case ["disk", "unlink", path]:
                 changed ^= {(machine, path)}
+            case ["disk", "mkdir", path]:
+                made.add((machine, path))
     return changed
