@@ -9,7 +9,7 @@ Invariants:
 (C2) The first root comes from a trust root of this node, as it does in a join.
 """
 
-from keel.errors import Refused, taking_back
+from keel.errors import Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.ca import enrol, health_probe, renew
@@ -41,7 +41,7 @@ def get_certificate(host: Host) -> None:
     """Get the certificates that the tend renews from then on. The caller holds the tend's lock."""
     state = State(host)
     if state.intermediate is None:
-        with taking_back():  # A failure leaves only an unused key, which the next attempt takes.
+        with after_change():  # A failure leaves a new key, and maybe a line in the signer's ledger.
             _enrol(state)
     signer_record.check(State(host))
     renewal = renew.renew(State(host))

@@ -114,7 +114,7 @@ def test_a_dry_run_and_a_refusal_request_nothing(new):
 def test_the_first_certificate_needs_the_signer(new, line):
     new.off("a")
     status, error = document(new, "d", line)
-    assert (status, error["rule"]) == (3, "no-certificate")
+    assert (status, error["rule"]) == (4, "no-certificate")
     assert "waiting for a" in error["summary"]
     new.boot("a")
     new.timers()
