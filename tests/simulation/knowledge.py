@@ -123,4 +123,9 @@ class Knowledge:
         return bool(statuses) and 0 not in statuses
 
     def _has_export(self, machine):
-        return any(export.parent.name == machine for export in self._desk.exports[-1:])
+        """The operator believes that an export is usable until keel has refused it."""
+        refused = [one.line for one in self._site.history if one.result.rule == "signer-state"]
+        return any(
+            export.parent.name == machine and not any(f"{export} " in line for line in refused)
+            for export in self._desk.exports[-1:]
+        )

@@ -204,6 +204,15 @@ def without_signer_files(node: Node, retry: Retry, signer: str, *, needs_reset: 
     )
 
 
+def with_unusable_export(
+    refusal: Refused, node: Node, retry: Retry, signer: str, *, needs_reset: bool
+) -> Refused:
+    """The operator may have no other copy, and then needs the way that works without one."""
+    retry = replace(retry, has_export=False)
+    ways = without_signer_files(node, retry, signer, needs_reset=needs_reset).advice
+    return Refused(refusal.rule, refusal.summary(), ways)
+
+
 def _with_key(retry: Retry) -> Remedy:
     return run(replace(retry, has_key=True).command(), "with the mesh's recovery key as FILE")
 

@@ -370,7 +370,14 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     if found.signer_files is None:
         export.next_generation(host, found.node, skip)  # refuses if no number is left
     else:
-        signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
+        try:
+            signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
+        except Refused as refusal:
+            if refusal.rule != "signer-state" or order.read_export is None:
+                raise
+            raise other_ways.with_unusable_export(
+                refusal, found.node, found.retry, _signer_name(state), needs_reset=found.needs_reset
+            ) from None
     offline = _offline(found)
     if not catch_up.is_enough(offline, health_probe.capable_others(found.node)):
         raise other_ways.too_few(found.retry, _maybe_dead(found))
