@@ -17,7 +17,7 @@ Invariants:
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
@@ -29,11 +29,12 @@ from keel.mesh.etcd.signer import catch_up, export, record as signer_record
 from keel.mesh.etcdstate import files as etcd_files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import InviteState, Successor
+from keel.mesh.invite.token import MAX_ENDPOINTS, encode_token, parse_token
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import REPLACEMENT
-from keel.mesh.node import store, units
+from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync
 from keel.mesh.recovery import consent, signer_copy, takeover
@@ -343,7 +344,7 @@ def _invite(host: Host, spec: Spec, order: Order, found: Survey, target: Target)
     """R4, R5."""
     if target.invite is not None:
         if not inviter.may_be_used(host, target.invite):
-            return target.invite
+            return _with_current_endpoints(host, spec, target.invite)
         # This node has restarted and is cut off, so it would refuse the old token forever.
         inviter.cancel(host, spec, target.invite.invite)
     etcd = etcd_hooks.token_info(host, store.require(host))
@@ -352,3 +353,12 @@ def _invite(host: Host, spec: Spec, order: Order, found: Survey, target: Target)
         name=target.name, replaces=target.key, typed=order.names, namesakes=namesakes or None
     )
     return inviter.make_invite(host, spec, etcd, successor=successor).state
+
+
+def _with_current_endpoints(host: Host, spec: Spec, invite: InviteState) -> InviteState:
+    """This node may have moved since it created the token. The earlier token stays valid."""
+    endpoints = tuple(self_record.own_endpoints(host, spec))[:MAX_ENDPOINTS]
+    if invite.token is None or not endpoints:
+        return invite
+    token = structs.replace(parse_token(invite.token), endpoints=endpoints)
+    return structs.replace(invite, token=encode_token(token))
