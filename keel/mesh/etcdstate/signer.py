@@ -50,7 +50,9 @@ def lost_refusal(state: State) -> Refused | None:
     if removed is None:
         return None
     command = commands.replace(state.node.view, [removed])
-    take_over = run(command, "to make that member the signer", on=Place.ETCD_MEMBER)
+    # The roster does not show whether that command lacks keys, or members that are offline.
+    why = "to make that member the signer, and follow the steps that it prints"
+    take_over = run(command, why, on=Place.ETCD_MEMBER)
     return Refused(
         "signer-lost",
         f"{_removed_text(state.node, removed)}, so no member can issue certificates",
