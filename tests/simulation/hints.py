@@ -14,7 +14,7 @@ NAME = r"[a-z](?:~[0-9a-f]+)?\b"
 PLACES = (
     rf"(?:the signer, )?(?P<name>{NAME}(?:(?:, | and ){NAME})*)(?! (?:new |surviving )?member)"
     r"|(?P<role>the signer|this node|another member|an etcd member|each member|more members"
-    r"|more than half of the members|every other member)"
+    r"|more than half of the members|every other member|a member that (?:can run|runs) etcd)"
 )
 COMMAND = re.compile(
     rf"(?:\b[Oo]n (?P<before>{NAME})[:,] (?:run )?)?"
@@ -22,7 +22,12 @@ COMMAND = re.compile(
     rf"(?: again)?(?: on (?:{PLACES}))?"
 )
 OPTION = re.compile(r"`(--[^`]+)`")
-ROLES = {"each member": Place.MAJORITY, "more members": Place.MAJORITY}
+ROLES = {
+    "each member": Place.MAJORITY,
+    "more members": Place.MAJORITY,
+    "a member that can run etcd": Place.ETCD_MEMBER,
+    "a member that runs etcd": Place.ETCD_MEMBER,
+}
 SHELL = ("rm ", "systemctl stop etcd")
 DISASTER = re.compile(r"mesh (replace|remove|etcd (reset|recover|signer replace|replace-ca-now))\b")
 READS_ONLY = re.compile(r"mesh (etcd )?(status|log|doctor|backup list|compare)|mesh etcd signer$")
