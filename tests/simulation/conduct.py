@@ -70,6 +70,8 @@ class Conduct:
         with self._acting(command):
             yield command
         if kill is not None and kill.has_struck:
+            if self._actor and kill.is_power_cut:  # It has struck during a waiting `accept` too.
+                self._actor.cluster = None
             return
         self._unjudged = command
         if continues_join:
