@@ -51,6 +51,7 @@ WRONG_URLS = {
 ODD_CHECKS = {
     # name: (the file, the state, a part of the text)
     "hangs": ("#!/bin/sh\ntrap '' TERM; echo OK; sleep 9999", "unknown", "timed out"),
+    "forks": ("#!/bin/sh\ntrap '' TERM; sleep 997 & echo fine", "ok", "fine"),
     "killed": ("#!/bin/sh\necho OK; kill $$", "unknown", "failed with status"),
     "no-interpreter": ("echo OK", "unknown", "cannot be executed"),
     "no-plugin": (f"#!/bin/sh\nexec {PLUGINS}/check_nothing", "unknown", "not found"),

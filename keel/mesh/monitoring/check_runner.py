@@ -32,6 +32,7 @@ _PROPERTIES = (
     "MemoryMax=256M",
     "TasksMax=128",
     "TimeoutStopSec=5",  # A check that ignores SIGTERM must be gone before the next run.
+    "KillMode=mixed",  # The timeout for a leftover child would replace the check's exit status.
     "LogLevelMax=err",  # systemd would log each start and each failure, every minute.
 )
 _NOT_STARTED = (
