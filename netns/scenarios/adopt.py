@@ -18,6 +18,7 @@ from netns.scenarios.accept import expect_full_packets
 from netns.topology import INTERFACE, WIREGUARD_PORT, Name, names
 
 NAME = "adopt"
+LONG = True
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 PACKAGED_SPEC = True

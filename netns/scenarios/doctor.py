@@ -26,6 +26,7 @@ from netns.scenario import SHORT, Report
 from netns.topology import Name, names
 
 NAME = "doctor"
+LONG = True
 LINK = "5ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)

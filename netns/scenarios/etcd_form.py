@@ -22,6 +22,7 @@ from netns.scenario import SHORT, STANDARD, Failed, Report
 from netns.topology import Name, Quality, names
 
 NAME = "etcd_form"
+LONG = True
 LINK = "125ms,12.5ms,1%"
 
 MEMBERS = 4

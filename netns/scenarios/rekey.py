@@ -17,6 +17,7 @@ from netns.topology import Name, names
 from netns.writer import Writer
 
 NAME = "rekey"
+LONG = True
 LINK = "125ms,12.5ms,1%"
 JOINED = True
 
