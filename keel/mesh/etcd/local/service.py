@@ -111,6 +111,7 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
 
     `own` is the status of etcd, if the caller already has it.
     """
+    previous = None
     for _ in range(MAX_STEPS):
         state = State(host, node, spec_file.load(host))
         remaining = plan(state, own)
@@ -118,6 +119,9 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
         if not remaining.steps:
             break
         action = Action(remaining.steps[0].action)
+        if action is previous is Action.START_ETCD:
+            break  # etcd has ended at once, as a removed member does. The next pass tries again.
+        previous = action
         _execute(host, state.spec, node, action)
         if action in DONE:
             host.console.say(f"etcd: {DONE[action]}")
