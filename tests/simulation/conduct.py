@@ -67,6 +67,8 @@ class Conduct:
         command = Command(machine, line, self._cluster_to_keep(machine, line))
         records = self._records()
         continues_join = line.startswith("mesh join") and self._site.is_joining(machine)
+        pending_change = self._site.nodes[machine].paths.pending_change
+        was_pending = pending_change.exists()
         with self._acting(command):
             yield command
         if kill is not None and kill.has_struck:
@@ -74,6 +76,12 @@ class Conduct:
                 self._actor.cluster = None
             return
         self._unjudged = command
+        if not was_pending and not pending_change.exists():  # The timer may have done the undo.
+            command.effects = [
+                (where, effect)
+                for where, effect in command.effects
+                if where != machine or not effect.endswith(pending_change.name)
+            ]
         if continues_join:
             command.effects = [effect for effect in command.effects if effect[0] != machine]
         if command.status == Exit.REFUSED and (changes := self._changes(command, records)):

@@ -19,6 +19,8 @@ from tests.simulation.knowledge import Knowledge
 
 MAX_DEPTH = 5
 """How many hints in a row the operator follows before reading the status again."""
+WAIT_SECONDS = 30.0
+"""How long the operator lets a command wait before typing on another machine."""
 PLACEHOLDERS = {
     "--key FILE": "--key {key}",
     "recovery-key FILE": "recovery-key {new}",
@@ -134,6 +136,8 @@ class Follower:
         if not hint and result.status != Exit.DONE:
             is_foreign = "member" in result.document
             hint = hints.in_text(result.hint, attempt.line, is_foreign=is_foreign)
+        if "while it waits, run `keel mesh sync --at" in result.hint:
+            self._site.clock.after(WAIT_SECONDS, lambda: self._announce_port(attempt.machine))
         if result.document.get("tokens"):
             self.joins.use_tokens()
         if self._depth < MAX_DEPTH:
@@ -141,6 +145,12 @@ class Follower:
             chain = (*refused, replace(attempt, rule=result.rule)) if is_refused else ()
             self.follow(attempt.machine, hint, chain, is_fresh=is_refused)
             self._depth -= 1
+
+    def _announce_port(self, machine):
+        site = self._site
+        for other in site.running_members():
+            if other != machine and not site.is_public(other):
+                self._desk.type(other, f"mesh sync --at {{{machine}}}={site.endpoint_of(machine)}")
 
     def _switch_off_unwanted(self, machine, advice):
         site = self._site
