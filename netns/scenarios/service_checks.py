@@ -150,7 +150,7 @@ def outage(lab: Lab, report: Report) -> None:
     lab.wait(lambda: ":8008 " in lab.exec(B, ["ss", "-Hltn"]).stdout, PATIENCE_SECONDS, "the shop")
     warning.type("keel mesh checks")
     warning.expect_cleared()
-    expect_message(lab, report, "resolved")
+    expect_message(lab, report, "resolved: no longer true")
     lab.wait(partial(has_heartbeat, lab, heartbeats), PATIENCE_SECONDS, "the heartbeat's return")
 
 
