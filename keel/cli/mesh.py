@@ -271,7 +271,7 @@ def log(host: Host) -> Report:
     node = store.require(host)
     commands, missing = command_log.gather(host, node)
     alerts, without_alerts = command_log.gather_alerts(host, node, silent=missing)
-    history = (*command_log.events(node), *commands, *alerts)
+    history = (*command_log.events(node.roster, node.view), *commands, *alerts)
     events = []
     rows = []
     for event in sorted(history, key=lambda event: event.time):

@@ -8,6 +8,7 @@ import contextlib
 import json
 from collections.abc import Collection
 from datetime import UTC, datetime
+from functools import partial
 
 from msgspec import Struct
 
@@ -15,6 +16,8 @@ from keel import codec
 from keel.errors import Exit, KeelError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
+from keel.mesh.membership import succession
+from keel.mesh.membership.members import View, name_of
 from keel.mesh.membership.records import (
     ALERT_LOG,
     TYPED,
@@ -25,12 +28,14 @@ from keel.mesh.membership.records import (
     SigningRecord,
     Vote,
 )
+from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
 from keel.mesh.monitoring import alert_state
 from keel.mesh.monitoring.alert_watch import load_alerts
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
 from keel.record_types import fields_of
+from keel.types import SigningKey
 
 TAG = "keel-command"
 MAX_ENTRIES = 100
@@ -135,48 +140,57 @@ def _of_alert(node: str, past: alert_state.PastEvent) -> Event:
     return Event(time=past.time, node=node, user="", command="", text=line, alert=past)
 
 
-def events(node: Node) -> tuple[Event, ...]:
+def events(roster: Roster, view: View) -> tuple[Event, ...]:
     """Return the roster's events, sorted by the times that their authors recorded."""
-    genesis = node.roster.founding.genesis
-    founder = node.name_of(genesis.ed25519)
+    genesis = roster.founding.genesis
     command = "keel mesh create"
-    text = f"{founder} created the mesh"
-    first = Event(time=genesis.time, node=founder, user="", command=command, text=text)
-    later = [_event(node, entry) for entry in node.roster.entries.values()]
+    text = f"{_in_text(roster, view, genesis.ed25519)} created the mesh"
+    first = Event(time=genesis.time, node=genesis.name, user="", command=command, text=text)
+    later = [_event(roster, view, entry) for entry in roster.entries.values()]
     return tuple(sorted((first, *filter(None, later)), key=lambda event: event.time))
 
 
-def _event(node: Node, entry: VerifiedRecord) -> Event | None:
-    view = node.view
+def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
+    shown = partial(_in_text, roster, view)
     match entry.body:
         case Admission(time=time, admitted_by=by) as admission:
             command = "keel mesh invite"
-            text = f"{node.name_of(admission.ed25519)} joined"
+            text = f"{shown(admission.ed25519)} joined"
         case Removal(time=time, subject=subject, removed_by=by):
-            name = node.name_of(subject)
-            command = "keel mesh leave" if subject == by else f"keel mesh remove {name}"
+            name = shown(subject)
+            command = (
+                "keel mesh leave"
+                if subject == by
+                else f"keel mesh remove {name_of(roster, subject)}"
+            )
             text = f"{name} left" if subject == by else f"{name} was removed"
             if entry.record not in view.removed.get(subject, ()):
-                text = f"no effect: {node.name_of(by)} was not allowed to remove {name}"
+                text = f"no effect: {shown(by)} was not allowed to remove {name}"
         case KeyRemoval(time=time, subject=subject, ed25519=by):
             command = ""
-            name = node.name_of(subject)
+            name = shown(subject)
             text = f"{name} was removed with the recovery key"
             if entry.record not in view.removed.get(subject, ()):
-                text = f"no effect: {node.name_of(by)} used an unknown key to remove {name}"
+                text = f"no effect: {shown(by)} used an unknown key to remove {name}"
         case RecoveryKey(time=time, ed25519=by) as key:
             command = "keel mesh recovery-key"
             which = "the current recovery key" if key == view.recovery_key else "a recovery key"
-            text = f"{node.name_of(by)} created {which}"
+            text = f"{shown(by)} created {which}"
         case Vote(time=time, subject=subject, voter=by):
-            name = node.name_of(subject)
-            command = f"keel mesh remove {name}"
-            text = f"{node.name_of(by)} voted to remove {name}"
+            name = shown(subject)
+            command = f"keel mesh remove {name_of(roster, subject)}"
+            text = f"{shown(by)} voted to remove {name}"
         case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots):
             command = ""
-            text = f"{node.name_of(by)} signs etcd's certificates with root g{signs}"
+            text = f"{shown(by)} signs etcd's certificates with root g{signs}"
             if len(roots) > 1:
                 text += "; a second root is also trusted"
         case _:
             return None
-    return Event(time=time, node=node.name_of(by), user="", command=command, text=text)
+    return Event(time=time, node=name_of(roster, by), user="", command=command, text=text)
+
+
+def _in_text(roster: Roster, view: View, key: SigningKey) -> str:
+    """Tell a machine from its successor. The fields that programs read keep the plain name."""
+    line = succession.of(view, key)
+    return line.exact_name if line.successors else name_of(roster, key)
