@@ -111,7 +111,7 @@ def test_the_log_tells_the_old_machine_from_its_successor(world):
     old = replace_signer(world)
     events = {(one["node"], one["text"]) for one in succeed(world, "b", "mesh log")["events"]}
     assert events >= {
-        (old, f"{old} created the mesh"),
+        ("a", f"{old} created the mesh"),
         ("b", f"{old} was removed with the recovery key"),
         ("b", "a joined"),
     }
