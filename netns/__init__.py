@@ -1,4 +1,20 @@
 """The lab runs Debian containers on one machine, connected by slow and lossy links.
 
 Each container is called an appliance. Start with `netns/lab --help`.
+
+The lab itself:
+
+    images/      what appliances boot from
+    machines/    the running appliances; clock.py shifts the time on one of them
+    network/     the links and NAT routers between the appliances
+    commands/    the code of the scripts in this directory
+    tests/       the tests of the lab on this machine's kernel
+
+What runs in the lab:
+
+    scenarios/   one story each, in the form that scenario.py describes
+    benches/     the parts of `make bench`
+    steps/       what scenarios and benchmarks share
+    inside/      programs that are copied to an appliance and run there
+    etcd/        tests with real etcd, without appliances
 """

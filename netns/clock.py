@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from netns.lab import Lab
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.network.topology import Name
 
 LIBRARY = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 DROP_IN = "/etc/systemd/system/keel-.service.d/clock.conf"  # Applies to all keel-* units.

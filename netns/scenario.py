@@ -30,9 +30,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from netns.lab import Lab
-from netns.process import SHORT_PATIENCE_SECONDS
-from netns.topology import Family, Mode, Name, Nat, Quality, parse_quality
+from netns.machines.lab import Lab
+from netns.machines.process import SHORT_PATIENCE_SECONDS
+from netns.network.topology import Family, Mode, Name, Nat, Quality, parse_quality
 
 STANDARD = parse_quality("125ms,12.5ms,1%")
 SHORT = parse_quality("5ms,0ms,0%")

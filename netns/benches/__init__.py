@@ -1,1 +1,1 @@
-"""The benchmarks that netns.bench runs, one module per subject."""
+"""The benchmarks that netns.commands.bench runs, one module per subject."""

@@ -10,13 +10,13 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
-from netns import alerts, etcdcluster
 from netns.benches import rows
 from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name
+from netns.steps import alerts, etcdcluster
 
 CODE = "etcd-no-quorum"
 GOAL_SECONDS = 120.0

@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from netns import image, sources
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.sandbox import run_in_layers
+from netns.images import image, sources
+from netns.images.sandbox import run_in_layers
 
 SCRIPT = "cp -a /run/source /tmp/source; cd /tmp/source; python3 -m {module}"
 CERTIFICATES, SIMULATION = "tests.etcdpki.bench", "tests.scale"

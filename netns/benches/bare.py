@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from netns import etcdcluster
-from netns.lab import Lab
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.network.topology import Name
+from netns.steps import etcdcluster
 
 DIR = "/var/lib/bare-etcd"
 ENV = "/etc/etcd/bare.env"

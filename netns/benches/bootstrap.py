@@ -17,12 +17,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from netns import etcdcluster, inside, mesh
+from netns import inside
 from netns.benches import bare as bare_etcd, rows
 from netns.benches.rows import Row
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import ping
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 EVERYONE = names(3)
 A, B, C = EVERYONE

@@ -16,11 +16,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from subprocess import Popen
 
-from netns import etcdcluster
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.network.topology import Name
+from netns.steps import etcdcluster
 
 CUT_SECONDS = 120.0
 PATIENCE = 30.0

@@ -14,14 +14,14 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from netns import etcdcluster, etcdoptions, mesh, postgresql
 from netns.benches import failover, rows
 from netns.benches.cuts import SETTLE_SECONDS, Say
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.laptop import Laptop
+from netns.machines.lab import Lab
+from netns.network.topology import Name, Quality
 from netns.scenario import SHORT, STANDARD, Report, measure_link
-from netns.topology import Name, Quality
+from netns.steps import etcdcluster, etcdoptions, mesh, postgresql
+from netns.steps.laptop import Laptop
 
 ROUNDS = 10
 STANDBY_GOAL_SECONDS = 5.0

@@ -12,13 +12,13 @@ import time
 from collections.abc import Sequence
 from itertools import pairwise
 
-from netns import etcdcluster, etcdoptions, rekeying
 from netns.benches import reboot, rows
 from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.topology import Name, parse_quality
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, parse_quality
+from netns.steps import etcdcluster, etcdoptions, rekeying
 
 ELECTION_MS = 1500
 LINK = parse_quality("20ms,2ms,0.5%")

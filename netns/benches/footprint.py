@@ -13,13 +13,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from netns import etcdcluster, inside
+from netns import inside
 from netns.benches import bare, rows
 from netns.benches.cuts import leader_of
 from netns.benches.rows import Row
-from netns.lab import ExecFailed, Lab
-from netns.topology import Name
-from netns.tunnels import Counter
+from netns.machines.lab import ExecFailed, Lab
+from netns.network.topology import Name
+from netns.steps import etcdcluster
+from netns.steps.tunnels import Counter
 
 T = TypeVar("T")
 

@@ -10,10 +10,10 @@ from __future__ import annotations
 import statistics
 import time
 
-from netns import sources
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.lab import Lab
+from netns.images import sources
+from netns.machines.lab import Lab
 
 SETTLE_SECONDS = 60.0  # The passes that follow a join end within this time.
 IDLE_SECONDS = 300.0  # The timers run a whole number of times.

@@ -9,11 +9,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from netns import etcdcluster, inside
+from netns import inside
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.network.topology import Name
+from netns.steps import etcdcluster
 
 FEW, MANY = 20_000, 200_000
 VALUE_BYTES = 100

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import combinations
 
-from netns import etcdcluster, mesh, tunnels
 from netns.benches import rows
 from netns.benches.cuts import SETTLE_SECONDS, Say
 from netns.benches.rows import Row
-from netns.lab import Lab, forget_snapshot
+from netns.machines.lab import Lab, forget_snapshot
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import STANDARD
-from netns.topology import Family, Name, Nat, names
-from netns.tunnels import DIRECT, FULL_SIZE, UNTIL_REPLY, Tunnels
+from netns.steps import etcdcluster, mesh, tunnels
+from netns.steps.tunnels import DIRECT, FULL_SIZE, UNTIL_REPLY, Tunnels
 
 A, B, C = EVERYONE = names(3)
 JOIN_GOAL, CUT_GOAL, MOVE_GOAL = 20.0, 30.0, 25.0

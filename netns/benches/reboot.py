@@ -15,14 +15,15 @@ from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from netns import etcdcluster, inside
+from netns import inside
 from netns.benches import rows
 from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
 from netns.benches.rows import Row
-from netns.lab import BOOT_SECONDS, Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import BOOT_SECONDS, Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, node
 from netns.scenario import Failed, ping
-from netns.topology import Name, node
+from netns.steps import etcdcluster
 
 GOAL_ROUND_TRIPS = 4.0
 CLIENT = Path(inside.__file__).parent / "steady_writes.py"

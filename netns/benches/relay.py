@@ -12,14 +12,15 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from netns import build, tunnels
 from netns.benches import rows
 from netns.benches.cuts import Say
 from netns.benches.rows import Row
-from netns.lab import Lab, LabError
+from netns.images import build
+from netns.machines.lab import Lab, LabError
+from netns.network.topology import Family, Mode, Name, Nat, names
 from netns.scenario import STANDARD
-from netns.topology import Family, Mode, Name, Nat, names
-from netns.tunnels import DIRECT, UNTIL_REPLY
+from netns.steps import tunnels
+from netns.steps.tunnels import DIRECT, UNTIL_REPLY
 
 A, B, C = EVERYONE = names(3)
 NEBULA = {name: f"10.42.0.{number}" for number, name in enumerate(EVERYONE, 1)}

@@ -10,13 +10,13 @@ import os
 import time
 from functools import partial
 
-from netns import etcdcluster, mesh, replacing
 from netns.benches import bootstrap, rows
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.replacing import Say
-from netns.topology import names
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import names
+from netns.steps import etcdcluster, mesh, replacing
+from netns.steps.replacing import Say
 
 GOAL_SECONDS = 60.0
 A, B, C, D = MACHINES = names(4)

@@ -8,11 +8,11 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from netns import etcdcluster
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.topology import Name
+from netns.machines.lab import Lab
+from netns.network.topology import Name
+from netns.steps import etcdcluster
 
 RATIO = 2.0
 RESTARTS = 2

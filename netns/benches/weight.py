@@ -11,11 +11,12 @@ import statistics
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from netns import inside, sources
+from netns import inside
 from netns.benches import rows
 from netns.benches.rows import Row
-from netns.lab import Lab
-from netns.topology import names
+from netns.images import sources
+from netns.machines.lab import Lab
+from netns.network.topology import names
 
 (SIGNER,) = names(1)
 STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"

@@ -16,7 +16,7 @@ from pathlib import Path
 from netns import inside
 from netns.benches.cuts import Side, leader_of
 from netns.benches.rows import Row
-from netns.topology import Name
+from netns.network.topology import Name
 
 CLIENT = Path(inside.__file__).parent / "writes.py"
 RATIO = 1.05

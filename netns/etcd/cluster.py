@@ -40,8 +40,8 @@ from keel.ports import Host
 from keel.ports.etcd import EtcdMember
 from keel.system.clock import SystemClock
 from keel.types import LOCALHOST, FormationId
-from netns import image
-from netns.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
+from netns.images import image
+from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 T = TypeVar("T")

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from netns import image
 from netns.etcd.cluster import NOW, Network, enter_own_network, from_inside, until
+from netns.images import image
 from tests.etcdpki import make as pki
 
 

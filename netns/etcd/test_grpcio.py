@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 from netns.etcd.cluster import Network, address
-from netns.process import PATIENCE_SECONDS
+from netns.machines.process import PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 READ_KEY = """

@@ -48,7 +48,7 @@ from netns.etcd.cluster import (
     unanswered,
     until,
 )
-from netns.process import SHORT_PATIENCE_SECONDS
+from netns.machines.process import SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 ABC = [address(name) for name in "abc"]

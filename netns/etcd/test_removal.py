@@ -39,7 +39,7 @@ from netns.etcd.cluster import (
     unanswered,
     until,
 )
-from netns.process import SHORT_PATIENCE_SECONDS
+from netns.machines.process import SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 ID = EtcdMemberId(1)

@@ -28,7 +28,7 @@ from keel.mesh.etcdpki.certs import der
 from keel.mesh.etcdpki.crls import new_crl
 from keel.system.files import DurableFiles
 from netns.etcd.cluster import NOW, Member, Network, address, from_inside, until
-from netns.process import SHORT_PATIENCE_SECONDS
+from netns.machines.process import SHORT_PATIENCE_SECONDS
 from tests.etcdpki import make as pki
 
 REPLACEMENTS = int(os.environ.get("KEEL_REPLACEMENTS", "20"))

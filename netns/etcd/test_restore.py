@@ -24,9 +24,9 @@ from keel.paths import Paths
 from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
 from keel.system.snapshots import SnapshotDisk
-from netns import image
 from netns.etcd.cluster import Member, Network, until
-from netns.process import PATIENCE_SECONDS
+from netns.images import image
+from netns.machines.process import PATIENCE_SECONDS
 
 
 def program(layer: str, name: str) -> Path:

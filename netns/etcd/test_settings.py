@@ -10,9 +10,9 @@ import pytest
 
 from keel.mesh.etcdconf import EtcdSettings, RecordState, render_env
 from keel.spec.etcd_overrides import HARM
-from netns import image, sources
 from netns.etcd.cluster import TOKEN, Network, address, binary
-from netns.process import SHORT_PATIENCE_SECONDS
+from netns.images import image, sources
+from netns.machines.process import SHORT_PATIENCE_SECONDS
 
 HARMLESS = sources.CHECKOUT / "tests/spec/harmless-etcd-settings.txt"
 

@@ -14,10 +14,10 @@ from keel.mesh.etcd.cluster.defragmentation import Database
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import RecordState
-from netns import image
 from netns.etcd.cluster import Network, address, until
 from netns.etcd.test_membership import add, host, why_not
-from netns.process import PATIENCE_SECONDS
+from netns.images import image
+from netns.machines.process import PATIENCE_SECONDS
 
 EVERYONE = "abcde"
 

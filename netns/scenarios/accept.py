@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import subprocess
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, Name, Nat, names
 from netns.scenario import Failed, Report
-from netns.topology import Mode, Name, Nat, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "accept"
 LINK = "125ms,12.5ms,1%"

@@ -6,12 +6,12 @@ the old token. Then the founder connects to a node of keel 0.2, which prints no 
 
 from __future__ import annotations
 
-from netns import mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import WIREGUARD_PORT, Mode, Nat, names
 from netns.scenario import Report
 from netns.scenarios import accept
 from netns.scenarios.mixed import install
-from netns.topology import WIREGUARD_PORT, Mode, Nat, names
+from netns.steps import mesh
 
 NAME = "accept_upgrade"
 LINK = "5ms,0ms,0%"

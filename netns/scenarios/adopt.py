@@ -10,12 +10,12 @@ import json
 import re
 from pathlib import Path
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import INTERFACE, WIREGUARD_PORT, Name, names
 from netns.scenario import Report
 from netns.scenarios.accept import expect_full_packets
-from netns.topology import INTERFACE, WIREGUARD_PORT, Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "adopt"
 LONG = True

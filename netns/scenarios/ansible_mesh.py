@@ -8,11 +8,11 @@ import shlex
 import shutil
 from typing import Any
 
-from netns import etcdcluster, mesh, replacing, repository
-from netns.lab import Lab
-from netns.laptop import INVENTORY, RECOVERY_KEY, Laptop, Played
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Name, Nat, names
+from netns.steps import etcdcluster, mesh, replacing, repository
+from netns.steps.laptop import INVENTORY, RECOVERY_KEY, Laptop, Played
 
 A, B, C, D = names(4)
 

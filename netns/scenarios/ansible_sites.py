@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from netns import mesh, postgresql
-from netns.lab import Lab
-from netns.laptop import Laptop
+from netns.machines.lab import Lab
+from netns.network.topology import Family, names
 from netns.scenario import Report
 from netns.scenarios.ansible_mesh import erase, expect_stop
-from netns.topology import Family, names
+from netns.steps import mesh, postgresql
+from netns.steps.laptop import Laptop
 
 A, B, C, D = EVERYONE = names(4)
 

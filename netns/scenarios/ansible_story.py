@@ -9,11 +9,12 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from netns import build, etcdcluster, mesh, postgresql, replacing, secrets
-from netns.lab import Lab
-from netns.laptop import LOG, RECOVERY_KEY, Laptop
+from netns.images import build
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Name, Nat, names
+from netns.steps import etcdcluster, mesh, postgresql, replacing, secrets
+from netns.steps.laptop import LOG, RECOVERY_KEY, Laptop
 
 A, B, C, D = names(4)
 

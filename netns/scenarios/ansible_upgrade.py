@@ -4,14 +4,15 @@ repository, after a killed dpkg. No member is rebooted while another member is d
 
 from concurrent.futures import ThreadPoolExecutor
 
-from netns import build, etcdcluster, mesh, sources
-from netns.lab import Lab
-from netns.laptop import PLAY_SECONDS, Laptop
+from netns.images import build, sources
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.apt_repository import OWNER, PACKAGES, installed, publishing, url_of
 from netns.scenarios.packages import apt
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh
+from netns.steps.laptop import PLAY_SECONDS, Laptop
+from netns.steps.writer import Writer
 
 NAME = "ansible_upgrade"
 LINK = "5ms,0ms,0%"

@@ -12,14 +12,15 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from netns import build, etcdcluster, mesh, sources
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.repository import APT_SECONDS
+from netns.images import build, sources
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names, node
 from netns.scenario import Report
 from netns.scenarios.packages import apt, pid
-from netns.topology import Name, names, node
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh
+from netns.steps.repository import APT_SECONDS
+from netns.steps.writer import Writer
 
 NAME = "apt_repository"
 LINK = "5ms,0ms,0%"

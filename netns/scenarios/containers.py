@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import json
 
-from netns import etcdcluster, mesh, tunnels
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import WIREGUARD_PORT, Family, Nat, names
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Family, Nat, names
-from netns.tunnels import Tunnels
+from netns.steps import etcdcluster, mesh, tunnels
+from netns.steps.tunnels import Tunnels
 
 A, B, C = EVERYONE = names(3)
 

@@ -9,11 +9,12 @@ import json
 from functools import partial
 from pathlib import Path
 
-from netns import etcdcluster, inside, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import inside
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "disk_full"
 LINK = "20ms,2ms,0%"

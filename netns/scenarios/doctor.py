@@ -12,8 +12,13 @@ import re
 import time
 from pathlib import Path
 
-from netns import clock, etcdcluster, hints, image, inside, mesh
-from netns.diagnosis import (
+from netns import clock, inside
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
+from netns.scenario import SHORT, Report
+from netns.steps import etcdcluster, hints, mesh
+from netns.steps.diagnosis import (
     DOCTOR,
     add_key_and_copies,
     examine,
@@ -21,9 +26,6 @@ from netns.diagnosis import (
     expect_none,
     expect_results,
 )
-from netns.lab import Lab
-from netns.scenario import SHORT, Report
-from netns.topology import Name, names
 
 NAME = "doctor"
 LONG = True

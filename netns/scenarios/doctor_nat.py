@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_none
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Name, Nat, names
+from netns.steps import etcdcluster, mesh
+from netns.steps.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_none
 
 A, B, C, D = EVERYONE = names(4)
 

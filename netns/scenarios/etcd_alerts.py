@@ -13,11 +13,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from netns import clock, etcdcluster, image, inside
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import clock, inside
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names, node
 from netns.scenario import Report
-from netns.topology import Name, names, node
+from netns.steps import etcdcluster
 
 NAME = "etcd_alerts"
 LINK = "5ms,0ms,0%"

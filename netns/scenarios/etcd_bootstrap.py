@@ -9,11 +9,11 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_bootstrap"
 LINK = "125ms,12.5ms,1%"

@@ -6,10 +6,10 @@ then healthy again, and the copy joins as a new member.
 
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Mode, Name, names, node, spec
 from netns.scenario import Report
-from netns.topology import Mode, Name, names, node, spec
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_clone"
 LINK = "5ms,0ms,0%"

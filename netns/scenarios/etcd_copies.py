@@ -9,11 +9,11 @@ import re
 from collections.abc import Sequence
 from subprocess import CompletedProcess
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_copies"
 LINK = "5ms,0ms,0%"

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from functools import partial
 
-from netns import etcdcluster
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster
 
 NAME = "etcd_diverged"
 LINK = "5ms,0ms,0%"

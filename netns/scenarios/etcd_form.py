@@ -15,11 +15,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, Quality, names
 from netns.scenario import SHORT, STANDARD, Failed, Report
-from netns.topology import Name, Quality, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_form"
 LONG = True

@@ -15,12 +15,13 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from netns import clock, etcdcluster, mesh
-from netns.appliance import NotRunning
-from netns.lab import Lab, forget_snapshot
-from netns.process import PATIENCE_SECONDS
+from netns import clock
+from netns.machines.appliance import NotRunning
+from netns.machines.lab import Lab, forget_snapshot
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_kills"
 LINK = "60ms,5ms,0.5%"

@@ -11,12 +11,12 @@ import json
 import time
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab, forget_snapshot
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab, forget_snapshot
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import SHORT, STANDARD, Report
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh
+from netns.steps.writer import Writer
 
 NAME = "etcd_life"
 LINK = "125ms,12.5ms,1%"

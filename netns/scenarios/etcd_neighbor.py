@@ -5,11 +5,11 @@ A rotation closes the connections of keel's etcd, and leaves those of the other 
 
 from functools import partial
 
-from netns import etcdcluster
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names, node
 from netns.scenario import Report
-from netns.topology import Name, names, node
+from netns.steps import etcdcluster
 
 NAME = "etcd_neighbor"
 LINK = "5ms,0ms,0%"

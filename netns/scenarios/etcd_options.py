@@ -6,13 +6,13 @@ import re
 from functools import partial
 from typing import Any
 
-from netns import etcdcluster, etcdoptions, rekeying
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
 from netns.scenarios.packages import pid
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, etcdoptions, rekeying
+from netns.steps.writer import Writer
 
 NAME = "etcd_options"
 LINK = "5ms,0ms,0%"

@@ -13,11 +13,11 @@ Then one member's data is changed on its disk. keel names that member, and the h
 import json
 import re
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_quorum"
 LINK = "20ms,2ms,0%"

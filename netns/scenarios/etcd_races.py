@@ -7,10 +7,10 @@ and a node that cannot run etcd. Each case must end in one cluster, and etcd mus
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab, forget_snapshot
+from netns.machines.lab import Lab, forget_snapshot
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_races"
 LINK = "20ms,2ms,0%"

@@ -4,12 +4,12 @@
 the leadership before the tunnel stops. The member then returns to the cluster.
 """
 
-from netns import etcdcluster, mesh
 from netns.benches import reboot
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_reboot"
 LINK = "125ms,0ms,0%"  # on a fast link the transfer could win a race against the tunnel's stop

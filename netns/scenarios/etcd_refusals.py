@@ -8,10 +8,11 @@ changed unit, and warns about an etcd that was started without the guard.
 import json
 from pathlib import Path
 
-from netns import etcdcluster, inside, mesh
-from netns.lab import Lab
+from netns import inside
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_refusals"
 LINK = "5ms,0ms,0%"

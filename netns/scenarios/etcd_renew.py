@@ -11,11 +11,12 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from netns import clock, etcdcluster, inside, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import clock, inside
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_renew"
 LINK = "5ms,0ms,0%"

@@ -9,11 +9,12 @@ import re
 from pathlib import Path
 from typing import Any
 
-from netns import etcdcluster, inside
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import inside
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster
 
 NAME = "etcd_restore"
 LINK = "5ms,0ms,0%"

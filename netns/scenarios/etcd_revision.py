@@ -12,14 +12,15 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from netns import etcdcluster, image, mesh
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.repository import APT_SECONDS
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.upgrade import starts
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
+from netns.steps.repository import APT_SECONDS
 
 NAME = "etcd_revision"
 LINK = "5ms,0ms,0%"

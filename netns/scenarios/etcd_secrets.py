@@ -9,12 +9,13 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
-from netns import etcdcluster, inside, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import inside
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.secrets import Found, files_below, search
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
+from netns.steps.secrets import Found, files_below, search
 
 NAME = "etcd_secrets"
 LINK = "5ms,0ms,0%"

@@ -7,11 +7,12 @@ refuses to replace it, and changes nothing.
 
 import re
 
-from netns import etcdcluster, image, mesh, repository
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh, repository
 
 NAME = "etcd_series"
 LINK = "5ms,0ms,0%"

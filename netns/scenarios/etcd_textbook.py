@@ -6,11 +6,11 @@ The scenario follows each remedy that the hint names.
 
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_textbook"
 LINK = "5ms,0ms,0%"

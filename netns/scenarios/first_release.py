@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from netns import keptstate, mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
 from netns.scenario import Report
+from netns.steps import keptstate, mesh
 
 NAME = "first_release"
 LINK = "5ms,0ms,0%"

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from netns import mesh, tunnels
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import IPV4, Family, Mode, names
 from netns.scenario import Report
-from netns.topology import IPV4, Family, Mode, names
+from netns.steps import mesh, tunnels
 
 A, B = names(2)
 

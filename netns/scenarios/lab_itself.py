@@ -2,9 +2,9 @@
 
 import statistics
 
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Quality, names, node
 from netns.scenario import STANDARD, Report, is_void, measure_link, ping
-from netns.topology import Quality, names, node
 
 NAME = "lab_itself"
 LINK = "125ms,12.5ms,1%"

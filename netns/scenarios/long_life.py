@@ -17,14 +17,15 @@ from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import Any
 
-from netns import etcdcluster, image, mesh, rekeying, replacing
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
-from netns.repository import APT_SECONDS
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios import mixed
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh, rekeying, replacing
+from netns.steps.repository import APT_SECONDS
+from netns.steps.writer import Writer
 
 NAME = "long_life"
 LINK = "1ms,0ms,0%"

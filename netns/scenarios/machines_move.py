@@ -7,11 +7,11 @@ import json
 import re
 from itertools import combinations
 
-from netns import etcdcluster, hints, mesh, tunnels
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import WIREGUARD_PORT, Family, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Family, Name, Nat, names
-from netns.tunnels import DIRECT, Tunnels
+from netns.steps import etcdcluster, hints, mesh, tunnels
+from netns.steps.tunnels import DIRECT, Tunnels
 
 A, B, C = EVERYONE = names(3)
 

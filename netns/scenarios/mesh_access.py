@@ -8,11 +8,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from netns import image, inside, mesh, underlay
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import inside
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, names, node
 from netns.scenario import Report
-from netns.topology import Mode, names, node
+from netns.steps import mesh, underlay
 
 NAME = "mesh_access"
 LINK = "5ms,0ms,0%"

@@ -8,11 +8,12 @@ import json
 import re
 from datetime import UTC, datetime, timedelta
 
-from netns import clock, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import clock
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Mode, names
 from netns.scenario import Report
-from netns.topology import Family, Mode, names
+from netns.steps import mesh
 
 NAME = "mesh_clock"
 LINK = "5ms,0ms,0%"

@@ -9,11 +9,11 @@ import re
 from functools import partial
 from pathlib import Path
 
-from netns import etcdcluster, mesh, underlay
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import WIREGUARD_PORT, Name, names, node
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Name, names, node
+from netns.steps import etcdcluster, mesh, underlay
 
 NAME = "mesh_join"
 LINK = "125ms,12.5ms,1%"

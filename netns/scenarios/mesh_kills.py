@@ -8,11 +8,11 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from netns import mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, Name, Quality, names
 from netns.scenario import STANDARD, Report
-from netns.topology import Mode, Name, Quality, names
+from netns.steps import mesh
 
 NAME = "mesh_kills"
 LINK = "125ms,12.5ms,1%"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
-from netns import mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Mode, Name, names
 from netns.scenario import Report
-from netns.topology import Family, Mode, Name, names
+from netns.steps import mesh
 
 NAME = "mesh_race"
 LINK = "125ms,12.5ms,1%"

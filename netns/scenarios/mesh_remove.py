@@ -11,11 +11,11 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from netns import mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import WIREGUARD_PORT, Mode, Name, names, node
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Mode, Name, names, node
+from netns.steps import mesh
 
 NAME = "mesh_remove"
 LINK = "125ms,12.5ms,1%"

@@ -7,11 +7,11 @@ import time
 from functools import partial
 from typing import Any
 
-from netns import mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, Name, names, node
 from netns.scenario import Report
-from netns.topology import Mode, Name, names, node
+from netns.steps import mesh
 
 NAME = "mesh_status"
 LINK = "125ms,12.5ms,1%"

@@ -9,14 +9,15 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import build, etcdcluster, keptstate, mesh
-from netns.image import say
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.images import build
+from netns.images.image import say
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.packages import apt, pid
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, keptstate, mesh
+from netns.steps.writer import Writer
 
 NAME = "mixed"
 LINK = "5ms,0ms,0%"

@@ -5,14 +5,14 @@ c and d are behind NAT with random ports, and only a can relay for them."""
 
 from __future__ import annotations
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
 from netns.scenarios.mixed import upgrade
-from netns.topology import Family, Nat, names
-from netns.tunnels import DIRECT, Tunnels
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh
+from netns.steps.tunnels import DIRECT, Tunnels
+from netns.steps.writer import Writer
 
 A, B, C, D = EVERYONE = names(4)
 

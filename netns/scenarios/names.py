@@ -7,12 +7,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.packages import apt
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "names"
 LINK = "5ms,0ms,0%"

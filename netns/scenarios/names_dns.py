@@ -7,11 +7,11 @@ from __future__ import annotations
 import json
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Mode, Name, Nat, names
 from netns.scenario import Report, ping
-from netns.topology import Family, Mode, Name, Nat, names
+from netns.steps import etcdcluster, mesh
 
 A, B, C, D = names(4)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from netns import etcdcluster, mesh, replacing
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.names import expect_certified, expect_names, expect_ssh, resolved
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh, replacing
 
 NAME = "names_replace"
 LINK = "5ms,0ms,0%"

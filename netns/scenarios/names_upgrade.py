@@ -6,13 +6,13 @@ from __future__ import annotations
 import re
 from functools import partial
 
-from netns import etcdcluster, keptstate
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name
 from netns.scenario import Report
 from netns.scenarios.mixed import run_passes, upgrade
 from netns.scenarios.names import expect_certified, expect_names
-from netns.topology import Name
+from netns.steps import etcdcluster, keptstate
 
 NAME = "names_upgrade"
 LINK = "5ms,0ms,0%"

@@ -9,12 +9,12 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import etcdcluster, mesh, tunnels
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Nat, names
 from netns.scenario import STANDARD, Report
-from netns.topology import Family, Nat, names
-from netns.tunnels import DIRECT
+from netns.steps import etcdcluster, mesh, tunnels
+from netns.steps.tunnels import DIRECT
 
 A, B, C = EVERYONE = names(3)
 

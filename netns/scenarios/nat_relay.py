@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from netns import tunnels
 from netns.inside import dishonest_relay
-from netns.lab import Lab
-from netns.process import SHORT_PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import SHORT_PATIENCE_SECONDS
+from netns.network.topology import Family, Mode, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Mode, Name, Nat, names
-from netns.tunnels import Counter, Tunnels
+from netns.steps import tunnels
+from netns.steps.tunnels import Counter, Tunnels
 
 A, B, C = EVERYONE = names(3)
 

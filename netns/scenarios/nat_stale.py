@@ -3,13 +3,13 @@ from a spare port, stays reachable at its forwarded port, and later goes back to
 
 from __future__ import annotations
 
-from netns import mesh, tunnels
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
-from netns.router import Router
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.router import Router
+from netns.network.topology import WIREGUARD_PORT, Family, Mode, Nat, names
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Family, Mode, Nat, names
-from netns.tunnels import DIRECT, Tunnels
+from netns.steps import mesh, tunnels
+from netns.steps.tunnels import DIRECT, Tunnels
 
 A, B, C = EVERYONE = names(3)
 

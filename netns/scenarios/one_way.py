@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import dataclasses
 
-from netns import mesh, tunnels
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import WIREGUARD_PORT, Mode, names
 from netns.scenario import SHORT, Report
-from netns.topology import WIREGUARD_PORT, Mode, names
-from netns.tunnels import DIRECT, Tunnels
+from netns.steps import mesh, tunnels
+from netns.steps.tunnels import DIRECT, Tunnels
 
 A, B, C = EVERYONE = names(3)
 

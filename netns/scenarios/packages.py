@@ -8,11 +8,11 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from netns import build
-from netns.lab import Lab
-from netns.repository import APT_SECONDS, install, offer
+from netns.images import build
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps.repository import APT_SECONDS, install, offer
 
 NAME = "packages"
 LINK = "0ms,0ms,0%"

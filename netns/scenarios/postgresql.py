@@ -10,13 +10,13 @@ import re
 import time
 from collections.abc import Sequence
 
-from netns import etcdcluster, etcdoptions, postgresql, repository
-from netns.lab import Lab
-from netns.laptop import LOG, Laptop
-from netns.postgresql import PATRONICTL, Writer, script_with
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, etcdoptions, postgresql, repository
+from netns.steps.laptop import LOG, Laptop
+from netns.steps.postgresql import PATRONICTL, Writer, script_with
 
 NAME = "postgresql"
 LINK = "5ms,0ms,0%"

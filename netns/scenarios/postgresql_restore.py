@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import re
 
-from netns import etcdcluster, postgresql
-from netns.lab import Lab
-from netns.laptop import Laptop
-from netns.postgresql import PATRONICTL, script_with
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, postgresql
+from netns.steps.laptop import Laptop
+from netns.steps.postgresql import PATRONICTL, script_with
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"

@@ -9,11 +9,12 @@ import re
 from functools import partial
 from pathlib import Path
 
-from netns import clock, etcdcluster, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import clock
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, mesh
 
 NAME = "programs"
 LINK = "5ms,0ms,0%"

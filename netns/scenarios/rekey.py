@@ -8,13 +8,13 @@ import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns import rekeying
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
-from netns.topology import Name, names
-from netns.writer import Writer
+from netns.steps import rekeying
+from netns.steps.writer import Writer
 
 NAME = "rekey"
 LONG = True

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from netns import keptstate
-from netns.lab import Lab
+from netns.machines.lab import Lab
 from netns.scenario import Report
 from netns.scenarios.rekey_mixed import upgrade_leader_and_rotate
+from netns.steps import keptstate
 
 NAME = "rekey_0_2"
 LINK = "5ms,0ms,0%"

@@ -3,12 +3,12 @@ release. etcd keeps its leader, even if the command is killed, and no acknowledg
 
 from __future__ import annotations
 
-from netns import keptstate, rekeying
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
+from netns.machines.lab import Lab
 from netns.scenario import Report
 from netns.scenarios.mixed import upgrade
-from netns.writer import Writer
+from netns.steps import keptstate, rekeying
+from netns.steps.writer import Writer
 
 NAME = "rekey_mixed"
 LINK = "5ms,0ms,0%"

@@ -4,12 +4,12 @@ key. No acknowledged write is lost."""
 
 from __future__ import annotations
 
-from netns import rekeying
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Nat, names
 from netns.scenario import Report
-from netns.topology import Nat, names
-from netns.writer import Writer
+from netns.steps import rekeying
+from netns.steps.writer import Writer
 
 A, B, C = EVERYONE = names(3)
 

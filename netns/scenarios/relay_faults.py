@@ -6,12 +6,12 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from netns import mesh, tunnels
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import WIREGUARD_PORT, Family, Mode, Name, Nat, Quality, names
 from netns.scenario import Report, ping
-from netns.topology import WIREGUARD_PORT, Family, Mode, Name, Nat, Quality, names
-from netns.tunnels import DIRECT, Counter, Tunnels
+from netns.steps import mesh, tunnels
+from netns.steps.tunnels import DIRECT, Counter, Tunnels
 
 A, B, C, D = EVERYONE = names(4)
 

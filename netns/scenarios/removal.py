@@ -1,12 +1,13 @@
 """The packages of a running member are removed and reinstalled. No part of keel runs while they are
 removed. Afterwards the node is the same member as before."""
 
-from netns import build, etcdcluster, mesh, sources
-from netns.lab import Lab
+from netns.images import build, sources
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
 from netns.scenarios.packages import MASK, active, apt, there
 from netns.scenarios.upgrade import put, waits
-from netns.topology import names
+from netns.steps import etcdcluster, mesh
 
 NAME = "removal"
 LINK = "5ms,0ms,0%"

@@ -6,11 +6,11 @@ survivor keeps its credentials. The dead machine and its certificates are locked
 
 import json
 
-from netns import mesh, replacing
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
-from netns.writer import Writer
+from netns.steps import mesh, replacing
+from netns.steps.writer import Writer
 
 NAME = "replace_founder"
 LINK = "5ms,0ms,0%"

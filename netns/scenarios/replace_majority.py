@@ -8,11 +8,11 @@ Finally one of the new machines dies. The other one replaces it, although it is 
 nor the signer.
 """
 
-from netns import etcdcluster, mesh, replacing
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh, replacing
+from netns.steps.writer import Writer
 
 NAME = "replace_majority"
 LINK = "5ms,0ms,0%"

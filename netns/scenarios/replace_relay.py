@@ -1,10 +1,10 @@
 """The only public member of three dies, and each survivor sees only itself. One `replace` on a
 terminal leads through the other commands, and finishes. No member is removed but the dead one."""
 
-from netns.lab import Lab
-from netns.lost_relay import Disaster, Terminal
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Nat, names
+from netns.steps.lost_relay import Disaster, Terminal
 
 A, B, C, D = names(4)
 

@@ -8,11 +8,11 @@ import json
 import shlex
 from typing import Any
 
-from netns.lab import Lab
-from netns.lost_relay import TOKEN_FILE, Disaster
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Failed, Report
-from netns.topology import Family, Name, Nat, names
+from netns.steps.lost_relay import TOKEN_FILE, Disaster
 
 A, B, C, D, E = names(5)
 

@@ -1,11 +1,11 @@
 """The only public member of a mesh of the previous release dies. Only the member that runs
 `replace` and the new machine are upgraded. The member that was cut off reconnects as it is."""
 
-from netns.lab import Lab
-from netns.lost_relay import Disaster, Terminal
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
 from netns.scenarios.mixed import install
-from netns.topology import Family, Nat, names
+from netns.steps.lost_relay import Disaster, Terminal
 
 A, B, C, D = names(4)
 

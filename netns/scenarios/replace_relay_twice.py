@@ -3,10 +3,10 @@ command finishes, and the other cancels its token. There is one signer, and no r
 
 import json
 
-from netns.lab import Lab
-from netns.lost_relay import TOKEN, Disaster, Terminal
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
-from netns.topology import Family, Nat, names
+from netns.steps.lost_relay import TOKEN, Disaster, Terminal
 
 A, B, C, D = names(4)
 

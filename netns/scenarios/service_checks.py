@@ -12,12 +12,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from netns import hints, image, inside, mesh
-from netns.alerts import SPEC
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import inside
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, names, node
 from netns.scenario import Report
-from netns.topology import Mode, names, node
+from netns.steps import hints, mesh
+from netns.steps.alerts import SPEC
 
 NAME = "service_checks"
 LINK = "5ms,0ms,0%"

@@ -6,13 +6,13 @@ from __future__ import annotations
 import re
 import subprocess
 
-from netns import etcdcluster, mesh
-from netns.appliance import within
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.appliance import within
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import INTERFACE, Family, Name, Nat, names
 from netns.scenario import Report
-from netns.topology import INTERFACE, Family, Name, Nat, names
-from netns.writer import Writer
+from netns.steps import etcdcluster, mesh
+from netns.steps.writer import Writer
 
 A, B, C, D = EVERYONE = names(4)
 VOTERS = (A, B, C)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from netns import etcdcluster, mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
 from netns.scenario import Report
 from netns.scenarios.mixed import install
 from netns.scenarios.sites import EVERYONE, VOTERS, A, B, D, output, writes
+from netns.steps import etcdcluster, mesh
 
 NAME = "sites_mixed"
 MEMBERS = 4

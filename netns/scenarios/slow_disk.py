@@ -8,11 +8,11 @@ import subprocess
 import time
 from collections.abc import Iterator
 
-from netns import etcdcluster, hints
 from netns.benches.cuts import leader_of
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import etcdcluster, hints
 
 EVERYONE = names(3)
 

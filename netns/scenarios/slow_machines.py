@@ -12,10 +12,10 @@ import threading
 import time
 from collections.abc import Iterator
 
-from netns import alerts, etcdcluster, mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.topology import Name, names
+from netns.steps import alerts, etcdcluster, mesh
 
 NAME = "slow_machines"
 LINK = "125ms,12.5ms,0%"

@@ -3,10 +3,10 @@ and ends on Ctrl-C. `keel mesh status --html` writes the same page."""
 
 from __future__ import annotations
 
-from netns import etcdcluster
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster
 
 NAME = "status_page"
 LINK = "25ms,0ms,0%"

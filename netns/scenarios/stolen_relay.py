@@ -1,12 +1,12 @@
 """The only public member of three is stolen, keeps writing, and drops the packets with its removal.
 The printed commands lock the thief out, and lead to a successor and a new root."""
 
-from netns import replacing
-from netns.lab import Lab
-from netns.lost_relay import Terminal
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
-from netns.stolen_relay import Theft
-from netns.topology import Family, Nat, names
+from netns.steps import replacing
+from netns.steps.lost_relay import Terminal
+from netns.steps.stolen_relay import Theft
 
 A, B, C, D = names(4)
 

@@ -1,12 +1,12 @@
 """The only public member of a mesh of the previous release is stolen. Only one survivor and the new
 machine are upgraded. The other survivor gets the removal through the stolen relay."""
 
-from netns.lab import Lab
-from netns.lost_relay import Terminal
+from netns.machines.lab import Lab
+from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
 from netns.scenarios.mixed import install
-from netns.stolen_relay import Theft
-from netns.topology import Family, Nat, names
+from netns.steps.lost_relay import Terminal
+from netns.steps.stolen_relay import Theft
 
 A, B, C, D = names(4)
 

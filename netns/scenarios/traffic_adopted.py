@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from functools import partial
 
-from netns import etcdcluster, mesh
-from netns.diagnosis import expect_first, expect_results
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import INTERFACE, IPV4, WIREGUARD_PORT, Family, Name, names
 from netns.scenario import Report
 from netns.scenarios.adopt import HUB, HUB_PEER, SPOKE, address_on_wg0
 from netns.scenarios.doctor import shell
-from netns.topology import INTERFACE, IPV4, WIREGUARD_PORT, Family, Name, names
-from netns.tunnels import Tunnels
+from netns.steps import etcdcluster, mesh
+from netns.steps.diagnosis import expect_first, expect_results
+from netns.steps.tunnels import Tunnels
 
 NAME = "traffic_adopted"
 LINK = "5ms,0ms,0%"

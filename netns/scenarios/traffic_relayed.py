@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from functools import partial
 
-from netns import etcdcluster, hints, mesh
-from netns.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_results
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import INTERFACE, Family, Name, Nat, names
 from netns.scenario import Report
 from netns.scenarios.doctor import install_ufw, shell
-from netns.topology import INTERFACE, Family, Name, Nat, names
-from netns.tunnels import Tunnels
+from netns.steps import etcdcluster, hints, mesh
+from netns.steps.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_results
+from netns.steps.tunnels import Tunnels
 
 A, B, C = EVERYONE = names(3)
 

@@ -6,12 +6,13 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from netns import etcdcluster, image
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.images import image
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.packages import active, apt, pid, raised
-from netns.topology import Name, names
+from netns.steps import etcdcluster
 
 NAME = "upgrade"
 LINK = "5ms,0ms,0%"

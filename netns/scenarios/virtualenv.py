@@ -3,10 +3,11 @@ and an etcd cluster, which survives a reboot. `keel mesh leave` removes all that
 
 import itertools
 
-from netns import etcdcluster, mesh, wheels
-from netns.lab import Lab
+from netns.images import wheels
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, mesh
 
 NAME = "virtualenv"
 LINK = "0ms,0ms,0%"

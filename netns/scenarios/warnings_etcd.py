@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import time
 
-from netns import etcdcluster, hints, mesh
-from netns.lab import ExecFailed, Lab
-from netns.process import PATIENCE_SECONDS, run as run_on_host
+from netns.machines.lab import ExecFailed, Lab
+from netns.machines.process import PATIENCE_SECONDS, run as run_on_host
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, hints, mesh
 
 NAME = "warnings_etcd"
 LINK = "5ms,0ms,0%"

@@ -3,10 +3,11 @@ the members' certificates expire, and the hint renews them."""
 
 from __future__ import annotations
 
-from netns import clock, etcdcluster, hints, mesh
-from netns.lab import Lab
+from netns import clock
+from netns.machines.lab import Lab
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, hints, mesh
 
 NAME = "warnings_leaves"
 LINK = "5ms,0ms,0%"

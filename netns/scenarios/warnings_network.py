@@ -6,10 +6,10 @@ from __future__ import annotations
 import dataclasses
 import re
 
-from netns import hints, mesh
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import Mode, Name, names
 from netns.scenario import SHORT, Report
-from netns.topology import Mode, Name, names
+from netns.steps import hints, mesh
 
 NAME = "warnings_network"
 LINK = "5ms,0ms,0%"

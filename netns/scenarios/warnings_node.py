@@ -6,11 +6,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from netns import hints, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Mode, names
 from netns.scenario import Report
-from netns.topology import Mode, names
+from netns.steps import hints, mesh
 
 NAME = "warnings_node"
 LINK = "5ms,0ms,0%"

@@ -7,11 +7,12 @@ from __future__ import annotations
 import time
 from datetime import UTC, datetime, timedelta
 
-from netns import clock, etcdcluster, hints, mesh
-from netns.lab import Lab
-from netns.process import PATIENCE_SECONDS
+from netns import clock
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import names
 from netns.scenario import Report
-from netns.topology import names
+from netns.steps import etcdcluster, hints, mesh
 
 NAME = "warnings_root"
 LINK = "5ms,0ms,0%"

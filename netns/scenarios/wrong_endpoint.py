@@ -3,11 +3,11 @@ own. The two members find each other nevertheless."""
 
 from __future__ import annotations
 
-from netns import mesh, tunnels
-from netns.lab import Lab
+from netns.machines.lab import Lab
+from netns.network.topology import WIREGUARD_PORT, Family, Mode, names
 from netns.scenario import Report
-from netns.topology import WIREGUARD_PORT, Family, Mode, names
-from netns.tunnels import DIRECT
+from netns.steps import mesh, tunnels
+from netns.steps.tunnels import DIRECT
 
 NAME = "wrong_endpoint"
 LINK = "125ms,12.5ms,1%"

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from netns import underlay
-from netns.lab import ExecFailed, Lab, LabError, forget_snapshot
-from netns.link import Counters
-from netns.process import PATIENCE_SECONDS, output
-from netns.repository import install, offer
-from netns.state import BASE
-from netns.topology import names, node
+from netns.machines.lab import ExecFailed, Lab, LabError, forget_snapshot
+from netns.machines.process import PATIENCE_SECONDS, output
+from netns.machines.state import BASE
+from netns.network.link import Counters
+from netns.network.topology import names, node
+from netns.steps import underlay
+from netns.steps.repository import install, offer
 
 A, B = names(2)
 CAP_SYS_TIME = 25

@@ -7,11 +7,11 @@ from functools import partial
 
 import pytest
 
-from netns import underlay
-from netns.lab import Lab, LabError, forget_snapshot
+from netns.machines.lab import Lab, LabError, forget_snapshot
+from netns.network.topology import Family, Name, Nat, Quality, names, node
 from netns.scenario import ping
+from netns.steps import underlay
 from netns.tests.test_lab import lab_command
-from netns.topology import Family, Name, Nat, Quality, names, node
 
 PUBLIC, HOME, CARRIER, CLOUD = names(4)
 ROUTERS = {HOME: Nat.MASQUERADE, CARRIER: Nat.RANDOM, CLOUD: Nat.ONE_TO_ONE}

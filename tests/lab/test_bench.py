@@ -2,11 +2,11 @@
 
 import pytest
 
-from netns import bench
-from netns.bench import BenchLab
 from netns.benches import database, failover
 from netns.benches.rows import Row
-from netns.lab import LabError
+from netns.commands import bench
+from netns.commands.bench import BenchLab
+from netns.machines.lab import LabError
 from netns.scenario import Failed
 
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from netns.build import installed_version
-from netns.image import NoMirror, made_once, parse_index_targets, sources
+from netns.images.build import installed_version
+from netns.images.image import NoMirror, made_once, parse_index_targets, sources
 
 TARGETS = """\
 Elsewhere|Elsewhere|http://elsewhere.example/apt/

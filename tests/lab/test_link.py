@@ -1,5 +1,5 @@
-from netns.link import Counters, Pair, Shaper
-from netns.topology import Quality, names, parse_quality
+from netns.network.link import Counters, Pair, Shaper
+from netns.network.topology import Quality, names, parse_quality
 
 A, B, C = names(3)
 AB: Pair = (A, B)

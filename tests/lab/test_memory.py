@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from netns import memory
 from netns.scenario import Failed, Report
+from netns.steps import memory
 
 SPIKE = "b'x' * (80 << 20); print(flush=True); input()"
 

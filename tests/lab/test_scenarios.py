@@ -4,7 +4,7 @@ import signal
 import time
 from dataclasses import replace
 
-from netns.check import (
+from netns.commands.check import (
     REQUIRED,
     Result,
     complete,
@@ -16,8 +16,8 @@ from netns.check import (
     table,
     without_history,
 )
+from netns.images.sources import require_commit
 from netns.scenario import Failed, Pings, Report, Suite, discover, is_void, parse_pings
-from netns.sources import require_commit
 from tests.cases import cases
 
 ANSWERS = """\

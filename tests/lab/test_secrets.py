@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from netns.secrets import files_below, search
+from netns.steps.secrets import files_below, search
 
 SECRET = bytes(range(7, 39))
 OTHER = bytes(range(100, 132))

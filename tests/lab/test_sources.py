@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from netns import sources
+from netns.images import sources
 
 
 def git(directory, *words):

@@ -3,7 +3,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from netns import state
+from netns.machines import state
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from netns.underlay import BadCapture, Found, inspect, kind_of
+from netns.steps.underlay import BadCapture, Found, inspect, kind_of
 from tests.cases import cases
 
 RAW, ETHERNET = 101, 1

@@ -1,0 +1,32 @@
+"""`netns/ansiblelint` checks the Ansible collection with Debian 13's ansible-lint."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from netns.images import image
+from netns.images.sandbox import SandboxFailed, run_in_layers
+from netns.images.sources import CHECKOUT
+
+# The linter writes into the collection's directory, so it gets a copy.
+SCRIPT = """
+cp -a /run/collection /tmp/collection
+cd /tmp/collection
+ansible-galaxy collection install .
+ansible-lint --offline --strict --nocolor
+"""
+
+
+def main() -> int:
+    """Return 0 if the linter has no finding."""
+    if os.geteuid() != 0:
+        sys.stderr.write("netns/ansiblelint: error: the lab requires root\n")
+        return 77
+    binds = {CHECKOUT / "ansible": "/run/collection"}
+    try:
+        run_in_layers(image.roots("linter"), SCRIPT, what="ansible-lint", binds=binds)
+    except SandboxFailed as error:
+        sys.stderr.write(f"netns/ansiblelint: error: {error}\n")
+        return 1
+    return 0

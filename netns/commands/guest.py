@@ -1,0 +1,282 @@
+"""The steps that `make vm` runs in its virtual machine, on the kernel's WireGuard and netem.
+
+Emulation is slow, so one mesh serves all steps. The first step that fails ends the run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import json
+import os
+import re
+import statistics
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from netns.benches.cuts import leader_of
+from netns.machines.anchor import CONTROL_GROUPS
+from netns.machines.appliance import group_of
+from netns.machines.lab import ExecFailed, Lab
+from netns.machines.process import PATIENCE_SECONDS, output
+from netns.network.topology import Name, names
+from netns.scenario import RTT_MS, STANDARD, Report, measure_link
+from netns.scenarios.etcd_reboot import finished_transfers
+from netns.steps import etcdcluster, memory, mesh
+from netns.steps.tunnels import DIRECT, Tunnels
+
+APPLIANCE = Path("/appliance")
+RESULTS = Path("/results")
+PASSED = RESULTS / "passed"
+
+A, B, C = EVERYONE = names(3)
+PAUSE_SECONDS = 3.0
+ATTEMPTS = 3
+INCOMPLETE = 4  # keel's exit status
+CUT_SECONDS = 60.0
+CHANNEL = "keel-channel.service"
+SEND = ["bash", "-c", 'echo > "/dev/udp/$1/9"', "send"]
+"""Sends one datagram to the address that follows."""
+DENIED = "Operation not permitted"
+IN_UNIT = ["sh", "-ec", 'echo $$ > "/sys/fs/cgroup/system.slice/$0/cgroup.procs"; exec "$@"']
+"""Followed by a running unit and a command, runs the command in the unit's control group."""
+
+
+class SlowLab(Lab):
+    """A lab that polls rarely, because an emulated poll takes seconds from the appliances."""
+
+    def wait(self, predicate: Callable[[], bool], deadline: float, what: str) -> float:
+        def poll() -> bool:
+            holds = predicate()
+            if not holds:
+                time.sleep(PAUSE_SECONDS)
+            return holds
+
+        return super().wait(poll, deadline, what)
+
+    def collect_failure(self, parent: Path | None = None) -> Path:
+        """Save the journals and the kernel's log outside the guest, whose disk is discarded."""
+        (RESULTS / "dmesg").write_text(output(["dmesg"]))
+        return super().collect_failure(parent or RESULTS)
+
+
+def main() -> None:
+    report = Report("vm")
+    with SlowLab("vm") as lab:
+        allow_limits(lab)
+        lab.up(members=len(EVERYONE), link=STANDARD, layers=[APPLIANCE])
+        try:
+            for step in STEPS:
+                title = step.__name__.replace("_", " ")
+                report.note(f"-- {title} (load {os.getloadavg()[0]:.1f})")
+                step(lab, report)
+        except Exception:
+            lab.collect_failure()
+            raise
+        report.note(f"-- passed: {lab.describe()}")
+    PASSED.touch()
+
+
+def allow_limits(lab: Lab) -> None:
+    """Give the appliances what systemd needs to enforce limits: cgroup controllers and bpf(2)."""
+    group = CONTROL_GROUPS / group_of(lab.instance)
+    group.mkdir()
+    for directory in (CONTROL_GROUPS, group):
+        (directory / "cgroup.subtree_control").write_text("+memory +pids")
+    settings = Path("/etc/systemd/nspawn")
+    settings.mkdir(exist_ok=True)
+    for name in EVERYONE:
+        (settings / f"{lab.instance}-{name}.nspawn").write_text("[Exec]\nSystemCallFilter=bpf\n")
+
+
+def backends(lab: Lab, report: Report) -> None:
+    """The link is netem's, and delays the packets. Emulation adds to the delay."""
+    described = lab.describe()
+    report.expect("wireguard kernel, link netem" in described, described)
+    pings = measure_link(lab, EVERYONE)
+    report.expect(statistics.median(pings.times_ms) >= RTT_MS[0], f"link: {pings}")
+
+
+def joins(lab: Lab, report: Report) -> None:
+    """Three machines form a mesh."""
+    keel_mesh(lab, report, A, "create")
+    for name in (B, C):
+        token = keel_mesh(lab, report, A, "invite")
+        keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
+
+
+def interfaces(lab: Lab, report: Report) -> None:
+    """keel has chosen the kernel's WireGuard."""
+    for name in EVERYONE:
+        (link,) = json.loads(lab.exec(name, ["ip", "-j", "-d", "link", "show", "keel0"]).stdout)
+        kind = link["linkinfo"]["info_kind"]
+        report.expect(kind == "wireguard", f"{name}: keel0 is an interface of the type {kind}")
+
+
+def three_voters(lab: Lab, report: Report) -> None:
+    """The members form an etcd cluster."""
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    etcdcluster.expect_one_cluster(lab, report, EVERYONE, "first")
+
+
+def relayed_pair(lab: Lab, report: Report) -> None:
+    """b and c lose their direct path, and use a as a relay until the path is repaired."""
+    tunnels = Tunnels(lab, EVERYONE)
+    tunnels.expect_path(report, B, C, DIRECT)
+    with no_path(lab, B, C):
+        tunnels.expect_path(report, B, C, A)
+        packets = relayed_packets(lab, A)
+        report.expect(packets > 0, f"a's nftables rule has relayed {packets} packets")
+        tunnels.expect_status(report, B, C, A)
+    tunnels.expect_path(report, B, C, DIRECT)
+
+
+def cut_and_heal(lab: Lab, report: Report) -> None:
+    """a and b serve while c is cut off, and c catches up afterwards."""
+    etcdcluster.wait_for_write(lab, C, "connected", "by c", PATIENCE_SECONDS)
+    lab.cut(C)
+    time.sleep(CUT_SECONDS)
+    report.expect(not etcdcluster.put(lab, C, "alone", "by c"), "c is cut off, and cannot write")
+    etcdcluster.wait_for_write(lab, A, "cut", "by a", PATIENCE_SECONDS)
+    lab.heal(C)
+    healed = time.monotonic()
+    read = etcdcluster.get(lab, C, "cut")
+    seconds = time.monotonic() - healed
+    report.expect(read == "by a", f"c reads the key that it missed, {seconds:.0f} s after the heal")
+    expect_all_up(lab, report, A)
+
+
+def reboot_of_the_leader(lab: Lab, report: Report) -> None:
+    """The leader's appliance reboots. It loses its interfaces and rules, but keeps the kernel."""
+    leader = leader_of(lab, EVERYONE)
+    transfers = finished_transfers(lab, leader)
+    lab.reboot(leader)
+    transferred = finished_transfers(lab, leader) > transfers
+    report.expect(transferred, f"{leader} transferred the leadership, and has rebooted")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    others = [name for name in EVERYONE if name != leader]
+    etcdcluster.expect_one_cluster(lab, report, [*others, leader], "rebooted")
+
+
+def address_filter(lab: Lab, report: Report) -> None:
+    """IPAddressDeny= lets the processes of a's channel send to b only through the mesh."""
+    underlay = lab.machine(B).node.hosts
+    overlay = etcdcluster.address(lab, B)
+    lab.exec(A, ["systemctl", "start", CHANNEL])
+    for address in underlay:
+        lab.exec(A, [*SEND, address])
+    lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, overlay])
+    for address in underlay:
+        sent = lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, address], check=False)
+        report.expect(DENIED in sent.stderr, f"{CHANNEL} can send to the mesh, not to {address}")
+
+
+def memory_limit(lab: Lab, report: Report) -> None:
+    """No unit has run out of memory so far, and a process that exceeds MemoryMax= is killed."""
+    report.expect("oom-kill" not in output(["dmesg"]), "the kernel has killed no process so far")
+    limit = memory.limits()[CHANNEL]
+    show = ["systemctl", "show", "--value", "--property=MemoryPeak", CHANNEL]
+    peak = int(lab.exec(A, show).stdout) >> 20
+    report.note(f"{CHANNEL}: peak {peak} MB, MemoryMax={limit}M")
+    allocate = ["python3", "-c", f"b'x' * ({limit} << 20)"]
+    lab.exec(A, allocate)
+    lab.exec(A, [*IN_UNIT, CHANNEL, *allocate], check=False)
+    killed = re.search(rf"oom_memcg=\S+/{CHANNEL},", output(["dmesg"]))
+    report.expect(bool(killed), f"the kernel killed a process that took {limit} MB in {CHANNEL}")
+    expect_all_up(lab, report, B)
+
+
+def removal(lab: Lab, report: Report) -> None:
+    """a removes c from the mesh and from etcd."""
+    key = Tunnels(lab, [C]).keys[C]
+    keel_mesh(lab, report, A, "remove", C)
+
+    def is_removed() -> bool:
+        peers = (lab.exec(name, ["wg", "show", "keel0", "peers"]).stdout for name in (A, B))
+        return (
+            all(key not in one for one in peers) and len(etcdcluster.cluster(lab, A).members) == 2
+        )
+
+    lab.wait(is_removed, PATIENCE_SECONDS, "c to be removed from WireGuard and from etcd")
+    report.note("a and b have no WireGuard peer for c")
+    etcdcluster.expect_one_cluster(lab, report, (A, B), "removed")
+
+
+def no_timeouts(lab: Lab, report: Report) -> None:
+    """keel was slow, but systemd has killed no unit after a timeout."""
+    for name in EVERYONE:
+        lines = lab.journal(name).splitlines()
+        for line in lines:
+            if ": alert: " in line:
+                report.note(line.partition("; hint: ")[0])
+        killed = [line for line in lines if "Failed with result 'timeout'" in line]
+        report.expect(not killed, f"{name}: units that timed out: {killed or 'none'}")
+
+
+STEPS = (
+    backends,
+    joins,
+    interfaces,
+    three_voters,
+    relayed_pair,
+    cut_and_heal,
+    reboot_of_the_leader,
+    address_filter,
+    memory_limit,
+    removal,
+    no_timeouts,
+)
+
+
+def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = "") -> str:
+    """Run `keel mesh`, report its duration, and return its output. Raises ExecFailed.
+
+    An incomplete command is run again, as its hint says. On a busy machine an emulated member can
+    take longer to respond than keel waits.
+    """
+    argv = ["keel", "mesh", *words]
+    for _ in range(ATTEMPTS):
+        begun = time.monotonic()
+        done = lab.exec(name, argv, input=input, check=False)
+        report.note(f"{name}: `keel mesh {words[0]}` took {time.monotonic() - begun:.0f} s")
+        if done.returncode == 0:
+            return done.stdout
+        if done.returncode != INCOMPLETE:
+            break
+        report.note(f"{name}: the command is incomplete:\n{done.stderr}")
+    raise ExecFailed(name, argv, done)
+
+
+def expect_all_up(lab: Lab, report: Report, name: Name) -> None:
+    """Wait until the status on one member shows all members as up. Report each attempt."""
+
+    def is_whole() -> bool:
+        status = mesh.status(lab, name)
+        states = ", ".join(f"{one['name']} is {one['state']}" for one in status["members"])
+        codes = ", ".join(warning["code"] for warning in status["warnings"])
+        report.note(f"status on {name}: {states}; warnings: {codes or 'none'}")
+        return mesh.is_whole(status, EVERYONE)
+
+    lab.wait(is_whole, PATIENCE_SECONDS, f"{name} to show all members as up")
+
+
+@contextlib.contextmanager
+def no_path(lab: Lab, one: Name, other: Name) -> Iterator[None]:
+    """Drop all packets between two appliances."""
+    directions = ((one, other), (other, one))
+    for source, target in directions:
+        lab.set_direction(source, target, dataclasses.replace(STANDARD, cut=True))
+    yield
+    for source, target in directions:
+        lab.set_direction(source, target, STANDARD)
+
+
+def relayed_packets(lab: Lab, name: Name) -> int:
+    """Return the counter of the rule with which a member relays."""
+    chain = lab.exec(name, ["nft", "list", "chain", "netdev", "keel", "relay"]).stdout
+    return int(chain.partition("counter packets ")[2].split()[0])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""The running lab: its appliances, and its state between two commands."""

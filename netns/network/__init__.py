@@ -1,0 +1,1 @@
+"""The network between the appliances: addresses, slow and lossy links, and NAT routers."""

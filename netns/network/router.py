@@ -1,0 +1,124 @@
+"""The NAT router in front of an appliance: a network namespace with nftables rules.
+
+    appliance b                 router-b
+    wan0 192.168.2.2 ---------- lan0 192.168.2.1
+                                wan0 198.51.100.2 ---------- the link
+
+The router takes the appliance's place on the link, so delay, loss and cuts apply to the translated
+packets. The network behind a router has only IPv4. A router loses power with its appliance.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from netns.machines.appliance import within
+from netns.network.topology import INTERFACE, Nat, Node
+
+INSIDE = "lan0"
+
+# A home router drops packets that nobody asked for. Without the input rule, such a packet would
+# leave a conntrack entry that occupies the appliance's port.
+_MASQUERADE = """\
+flush ruleset
+table ip router {{
+  chain translate {{
+    type nat hook postrouting priority srcnat;
+    oifname "{outside}" {translation}
+  }}
+  chain input {{
+    type filter hook input priority filter;
+    iifname "{outside}" icmp type echo-request accept
+    iifname "{outside}" ct state new counter drop
+  }}
+  chain forward {{
+    type filter hook forward priority filter;
+    iifname "{outside}" ct state new counter drop
+  }}
+}}
+"""
+
+_FORWARD_PORT = """\
+add chain ip router ports {{ type nat hook prerouting priority dstnat; }}
+add rule ip router ports iifname "{outside}" udp dport {port} dnat to {private}
+insert rule ip router forward ct status dnat accept
+"""
+
+# A cloud's 1:1 NAT keeps no state, changes no port and filters nothing.
+_ONE_TO_ONE = """\
+flush ruleset
+table ip router {{
+  chain inward {{
+    type filter hook prerouting priority raw;
+    iifname "{outside}" ip daddr {public} ip daddr set {private}
+  }}
+  chain outward {{
+    type filter hook postrouting priority srcnat;
+    oifname "{outside}" ip saddr {private} ip saddr set {public}
+  }}
+}}
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Router:
+    """The router of an appliance that is behind NAT."""
+
+    node: Node
+    anchor_pid: int
+
+    def create(self) -> None:
+        """Create the namespace, and connect it to the appliance's namespace."""
+        for argv in wiring(self.node):
+            self._within(argv)
+
+    def translate(self) -> None:
+        """Load the rules and the default route. Call this after each attachment to the link."""
+        namespace = self.node.namespace
+        self._within(["ip", "netns", "exec", namespace, "nft", "-f", "-"], input=rules(self.node))
+        self._within(["ip", "-n", namespace, "route", "replace", "default", "dev", INTERFACE])
+
+    def forward(self, port: int) -> None:
+        """Forward a UDP port to the appliance, until the next move or power cut."""
+        added = _FORWARD_PORT.format(outside=INTERFACE, port=port, private=self.node.private)
+        self._within(["ip", "netns", "exec", self.node.namespace, "nft", "-f", "-"], input=added)
+
+    def delete(self) -> None:
+        """Remove the namespace, if it exists."""
+        if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.node.namespace}").exists():
+            self._within(["ip", "netns", "delete", self.node.namespace])
+
+    def _within(self, argv: Sequence[str], *, input: str = "") -> None:
+        subprocess.run(within(self.anchor_pid, argv), input=input, text=True, check=True)
+
+
+def wiring(member: Node) -> list[list[str]]:
+    """Return the commands that create the router and the private network behind it."""
+    appliance = ["ip", "-n", member.name]
+    router = ["ip", "-n", member.namespace]
+    peer = ["peer", "name", INSIDE, "netns", member.namespace]
+    forward = "echo 1 > /proc/sys/net/ipv4/ip_forward"
+    return [
+        ["ip", "netns", "add", member.namespace],
+        ["ip", "netns", "exec", member.namespace, "sh", "-c", forward],
+        ["ip", "link", "add", INTERFACE, "netns", member.name, "type", "veth", *peer],
+        [*router, "address", "add", f"{member.gateway}/24", "dev", INSIDE],
+        [*router, "link", "set", INSIDE, "up"],
+        [*appliance, "address", "add", f"{member.private}/24", "dev", INTERFACE],
+        [*appliance, "link", "set", INTERFACE, "up"],
+        [*appliance, "link", "set", "lo", "up"],
+        [*appliance, "route", "add", "default", "via", member.gateway],
+    ]
+
+
+def rules(member: Node) -> str:
+    """Return the router's nftables rules."""
+    if member.nat == Nat.ONE_TO_ONE:
+        return _ONE_TO_ONE.format(outside=INTERFACE, public=member.hosts[0], private=member.private)
+    translation = "masquerade fully-random" if member.nat == Nat.RANDOM else "masquerade"
+    if member.nat == Nat.STICKY:  # When an address goes, Linux forgets only masqueraded flows.
+        translation = f"snat to {member.hosts[0]}"
+    return _MASQUERADE.format(outside=INTERFACE, translation=translation)
