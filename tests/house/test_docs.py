@@ -104,9 +104,8 @@ def settings(section, path=""):
 
 
 def test_the_reference_has_every_setting_with_its_default():
-    listed = re.findall(
-        r"^\| `([a-z][a-z0-9_.]+)` \| (.+?) \|", REFERENCE.read_text(), flags=re.MULTILINE
-    )
+    chapter = REFERENCE.read_text().partition("\n## The spec\n")[2].partition("\n## ")[0]
+    listed = re.findall(r"^\| `([a-z][a-z0-9_.]+)` \| (.+?) \|", chapter, flags=re.MULTILINE)
     told = {path: default.strip("`") for path, default in listed if "." in path}
     assert (told.pop("node.name"), told.pop("backup.recipient")) == ("the host name", "none")
     assert told.pop("monitor.heartbeat") == "none"
