@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from keel.cli.command_types import Argument, Group
+from keel.cli.command_types import Argument, Entry, Group
 
 DEFAULT_COLUMNS = 80
 MIN_COLUMNS = 40
@@ -43,18 +43,26 @@ def split_special(description: str) -> tuple[str, str]:
     return usual, rest
 
 
+def by_heading(group: Group) -> dict[str, list[Group | Entry]]:
+    """Return the group's commands under their headings, in the order of --help."""
+    headings = group.headings if isinstance(group, GroupWithHeadings) else {}
+    sections: dict[str, list[Group | Entry]] = {}
+    heading = "commands"
+    for child in group.children:
+        heading = headings.get(child.name, heading)
+        sections.setdefault(heading, []).append(child)
+    return sections
+
+
 def special_paths(tree: Group) -> set[str]:
     """Return the full names of the commands and groups under a last heading, at any depth."""
     found: set[str] = set()
     for path, group in tree.paths().items():
         if not isinstance(group, GroupWithHeadings):
             continue
-        heading = None
-        for child in group.children:
-            heading = group.headings.get(child.name, heading)
-            if heading == SPECIAL_CASES:
-                names = child.paths() if isinstance(child, Group) else (child.name,)
-                found |= {f"{path} {name}" for name in names}
+        for child in by_heading(group).get(SPECIAL_CASES, ()):
+            names = child.paths() if isinstance(child, Group) else (child.name,)
+            found |= {f"{path} {name}" for name in names}
     return found
 
 
@@ -100,14 +108,11 @@ def command_list(group: Group, line_length: int) -> str:
 
 
 def _command_lines(group: Group, line_length: int) -> Iterator[str]:
-    headings = {group.children[0].name: "commands"}
-    if isinstance(group, GroupWithHeadings):
-        headings |= group.headings
     name_width = max(len(child.name) for child in group.children)
-    for child in group.children:
-        if child.name in headings:
-            yield f"\n{headings[child.name]}:"
-        left = f"  {child.name:{name_width}}  "
-        for line in wrap(child.summary, line_length - len(left)):
-            yield left + line
-            left = " " * len(left)
+    for heading, children in by_heading(group).items():
+        yield f"\n{heading}:"
+        for child in children:
+            left = f"  {child.name:{name_width}}  "
+            for line in wrap(child.summary, line_length - len(left)):
+                yield left + line
+                left = " " * len(left)

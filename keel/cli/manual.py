@@ -11,7 +11,7 @@ from pathlib import Path
 
 import keel
 from keel.cli import command_tree, completion, help_text, parser
-from keel.cli.command_types import Group
+from keel.cli.command_types import Command, Group
 
 REFERENCE = Path(keel.__file__).parent.parent / "docs/reference.md"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
@@ -75,12 +75,10 @@ def _group_page(page: str, group: Group) -> str:
             section += [heading, *_paragraphs(node.description)]
             continue
         command = node.load()
-        options = ArgumentParser(prog=path, add_help=False)
-        parser.add_arguments(options, command)
-        usage = " ".join(options.format_usage().removeprefix(f"usage: {path}").split())
-        synopsis += [f".B {_escape(path)}", _text(usage), ".br"]
+        options = own_parser(path, command)
+        synopsis += [f".B {_escape(path)}", _text(usage(options)), ".br"]
         section = special_chapters if path in special else chapters
-        section += [heading, *_paragraphs(command.description), *_terms(_options(options))]
+        section += [heading, *_paragraphs(command.description), *_terms(arguments(options))]
         if path not in special:
             examples.append(command.example)
     others = [_link(other) for other in PAGES if other != page]
@@ -91,7 +89,7 @@ def _group_page(page: str, group: Group) -> str:
         **(
             {"SPECIAL CASES": [_text(SPECIAL_CASES), *special_chapters]} if special_chapters else {}
         ),
-        "OPTIONS": _terms(_options(parser.build(command_tree.TREE.name, command_tree.TREE))),
+        "OPTIONS": _terms(arguments(parser.build(command_tree.TREE.name, command_tree.TREE))),
         "EXIT STATUS": _terms(_as_sentences(_reference_table("Exit statuses"))),
         "FILES": _terms(_as_sentences(_reference_table("Files"))),
         "ENVIRONMENT": _terms(ENVIRONMENT),
@@ -130,7 +128,20 @@ def _reference_table(heading: str) -> Iterator[tuple[str, ...]]:
         yield tuple(row.strip("| ").split(" | "))
 
 
-def _options(options: ArgumentParser) -> Iterator[tuple[str, str]]:
+def own_parser(path: str, command: Command) -> ArgumentParser:
+    """Return a parser for the command, without --help, --verbose and --color."""
+    options = ArgumentParser(prog=path, add_help=False)
+    parser.add_arguments(options, command)
+    return options
+
+
+def usage(options: ArgumentParser) -> str:
+    """Return what follows the command's name in its synopsis, on one line."""
+    return " ".join(options.format_usage().removeprefix(f"usage: {options.prog}").split())
+
+
+def arguments(options: ArgumentParser) -> Iterator[tuple[str, str]]:
+    """Yield each argument as it is typed, with its help."""
     for action in options._actions:
         if action.help is not None:
             value = action.metavar or "|".join(action.choices or ())

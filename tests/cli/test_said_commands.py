@@ -82,7 +82,7 @@ def check(command):
             raise LookupError(f"there is no {missing}")
         path = paths[0]
     known = {*build(path, nodes[path]).long_options(), "-h", "-v"}
-    for word in left:
+    for word in (part.strip("[]") for part in left):  # a synopsis has brackets
         if word.startswith("-") and word.partition("=")[0] not in known:
             raise LookupError(f"{command} has no {word}")
 

@@ -6,6 +6,7 @@ import keel
 
 REPOSITORY = Path(keel.__file__).parent.parent
 DOCS = REPOSITORY / "docs"
+COMMANDS = DOCS / "commands.md"
 
 # For each of these calls, the position of the argument that is the rule or reason.
 REASONS = {

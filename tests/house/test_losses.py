@@ -8,7 +8,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
+from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY
 
 LIST = Path(__file__).with_name("losses.txt")
 LOSSES = {
@@ -73,7 +73,8 @@ def in_code():
 
 
 def in_manual():
-    for page in sorted(DOCS.glob("*.md")):
+    """The command reference repeats --help, which describes commands and does not advise them."""
+    for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS}):
         found = re.split(r"^##+ (.+)$", page.read_text(), flags=re.MULTILINE)
         for heading, text in zip(found[1::2], found[2::2], strict=True):
             yield heading, " ".join(text.split())
