@@ -80,6 +80,10 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs)
 	$(PY) -m pytest -m tools tests/house
 
+.PHONY: commands
+commands: venv ## generate docs/commands.md from the texts of --help
+	$(PY) -m keel.cli.command_reference docs/commands.md
+
 .PHONY: format
 format: venv ## format the code with ruff
 	$(VENV)/bin/ruff format .

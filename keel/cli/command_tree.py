@@ -112,13 +112,13 @@ ETCD = GroupWithHeadings(
             "etcd.upkeep.recover",
             "rejoin the cluster after this node lost its etcd data",
         ),
-        _entry("form", "etcd.form.form", "start the cluster if it has not started automatically"),
         _entry(
             "reset",
             "etcd.reset.reset",
             "start a new cluster from a surviving member's data, after the quorum is permanently "
             "lost; `keel mesh replace` includes this step",
         ),
+        _entry("form", "etcd.form.form", "start the cluster if it has not started automatically"),
     ),
 )
 

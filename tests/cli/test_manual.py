@@ -43,7 +43,6 @@ def test_the_special_cases_have_their_own_section():
         "trust drop",
         "etcd backup key",
         "etcd form",
-        "etcd reset",
     ]
 
 

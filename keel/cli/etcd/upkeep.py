@@ -36,7 +36,7 @@ def env(host: Host) -> Report:
     On a member without etcd, the endpoints are the voters. The first run on such a member gets the
     certificate from the signer, and keel renews it from then on.
 
-    To use the variables, run: eval "$(keel mesh etcd env)"; etcdctl get KEY
+    To use the variables, run `eval "$(keel mesh etcd env)"`, and then `etcdctl get KEY`.
     """
     state = State(host)
     if etcd_client.needs_certificate(state):
