@@ -1,6 +1,5 @@
 ---
-# Installs or upgrades keel's two packages. Ansible's apt module cannot install two files that
-# depend on each other's version, so these tasks run apt-get.
+# Installs or upgrades keel's two packages.
 - name: Require one source of keel's packages
   ansible.builtin.assert:
     that:
@@ -26,10 +25,10 @@
       Correct {{ 'keel_packages' if keel_packages else 'keel_repository_key' }} in the inventory.
     quiet: true
 
-- name: Finish an interrupted installation, and install Python
-  ansible.builtin.raw: sh -c {{ lookup('file', 'prepare-apt') | quote }} </dev/null
-  register: keel_prepared
-  changed_when: "'Setting up' in keel_prepared.stdout"
+- name: Install Python, which Ansible's modules need
+  keel.cluster.packages:
+    names: [python3]
+    recommends: true
 
 - name: Add keel's repository
   ansible.builtin.include_tasks: repository.yml
@@ -42,18 +41,10 @@
     mode: "0644"
   loop: "{{ keel_package_paths }}"
 
-- name: Update apt's indexes  # noqa: command-instead-of-module
-  ansible.builtin.command: apt-get update -q --error-on=any
-  changed_when: false
-
-- name: Install keel with apt  # noqa: command-instead-of-module
+- name: Install keel with apt
   vars:
     keel_files: "{{ keel_package_paths | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
-  ansible.builtin.command: >-
-    apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600
-    {{ keel_files | map('quote') | join(' ') or 'keel keel-overlay-etcd' }}
-  environment:
-    DEBIAN_FRONTEND: noninteractive
-    LC_ALL: C
-  register: keel_apt
-  changed_when: "'Setting up' in keel_apt.stdout"
+  keel.cluster.packages:
+    names: "{{ keel_files or ['keel', 'keel-overlay-etcd'] }}"
+    upgrade: true
+    recommends: true

@@ -1,0 +1,1 @@
+"""Lets ansible-doc find `keel.cluster.packages`, as run.py does for `keel.cluster.run`."""
