@@ -4,12 +4,12 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 KEEL_CACHE ?= $(HOME)/.cache/keel
-# Each Python version and each set of pins has its own environment.
-VENV_FACTS := python3 -VV 2>/dev/null; sed -n "/^dev = /,/^]/p" pyproject.toml
-VENV := $(KEEL_CACHE)/venv-$(shell ($(VENV_FACTS)) | sha256sum | cut -c1-12)
+# Each Python version and each set of pins has its own environment. A host without Python or
+# sha256sum must reach the checks of tests/venv and netns/host without other errors.
+VENV_FACTS := python3 -VV 2>/dev/null || true; sed -n "/^dev = /,/^]/p" pyproject.toml
+VENV := $(KEEL_CACHE)/venv-$(shell ($(VENV_FACTS)) | sha256sum 2>/dev/null | cut -c1-12)
 PY := $(VENV)/bin/python
 ALL := not slow and not fuzz and not long and not exhaustive
-FAST := not lives and not programs and $(ALL)
 
 # Without cached bytecode, every process of the tests and of the lab would compile its modules.
 unexport PYTHONDONTWRITEBYTECODE
@@ -21,8 +21,7 @@ help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 19
 
 $(VENV)/done: pyproject.toml
-	@command -v python3 >/dev/null
-	tests/venv $(VENV)
+	@tests/venv $(VENV)
 	@touch $@
 
 .PHONY: venv
@@ -30,7 +29,7 @@ venv: $(VENV)/done ## create the pinned Python environment, cached outside the c
 
 .PHONY: test
 test: venv ## run the quick unit, flow and documentation tests (about five minutes)
-	$(PY) -m pytest -n 2 --dist worksteal -m "$(FAST)" tests
+	$(PY) -m pytest -n 2 --dist worksteal tests
 
 .PHONY: lives
 lives: venv ## run the flow tests that simulate hours of operation

@@ -1,11 +1,16 @@
 # The lab's targets. All of them require root. See also `netns/lab --help`.
 
-.PHONY: lab-deps
+# Both check the host first. A target that boots no appliance needs only image-deps.
+.PHONY: image-deps lab-deps
+image-deps:
+	@netns/deps
+
 lab-deps:
+	@netns/host --boot
 	@netns/deps
 
 .PHONY: packages
-packages: lab-deps ## build and lint the Debian packages, and print their paths
+packages: image-deps ## build and lint the Debian packages, and print their paths
 	netns/build
 
 .PHONY: demo
@@ -17,19 +22,19 @@ lab-test: lab-deps venv ## test the lab itself on this machine's kernel
 	$(PY) -m pytest netns/tests
 
 .PHONY: etcd-test
-etcd-test: lab-deps venv ## test keel's settings, certificates and client with real etcd
+etcd-test: image-deps venv ## test keel's settings, certificates and client with real etcd
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: image-test
-image-test: lab-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
+image-test: image-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
 	netns/imagetest
 
 .PHONY: image-coverage
-image-coverage: lab-deps ## run `test` and `lives` with Debian 13's Python, and check the coverage
+image-coverage: image-deps ## run `test` and `lives` with Debian 13's Python, and check the coverage
 	netns/imagetest --coverage
 
 .PHONY: lint-ansible
-lint-ansible: lab-deps ## check the Ansible collection with ansible-lint
+lint-ansible: image-deps ## check the Ansible collection with ansible-lint
 	netns/ansiblelint
 
 .PHONY: scenarios
@@ -47,7 +52,7 @@ images-quick images-rest: images-%: lab-deps
 # Targets that mostly wait (etcd-test, the scenarios) run in parallel with targets that only compute,
 # so that no core is idle.
 .PHONY: check
-check: lab-deps venv ## run lint, the quick tests, the packages, real etcd and the main scenarios
+check: lab-deps ## run lint, the quick tests, the packages, real etcd and the main scenarios
 	$(MAKE) --jobs=4 --output-sync=target test etcd-test images-quick lint packages
 	netns/check --quick
 

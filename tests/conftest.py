@@ -6,6 +6,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
+import pytest
 from _pytest.terminal import TerminalReporter
 from hypothesis import HealthCheck, settings
 
@@ -35,6 +36,25 @@ def _in_memory() -> None:
 
 _in_memory()
 gc.set_threshold(50_000)
+
+
+NOT_QUICK = frozenset({"lives", "programs", "slow", "fuzz", "long", "exhaustive"})
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Keep the quick tests, and those that the command line selects by file, name or marker.
+
+    A directory does not count as a selection, because all tests of `tests/flow` take hours.
+    """
+    if config.option.markexpr or config.option.keyword:
+        return
+    config.hook.pytest_deselected(items=[item for item in items if not _is_quick_or_named(item)])
+    items[:] = filter(_is_quick_or_named, items)
+
+
+def _is_quick_or_named(item: pytest.Item) -> bool:
+    markers = (marker.name for marker in item.iter_markers())
+    return NOT_QUICK.isdisjoint(markers) or item.session.isinitpath(item.path)
 
 
 def pytest_collection_finish() -> None:

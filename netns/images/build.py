@@ -142,7 +142,7 @@ def main() -> int:
     try:
         debs = packages()
         package_layer()
-    except SandboxFailed as error:
+    except (image.NoMirror, SandboxFailed) as error:
         sys.stderr.write(f"netns/build: error: {error}\n")
         return 1
     if debs is None:

@@ -2,7 +2,7 @@
 # other tests do not need Chromium.
 
 .PHONY: browser-deps
-browser-deps: lab-deps
+browser-deps: image-deps
 	@netns/deps chromium fonts-dejavu-core
 
 .PHONY: page-test
