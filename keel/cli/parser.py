@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 from msgspec import Struct
 
 import keel
-from keel.cli import help_text, suggest
+from keel.cli import docs, help_text, suggest
 from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, UNSET_VARIABLE, read_word
 from keel.errors import UsageError
@@ -159,7 +159,7 @@ def build(path: str, node: Group | Entry) -> Parser:
     """Return the parser of one command or group."""
     target = node.load() if isinstance(node, Entry) else node
     width = help_text.width()
-    usual, special = help_text.split_special(target.description)
+    usual, special = help_text.split_special(docs.localize(target.description))
     description = help_text.wrap_paragraphs(usual, width)
     parser = Parser(
         prog=path,

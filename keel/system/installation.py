@@ -50,6 +50,7 @@ class LocalInstallation:
     ) -> None:
         self._packaged = paths.packaged
         self._drop_ins = (paths.etcd_drop_in, paths.channel_drop_in.parent)
+        self._settings = paths.spec.parent
         self._local = paths.root / LOCAL
         self._files = files
         self._units = units
@@ -62,6 +63,9 @@ class LocalInstallation:
         if self._files.exists(self._packaged):
             self._reconcile({})
             return
+        # The units' sandbox can write to this directory only if it exists when they start.
+        if not self._files.exists(self._settings):
+            self._files.make_dir(self._settings, mode=0o755)
         self._reconcile({place: text for place, text in _wanted() if etcd or place != FOR_ETCD})
         if etcd:
             done = self._proc.run([f"/{LOCAL / PREPARE_ETCD}"], timeout_seconds=PREPARE_SECONDS)

@@ -11,6 +11,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import tempfile
 import tomllib
 from collections.abc import Sequence
 from pathlib import Path
@@ -26,15 +27,17 @@ PLACES = ("/opt/keel", "/root/my keel")
 INSTALL = f"""
 python3 -m venv "{PLACES[0]}"
 python3 -m venv --without-pip "{PLACES[1]}"
+export PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/wheels
+"{PLACES[0]}/bin/pip" wheel -q --no-deps --wheel-dir /run/wheels /run/wheels/source
 for place in {shlex.join(PLACES)}; do
-    "{PLACES[0]}/bin/pip" --python "$place" install -q --no-index --find-links /run/wheels keel
+    "{PLACES[0]}/bin/pip" --python "$place" install -q keel
 done
 """
 
 
 def layers(checkout: Path = sources.CHECKOUT) -> list[Path]:
     """Return the layers of an appliance with keel in both PLACES, and no Debian package of keel."""
-    names = [name for name in sources.files(checkout) if name.parts[0] != "debian"]
+    names = sources.files(checkout)
     facts = f"{sources.digest(checkout, names)} {image.RECIPES['venv'].key()} {PYTHON} {INSTALL}"
     key = hashlib.sha256(facts.encode()).hexdigest()[:12]
     target = image.cache() / "layers" / f"wheels-{key}"
@@ -47,7 +50,8 @@ def _make(checkout: Path, names: Sequence[Path], scratch: Path) -> None:
     say("building keel's wheel, and installing it with pip")
     (scratch / "root").mkdir(mode=0o755)
     wheels = scratch / "wheels"
-    _fetch(checkout, names, wheels, scratch / "source", scratch / "venv")
+    download(wheels, PYTHON, checkout)
+    sources.copy(checkout, names, wheels / "source")
     run_in_layers(
         lower,
         INSTALL,
@@ -59,15 +63,13 @@ def _make(checkout: Path, names: Sequence[Path], scratch: Path) -> None:
     shutil.rmtree(wheels)
 
 
-def _fetch(checkout: Path, names: Sequence[Path], wheels: Path, source: Path, venv: Path) -> None:
-    """Build keel's wheel and download its dependencies, for an installation without a network."""
-    sources.copy(checkout, names, source)
-    needs = tomllib.loads((checkout / "pyproject.toml").read_text())["project"]["dependencies"]
-    subprocess.run([sys.executable, "-m", "venv", venv], check=True)
-    pip = [str(venv / "bin/pip"), "--quiet", "--disable-pip-version-check"]
-    subprocess.run([*pip, "wheel", "--no-deps", "--wheel-dir", wheels, source], check=True)
+def download(wheels: Path, python: str, checkout: Path = sources.CHECKOUT) -> None:
+    """Download what pip needs to build and install keel without a network, for this Python."""
+    project = tomllib.loads((checkout / "pyproject.toml").read_text())
+    needs = [*project["build-system"]["requires"], *project["project"]["dependencies"]]
     tags = [f"--platform=manylinux_{libc}_{platform.machine()}" for libc in LIBC]
-    target = ["--dest", str(wheels), "--only-binary=:all:", f"--python-version={PYTHON}", *tags]
-    subprocess.run([*pip, "download", *target, *needs], check=True)
-    shutil.rmtree(source)
-    shutil.rmtree(venv)
+    target = ["--dest", str(wheels), "--only-binary=:all:", f"--python-version={python}", *tags]
+    with tempfile.TemporaryDirectory() as venv:
+        subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+        pip = [f"{venv}/bin/python", "-m", "pip", "--quiet", "--disable-pip-version-check"]
+        subprocess.run([*pip, "download", *target, *needs], check=True)

@@ -61,6 +61,15 @@ def test_every_unit_of_the_packages_is_installed_with_what_it_starts(machine):
     assert machine.units.reloads == 1
 
 
+def test_the_directory_of_the_spec_is_created_and_keeps_the_operators_mode(machine):
+    machine.installation.complete(etcd=False)
+    settings = machine.root / "etc/keel"
+    assert list(settings.iterdir()) == []
+    settings.chmod(0o750)
+    machine.installation.complete(etcd=False)
+    assert settings.stat().st_mode & 0o777 == 0o750
+
+
 def test_an_interpreter_may_have_any_path(tmp_path):
     odd = tmp_path / "it's mine"
     odd.mkdir()
@@ -122,7 +131,7 @@ def test_clear_removes_all_installed_files(machine):
     drop_in.write_text("by a pass")
     machine.installation.clear()
     assert machine.laid() == {}
-    assert not list(machine.root.rglob("*keel*"))
+    assert list(machine.root.rglob("*keel*")) == [machine.root / "etc/keel"]  # for the spec
     machine.installation.clear()
     assert machine.units.reloads == 2
 
