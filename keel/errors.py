@@ -144,7 +144,7 @@ class SpecError(KeelError):
         super().__init__(
             ": ".join((*places, problem)),
             remedy
-            or "fix the file, then run `keel spec check`. `man keel.spec` describes every setting",
+            or "fix the file, then run `keel spec check`. docs/reference.md lists every setting",
         )
         self.where = where
         self.problem = problem

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from keel.cli import render
+from keel.cli import docs, render
 from keel.cli.command_types import Report, argument, changes, report
 from keel.mesh.lifecycle import adopt as adopt_flow
 from keel.mesh.lifecycle.adopt import ENDPOINTS, PORT, Usage
@@ -84,7 +84,7 @@ def _usage(usage: Usage, interface: str) -> Report:
         verdict = "\n".join(
             (f"Stopping {interface} would affect:", *(f"  - {line}" for line in _effects(usage)))
         )
-        hint = f"hint: {interface} can keep running. To retire it, follow {MANUAL}"
+        hint = f"hint: {interface} can keep running. To retire it, follow {docs.localize(MANUAL)}"
     else:
         verdict = f"All peers of {interface} are members, and the mesh does not use {interface}."
         hint = (

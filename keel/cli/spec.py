@@ -71,8 +71,8 @@ def check(host: Host, *, file: Path | None) -> Report:
         if file is None or error.problem == spec_file.NO_SUCH_FILE:
             raise
         remedy = (
-            f"fix the file, then run `keel spec check {shlex.quote(str(file))}`. `man keel.spec`"
-            " describes every setting"
+            f"fix the file, then run `keel spec check {shlex.quote(str(file))}`. docs/reference.md"
+            " lists every setting"
         )
         raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error
     if host.machine.is_root() and store.load(host) is not None:

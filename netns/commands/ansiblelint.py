@@ -26,7 +26,7 @@ def main() -> int:
     binds = {CHECKOUT / "ansible": "/run/collection"}
     try:
         run_in_layers(image.roots("linter"), SCRIPT, what="ansible-lint", binds=binds)
-    except SandboxFailed as error:
+    except (image.NoMirror, SandboxFailed) as error:
         sys.stderr.write(f"netns/ansiblelint: error: {error}\n")
         return 1
     return 0

@@ -51,7 +51,7 @@ def main() -> int:
                 what="the tests",
                 binds={Path(scratch): "/run/source"},
             )
-        except SandboxFailed as error:
+        except (image.NoMirror, SandboxFailed) as error:
             sys.stderr.write(f"netns/imagetest: error: {error}\n")
             return 1
     return 0

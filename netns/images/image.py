@@ -3,6 +3,9 @@
 Each layer is named by a hash of its recipe.
 
     bare        Debian with systemd as PID 1 and the tools that every appliance has
+    bookworm    like bare, but Debian 12 (netns.images.systems)
+    testing     like bare, but Debian testing
+    plain       the minimal Debian 13 of a container, without systemd
     appliance   on bare: the dependencies of `keel` and `keel-overlay-etcd`, so that installing them
                 needs no network; the layer's `repo/` is an apt repository of those dependencies
     test        on appliance: the tools that run the unit tests with Debian's Python
@@ -22,7 +25,7 @@ Each layer is named by a hash of its recipe.
     newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
     older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
 
-A layer's `root/` is the whole tree for `bare`, and an overlay's upper directory for the others.
+A layer's `root/` is an overlay's upper directory, or the whole tree if the layer has no parent.
 Debian is downloaded from the mirror that apt uses on this machine.
 """
 
@@ -55,11 +58,12 @@ class Recipe:
     packages: tuple[str, ...]
     setup: str = ""
     parent: Recipe | None = None
+    suite: str = SUITE  # Only a recipe without a parent can choose its suite.
 
     def key(self) -> str:
         """Return a hash of everything that determines the content, except Debian's updates."""
         parent = self.parent.key() if self.parent else ""
-        facts = [FORMAT, SUITE, self.name, sorted(self.packages), self.setup, parent]
+        facts = [FORMAT, self.suite, self.name, sorted(self.packages), self.setup, parent]
         return hashlib.sha256(json.dumps(facts).encode()).hexdigest()[:12]
 
     def chain(self) -> tuple[Recipe, ...]:
@@ -101,6 +105,9 @@ BARE = Recipe(
         : > /etc/machine-id
     """,
 )
+BOOKWORM = Recipe(name="bookworm", suite="bookworm", packages=BARE.packages, setup=BARE.setup)
+TESTING = Recipe(name="testing", suite="testing", packages=BARE.packages, setup=BARE.setup)
+PLAIN = Recipe(name="plain", packages=("apt",))
 APPLIANCE = Recipe(
     name="appliance",
     parent=BARE,
@@ -187,6 +194,7 @@ OLDER = Recipe(
     """,
 )
 _ALL = (
+    *(BOOKWORM, TESTING, PLAIN),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE),
 )
@@ -265,13 +273,15 @@ def parse_index_targets(text: str) -> dict[str, str]:
     return mirrors
 
 
-def sources(mirrors: dict[str, str]) -> str:
+def sources(mirrors: dict[str, str], suite: str = SUITE) -> str:
     """Return the image's sources.list for these mirrors."""
     if "Debian" not in mirrors:
         raise NoMirror
-    lines = [f"deb {mirrors['Debian']} {suite} main" for suite in (SUITE, f"{SUITE}-updates")]
+    if suite == TESTING.suite:  # Its index expires in a week, and a mirror may be further behind.
+        return f"deb [check-valid-until=no] {mirrors['Debian']} {suite} main\n"
+    lines = [f"deb {mirrors['Debian']} {name} main" for name in (suite, f"{suite}-updates")]
     if "Debian-Security" in mirrors:
-        lines.append(f"deb {mirrors['Debian-Security']} {SUITE}-security main")
+        lines.append(f"deb {mirrors['Debian-Security']} {suite}-security main")
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -307,11 +317,10 @@ def _make(recipe: Recipe, scratch: Path) -> None:
 def _bootstrap(recipe: Recipe, scratch: Path) -> None:
     log = scratch / "log"
     argv = ["mmdebstrap", "--variant=minbase", f"--include={','.join(recipe.packages)}"]
-    argv += ["--dpkgopt=force-unsafe-io", SUITE, str(scratch / "root"), "-"]
+    argv += ["--dpkgopt=force-unsafe-io", recipe.suite, str(scratch / "root"), "-"]
+    listed = sources(_mirrors(), recipe.suite).encode()
     with log.open("wb") as out:
-        done = subprocess.run(
-            argv, input=sources(_mirrors()).encode(), stdout=out, stderr=out, check=False
-        )
+        done = subprocess.run(argv, input=listed, stdout=out, stderr=out, check=False)
     if done.returncode != 0:
         sys.stderr.write(log.read_text(errors="replace")[-SHOWN_LOG:])
         raise SandboxFailed("mmdebstrap", done.returncode)
