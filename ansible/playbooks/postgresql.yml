@@ -1,6 +1,6 @@
 ---
 - name: Check the inventory
-  ansible.builtin.import_playbook: common/group.yml
+  ansible.builtin.import_playbook: common/database.yml
 
 - name: Run PostgreSQL with Patroni on the mesh
   hosts: "{{ 'postgresql' if 'postgresql' in groups else 'keel' }}"
@@ -8,3 +8,13 @@
   become: true
   roles:
     - keel.cluster.postgresql
+
+- name: Give the local port to the database's clients
+  hosts: "{{ groups.postgresql_clients | default([]) | difference(groups.postgresql | default(groups.keel)) | sort }}"
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Set up a client
+      ansible.builtin.import_role:
+        name: keel.cluster.postgresql
+        tasks_from: client

@@ -14,9 +14,9 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, etcdoptions, postgresql, repository
+from netns.steps import etcdcluster, etcdoptions, postgresql
 from netns.steps.laptop import LOG, Laptop
-from netns.steps.postgresql import PATRONICTL, Writer, script_with
+from netns.steps.postgresql import CONFIG, DATA, PATRONICTL, Writer, erase, script_with
 
 NAME = "postgresql"
 LINK = "5ms,0ms,0%"
@@ -24,15 +24,7 @@ JOINED = True
 LONG = True
 
 A, B, C = EVERYONE = names(3)
-CONFIG = "/etc/patroni/config.yml"
 OTHER_CLUSTER = "/etc/postgresql/15/main/postgresql.conf"
-FIREWALL = """
-ufw allow 22/tcp
-ufw allow 51820/udp
-ufw allow in on keel0 proto tcp to any port 2379,2380,4780
-ufw --force enable
-"""
-DATA = "/var/lib/postgresql/17/keel"
 NO_LEADER = "waiting for leader to bootstrap"
 SHORT_TTL = 20
 """What the playbook derives from an election timeout of 1500 ms."""
@@ -40,10 +32,9 @@ SHORT_TTL = 20
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=["patroni", "ufw"])
+    laptop.prepare(*EVERYONE, layers=[*postgresql.LAYERS, "ufw"])
     laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
-    repository.install(lab, C, "ufw")
-    lab.exec(C, ["sh", "-ec", FIREWALL])
+    postgresql.enable_ufw(lab, C)
     refusals(lab, report, laptop)
     set_up(lab, report, laptop)
     application(lab, report)
@@ -191,9 +182,7 @@ def primary_reboots(lab: Lab, report: Report, writers: Sequence[Writer]) -> None
 def two_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
     """Only the standby c keeps the database. The mesh stays, and stands for a replaced mesh."""
     if postgresql.wait_for_primary(lab, EVERYONE) == C:
-        lab.exec(C, [*PATRONICTL, "switchover", "--force", "--candidate", A])
-        lab.wait(lambda: postgresql.roles(lab, C).get(A) == "leader", PATIENCE_SECONDS, "a to lead")
-        postgresql.wait_for_primary(lab, EVERYONE)
+        postgresql.switch_over(lab, EVERYONE, A)
     count = "select count(*) from commits"
     rows = postgresql.sql(lab, C, count)
     for name in (A, B):  # The primary must not notice that its other standby has gone.
@@ -202,8 +191,10 @@ def two_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
         erase(lab, name)
     time.sleep(1.5 * SHORT_TTL)
     report.expect("leader" not in postgresql.roles(lab, C).values(), "c is not promoted by itself")
-    lab.exec(C, ["sh", "-ec", script_with("failover keel")], input="y\ny\n")
-    laptop.play("postgresql")
+    played = laptop.play("postgresql", check=False)
+    refused = played.status != 0 and "may lose" in played.output and not played.changed
+    report.expect(refused, "the playbook says what may be lost, before it changes anything")
+    laptop.play("postgresql", *re.findall(r"`(-e) (postgresql_promote=\w+)`", played.output)[-1])
     is_back = postgresql.wait_for_primary(lab, EVERYONE) == C
     report.expect(is_back and postgresql.sql(lab, A, count) == rows, f"c leads with {rows} rows")
 
@@ -226,13 +217,6 @@ def all_hosts_lost(lab: Lab, report: Report, laptop: Laptop) -> None:
     laptop.play("postgresql")
     tables = postgresql.sql(lab, A, "select tablename from pg_tables where schemaname = 'public'")
     report.expect(not tables, "the playbook has created a new database")
-
-
-def erase(lab: Lab, name: Name) -> None:
-    """Kill the database on this host, and delete the files that a new machine lacks."""
-    lab.exec(name, ["systemctl", "kill", "--signal=KILL", "patroni"])
-    lab.exec(name, ["systemctl", "stop", "patroni"])
-    lab.exec(name, ["rm", "-rf", DATA, CONFIG])
 
 
 def others(name: Name) -> list[Name]:

@@ -15,7 +15,7 @@ from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, postgresql
 from netns.steps.laptop import Laptop
-from netns.steps.postgresql import PATRONICTL, script_with
+from netns.steps.postgresql import script_with, switch_over
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
@@ -33,11 +33,11 @@ DECISION = re.compile("promoted self to leader|i am not the healthiest node")
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=["patroni"])
+    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
     laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
     laptop.play("postgresql")
     postgresql.create_table(lab, A)
-    switch_over(lab, A)
+    switch_over(lab, EVERYONE, A)
     etcdcluster.wait_for_write(lab, A, "greeting", "old", PATIENCE_SECONDS)
     snapshot = re.findall(r"/var/\S+\.db", lab.exec(A, [*ETCD, "backup", "now"]).stdout)[0]
     restore(lab, report, snapshot)
@@ -57,7 +57,7 @@ def restore(lab: Lab, report: Report, snapshot: str) -> None:
     patroni(lab, "start", B, C)
     expect_rows(lab, report, "restore")
 
-    switch_over(lab, C)
+    switch_over(lab, EVERYONE, C)
     sync = etcdcluster.query(lab, A, "get", SYNC)["kvs"]
     (undo,) = re.findall(r"to undo the restore, run `(.*?)`", notes)
     lab.exec(A, ["sh", "-ec", undo])
@@ -113,19 +113,9 @@ def override(lab: Lab, report: Report, snapshot: str) -> None:
     report.expect(promotes_itself(lab, A), "without the manual's steps, a promotes itself")
 
 
-def switch_over(lab: Lab, name: Name) -> None:
-    if postgresql.wait_for_primary(lab, EVERYONE) != name:
-        lab.exec(name, [*PATRONICTL, "switchover", "--force", "--candidate", name])
-    lab.wait(
-        lambda: postgresql.wait_for_primary(lab, EVERYONE) == name,
-        PATIENCE_SECONDS,
-        f"{name} to be the primary",
-    )
-
-
 def leave_a_behind(lab: Lab, label: str) -> None:
     """Commit rows on b while a is stopped, and then stop the other two."""
-    switch_over(lab, B)
+    switch_over(lab, EVERYONE, B)
     patroni(lab, "stop", A)
     inserts = (f"insert into commits values ('{label}', {number});" for number in range(ROWS))
     postgresql.sql(lab, B, "\n".join(inserts))

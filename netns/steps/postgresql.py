@@ -1,6 +1,6 @@
 """Observes the database that the playbook `postgresql` has set up, and commits rows in it.
 
-The clients use the connection string of the manual.
+The clients use the manual's connection string with several hosts, or the local port.
 """
 
 from __future__ import annotations
@@ -19,12 +19,18 @@ from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
-from netns.steps import etcdcluster
+from netns.steps import etcdcluster, repository
 
 MANUAL = CHECKOUT / "docs/postgresql.md"
+LAYERS = ("patroni", "database")
+"""The layers with the packages that the playbook installs."""
+LOCAL_PORT = "host=localhost port=5000"
+"""A client of the local port needs no timeouts of its own."""
 CLIENT = Path(inside.__file__).parent / "commits.py"
 AS_POSTGRES = ["runuser", "-u", "postgres", "--"]
-PATRONICTL = ["patronictl", "-c", "/etc/patroni/config.yml"]
+CONFIG = "/etc/patroni/config.yml"
+DATA = "/var/lib/postgresql/17/keel"
+PATRONICTL = ["patronictl", "-c", CONFIG]
 DEMOTION = "Demoting self ("
 """Patroni logs this text whenever it stops a primary, except at its own exit."""
 
@@ -37,14 +43,14 @@ def connection() -> str:
 
 def script_with(text: str) -> str:
     """Return the manual's only block of commands that has this text."""
-    blocks = re.findall(r"^```\n(.*?)^```$", MANUAL.read_text(), re.M | re.S)
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", MANUAL.read_text(), re.M | re.S)
     (script,) = (block for block in blocks if text in block)
     return str(script)
 
 
-def sql(lab: Lab, name: Name, statement: str) -> str:
+def sql(lab: Lab, name: Name, statement: str, *, target: str = "") -> str:
     """Run a statement on the primary, from any host, and return the rows. Raises ExecFailed."""
-    argv = [*AS_POSTGRES, "psql", "-v", "ON_ERROR_STOP=1", "-qAt", connection()]
+    argv = [*AS_POSTGRES, "psql", "-v", "ON_ERROR_STOP=1", "-qAt", target or connection()]
     return lab.exec(name, argv, input=statement).stdout.strip()
 
 
@@ -78,6 +84,22 @@ def wait_for_primary(lab: Lab, names: Sequence[Name]) -> Name:
     return primaries[0]
 
 
+def switch_over(lab: Lab, names: Sequence[Name], name: Name) -> None:
+    """Make this host the primary, and wait until the others stream from it."""
+    if wait_for_primary(lab, names) != name:
+        lab.exec(name, [*PATRONICTL, "switchover", "--force", "--candidate", name])
+    lab.wait(
+        lambda: wait_for_primary(lab, names) == name, PATIENCE_SECONDS, f"{name} to be the primary"
+    )
+
+
+def erase(lab: Lab, name: Name) -> None:
+    """Kill the database on this host, and delete the files that a new machine lacks."""
+    lab.exec(name, ["systemctl", "kill", "--signal=KILL", "patroni"])
+    lab.exec(name, ["systemctl", "stop", "patroni"])
+    lab.exec(name, ["rm", "-rf", DATA, CONFIG])
+
+
 def demotions(lab: Lab, names: Sequence[Name]) -> int:
     """Return how often a primary has demoted itself on these appliances, in all their boots."""
     return sum(lab.journal(name, "-u", "patroni", "-o", "cat").count(DEMOTION) for name in names)
@@ -97,21 +119,51 @@ def move_etcd_leader(lab: Lab, name: Name) -> None:
     lab.wait(leads, PATIENCE_SECONDS, f"{name} to lead etcd")
 
 
+def enable_ufw(lab: Lab, name: Name, *, ports: str = "2379,2380,4780") -> None:
+    """Install a firewall that admits only SSH, WireGuard, and these ports inside the mesh."""
+    repository.install(lab, name, "ufw")
+    for rule in ("22/tcp", "51820/udp", f"in on keel0 proto tcp to any port {ports}"):
+        lab.exec(name, ["ufw", "allow", *rule.split()])
+    lab.exec(name, ["ufw", "--force", "enable"])
+
+
 def create_table(lab: Lab, name: Name) -> None:
     """Create the table of the writers."""
     sql(lab, name, "create table if not exists commits (writer text, number integer)")
 
 
+class Session:
+    """One connection of psql, which ends at the first error."""
+
+    def __init__(self, lab: Lab, name: Name, *, target: str = LOCAL_PORT) -> None:
+        argv = [*AS_POSTGRES, "psql", "-v", "ON_ERROR_STOP=1", "-qAt", target]
+        self.process = lab.popen(name, argv)
+        self.ask("select 'connected'")
+
+    def ask(self, statements: str) -> str:
+        """Return the first row of the result, or "" if the connection is lost."""
+        assert self.process.stdin
+        assert self.process.stdout
+        print(f"{statements};", file=self.process.stdin, flush=True)
+        return str(self.process.stdout.readline()).strip()
+
+    def close(self) -> None:
+        self.process.communicate(timeout=PATIENCE_SECONDS)
+
+
 class Writer:
     """An application on one host, which commits one row after the other until it is stopped."""
 
-    def __init__(self, lab: Lab, name: Name) -> None:
+    def __init__(
+        self, lab: Lab, name: Name, *, target: str = "", runner: Sequence[str] = AS_POSTGRES
+    ) -> None:
         self.lab = lab
+        self.target = target or connection()
         self.name = name
         self.label = f"{name}-{time.time_ns()}"
         self.acknowledged: list[tuple[int, float]] = []
         """The number and the monotonic time of each commit."""
-        argv = [*AS_POSTGRES, "python3", "-c", CLIENT.read_text(), connection(), self.label]
+        argv = [*runner, "python3", "-c", CLIENT.read_text(), self.target, self.label]
         self.process = lab.popen(name, argv)
         self.reader = threading.Thread(target=self._read, daemon=True)
         self.reader.start()
@@ -142,13 +194,13 @@ class Writer:
     def lost(self, through: Name) -> list[int]:
         """Return the acknowledged commits that the primary lacks."""
         query = f"select number from commits where writer = '{self.label}'"
-        stored = set(map(int, sql(self.lab, through, query).split()))
+        stored = set(map(int, sql(self.lab, through, query, target=self.target).split()))
         return [number for number, _ in self.acknowledged if number not in stored]
 
 
-def start_writers(lab: Lab, names: Sequence[Name]) -> list[Writer]:
+def start_writers(lab: Lab, names: Sequence[Name], *, target: str = "") -> list[Writer]:
     """Start a writer on each of these hosts, and wait until each has committed."""
-    writers = [Writer(lab, name) for name in names]
+    writers = [Writer(lab, name, target=target) for name in names]
     for writer in writers:
         writer.wait_for_commit()
     return writers

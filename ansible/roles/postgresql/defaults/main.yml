@@ -3,3 +3,19 @@
 postgresql_hosts: "{{ groups.postgresql | default(groups.keel) }}"
 # How long the playbook waits for the standbys. A new standby first copies the whole database.
 postgresql_wait_minutes: 10
+
+# The port on each host that leads to the primary.
+postgresql_local_port: 5000
+# The container bridges that reach this port, each with the host's address on it.
+postgresql_local_bridges:
+  docker0: 172.17.0.1/16
+  podman0: 10.88.0.1/16
+
+# Each user has `name` and `password`. Each database has `name` and `owner`.
+postgresql_users: []
+postgresql_databases: []
+# PostgreSQL's settings, such as {max_connections: 200}.
+postgresql_parameters: {}
+
+# The standby to promote if Patroni cannot choose a primary. That may lose commits.
+postgresql_promote: ""

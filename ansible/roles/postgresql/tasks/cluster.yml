@@ -3,9 +3,39 @@
   ansible.builtin.meta: end_role
   when: ansible_check_mode and postgresql_service is changed
 
-- name: Wait for the database, and update its settings
+- name: Wait for the database
   run_once: true # noqa: run-once[task]
   block:
+    # patronictl exits with 0 even if Patroni refuses, as it does while the standby starts.
+    - name: Promote the survivor
+      ansible.builtin.command:
+        argv: "{{ postgresql_patronictl + ['failover', '--force', '--candidate', postgresql_promote] }}"
+      when: postgresql_stranded | length > 0 and not ansible_check_mode
+      register: postgresql_promotion
+      changed_when: true
+      failed_when: false
+      until: (postgresql_promotion.stdout ~ postgresql_promotion.stderr) is search('Successfully|already the leader')
+      retries: "{{ postgresql_wait_minutes | int * 12 }}"
+      delay: 5
+
+    # The first primary stores the settings that came with its data. After a move to a new mesh, those
+    # do not admit the standbys.
+    - name: Wait for the first primary
+      ansible.builtin.command:
+        argv: "{{ postgresql_patronictl + ['show-config'] }}"
+      when: postgresql_shown.stdout == '' and not ansible_check_mode
+      register: postgresql_first_settings
+      changed_when: false
+      until: postgresql_first_settings.stdout != ''
+      retries: "{{ postgresql_wait_minutes | int * 20 }}"
+      delay: 3
+
+    - name: Update the first primary's settings
+      ansible.builtin.include_tasks:
+        file: settings.yml
+        apply: {run_once: true}
+      when: postgresql_first_settings is not skipped
+
     - name: Wait for the primary and its standbys
       vars:
         postgresql_members: "{{ postgresql_list.stdout | default('[]', true) | from_json }}"
@@ -24,33 +54,6 @@
         - postgresql_names is subset((postgresql_primary + postgresql_standbys) | map(attribute='Member'))
       retries: "{{ postgresql_wait_minutes | int * 12 }}"
       delay: 5
-
-    # Patroni reads the settings in its file only when it creates the database.
-    - name: Read the settings in etcd
-      ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['show-config'] }}"
-      register: postgresql_shown
-      check_mode: false
-      changed_when: false
-
-    # A host that this run leaves out may have a longer election timeout, and need longer timeouts.
-    - name: Update the settings in etcd
-      vars:
-        postgresql_current: "{{ postgresql_shown.stdout | from_yaml }}"
-      when:
-        - postgresql_hosts is subset(ansible_play_hosts)
-        - postgresql_current | combine(postgresql_settings, recursive=true) != postgresql_current
-      block:
-        - name: Show the new settings
-          ansible.builtin.debug:
-            var: postgresql_settings
-          changed_when: ansible_check_mode
-
-        - name: Write the settings
-          ansible.builtin.command:
-            argv: "{{ postgresql_patronictl + ['edit-config', '--apply', '-', '--force', '--quiet'] }}"
-            stdin: "{{ postgresql_settings | to_json }}"
-          changed_when: true
 
   rescue:
     - name: Name the next step

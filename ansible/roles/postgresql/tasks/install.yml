@@ -25,27 +25,42 @@
   when: ansible_check_mode and not postgresql_config_file.stat.exists
 
 - name: Install the packages
-  ansible.builtin.apt:
-    name: [patroni, python3-etcd, "postgresql-{{ postgresql_version }}"]
-    install_recommends: false
-    cache_valid_time: 3600
+  keel.cluster.packages:
+    names: [patroni, python3-etcd, "postgresql-{{ postgresql_version }}", haproxy, pgbackrest, monitoring-plugins-basic]
 
-# firewalld needs no rule, because the mesh's interface is in its zone `trusted`.
-- name: Ask whether ufw is active
+- name: Let PostgreSQL check the inventory's settings
   ansible.builtin.command:
-    argv: [grep, -qsx, ENABLED=yes, /etc/ufw/ufw.conf]
-  register: postgresql_ufw
+    argv:
+      - python3
+      - -Ic
+      - "{{ lookup('file', 'check_parameters.py') }}"
+      - /usr/lib/postgresql/{{ postgresql_version }}/bin/postgres
+    stdin: "{{ postgresql_parameters | keel.cluster.postgresql_parameter_texts | to_json }}"
+    expand_argument_vars: false
+  when: postgresql_parameters | length > 0
+  register: postgresql_checked
   check_mode: false
   changed_when: false
   failed_when: false
 
+- name: Require valid settings
+  ansible.builtin.fail:
+    msg: "{{ postgresql_checked.stderr_lines | join(' ') }} Hint: correct postgresql_parameters in the inventory."
+  when: postgresql_checked.rc | default(0) != 0
+  any_errors_fatal: true
+
+# firewalld needs no rule, because the mesh's interface is in its zone `trusted`.
 - name: Open the ports inside the mesh
   ansible.builtin.command:
     cmd: ufw allow in on {{ postgresql_interface }} proto tcp to any port 5432,8008
   environment: {LC_ALL: C}
-  when: postgresql_ufw.rc == 0
+  when: postgresql_host.has_ufw
   register: postgresql_rule
   changed_when: "'Rule added' in postgresql_rule.stdout"
+
+# The ports must know a new host before it can become the primary.
+- name: Offer the local port
+  ansible.builtin.import_tasks: port.yml
 
 - name: Give Patroni its credentials for etcd
   ansible.builtin.include_role:
@@ -62,11 +77,19 @@
       {% for name in postgresql_status.json.overview | map(attribute='name') | sort %}
       {{ name }}.keel:5432:*:postgres:{{ postgresql_passwords.superuser }}
       {% endfor %}
+      localhost:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
+      127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
     create: true
     owner: postgres
     group: postgres
     mode: "0600"
   no_log: true
+
+- name: Write the host's defaults for PostgreSQL
+  ansible.builtin.template:
+    src: defaults.conf.j2
+    dest: "{{ postgresql_defaults_file }}"
+    mode: "0644"
 
 - name: Write Patroni's configuration
   ansible.builtin.template:
@@ -76,7 +99,6 @@
     group: postgres
     mode: "0640"
   no_log: true
-  register: postgresql_new_config
 
 - name: Start Patroni
   ansible.builtin.systemd_service:
@@ -86,9 +108,15 @@
     daemon_reload: true
   register: postgresql_service
 
+# Version 0.4.0 had pg_hba in Patroni's file. etcd must have the rules before the reload drops those.
+- name: Update Patroni's settings
+  ansible.builtin.import_tasks: settings.yml
+  run_once: true # noqa: run-once[task]
+
 # A restart would stop the primary. Patroni dies of a reload that arrives during its start.
-- name: Reload Patroni # noqa: no-handler
-  ansible.builtin.systemd_service:
-    name: patroni
-    state: reloaded
-  when: postgresql_new_config is changed and postgresql_service is not changed
+- name: Reload Patroni
+  ansible.builtin.script: >-
+    load-files patroni {{ 'reload' if postgresql_service.status.ActiveState == 'active' else 'start' }}
+    {{ postgresql_config }} {{ postgresql_defaults_file }}
+  register: postgresql_reload
+  changed_when: "'changed' in postgresql_reload.stdout"

@@ -2,6 +2,9 @@
 - name: Check the hosts
   ansible.builtin.import_tasks: survey.yml
 
+- name: Look for a lost primary
+  ansible.builtin.import_tasks: survivors.yml
+
 - name: Find the passwords
   ansible.builtin.import_tasks: passwords.yml
 
@@ -10,3 +13,10 @@
 
 - name: Bring up the database
   ansible.builtin.import_tasks: cluster.yml
+
+- name: Create the users and databases
+  ansible.builtin.import_tasks: objects.yml
+  run_once: true # noqa: run-once[task]
+
+- name: Say what is left to do
+  ansible.builtin.import_tasks: report.yml

@@ -1,10 +1,7 @@
 ---
 # These tasks change nothing, and a refusal on one host stops all hosts.
-- name: Read the status of the mesh
-  keel.cluster.run:
-    command: [mesh, status]
-    read_only: true
-  register: postgresql_status
+- name: Describe the host
+  ansible.builtin.import_tasks: host.yml
 
 - name: Read the spec
   ansible.builtin.slurp:
@@ -12,12 +9,16 @@
   register: postgresql_spec
   no_log: true # The URL for alerts may contain a token.
 
-- name: Note the settings of the spec
+- name: Note the host's settings
   vars:
     postgresql_parsed: "{{ postgresql_spec.content | b64decode | from_yaml }}"
   ansible.builtin.set_fact:
     postgresql_own_election_ms: "{{ postgresql_parsed.etcd.election_ms | default(5000) | int }}"
     postgresql_interface: "{{ postgresql_parsed.network.wireguard.interface | default('keel0') }}"
+    postgresql_shared_variables:
+      - "{{ postgresql_parameters }}"
+      - "{{ postgresql_databases }}"
+      - "{{ postgresql_users | map(attribute='name') }}"
 
 - name: Look for a cluster of Debian's PostgreSQL on port 5432
   ansible.builtin.command:
@@ -49,6 +50,14 @@
         fail_msg: >-
           The database needs three hosts, because each commit waits for a standby.
           Hint: add hosts to the inventory's group {{ 'postgresql' if 'postgresql' in groups else 'keel' }}.
+        quiet: true
+
+    - name: Require the same variables on all hosts
+      ansible.builtin.assert:
+        that: postgresql_shared_variables == hostvars[ansible_play_hosts[0]].postgresql_shared_variables
+        fail_msg: >-
+          postgresql_parameters, postgresql_databases or postgresql_users differs from {{ ansible_play_hosts[0] }}.
+          Hint: set these variables for the group, because all hosts have the same database.
         quiet: true
 
     - name: Require etcd

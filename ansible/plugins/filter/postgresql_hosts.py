@@ -1,0 +1,82 @@
+"""Decides about the database's hosts, from what the role has read on them. Pure.
+
+Invariants:
+(H1) The local port accepts a bridge's network only if no other interface has a part of it.
+(H2) A standby is offered for promotion only if Patroni cannot choose a primary without a loss.
+"""
+
+import json
+from base64 import b64decode
+from collections.abc import Callable, Mapping, Sequence
+from ipaddress import IPv4Interface, IPv4Network
+from typing import Any
+
+Document = Mapping[str, Any]
+
+PATRONI_PREFIX = "/service/keel/"
+
+
+def servers(status: Document, names: Sequence[str]) -> dict[str, str]:
+    """Return the address of each member that the local port must ask whether it is the primary.
+
+    A host outside the run may have another name in the mesh. In that case, all members are asked.
+    """
+    members = {member["name"]: member["address"] for member in (status["self"], *status["members"])}
+    chosen = names if set(names) <= set(members) else list(members)
+    return {name: members[name] for name in sorted(chosen)}
+
+
+def open_bridges(bridges: Mapping[str, str], routes: Sequence[Document]) -> list[dict[str, str]]:
+    """Return the bridges that may reach the local port. `routes` are those of `ip -json route`."""
+    found = []
+    for name, address in sorted(bridges.items()):
+        interface = IPv4Interface(address)
+        is_elsewhere = any(  # (H1)
+            IPv4Network(route["dst"]).subnet_of(interface.network)
+            for route in routes
+            if route["dst"] != "default" and route.get("dev") != name
+        )
+        if not is_elsewhere:
+            found.append(
+                {"name": name, "address": str(interface.ip), "network": str(interface.network)}
+            )
+    return found
+
+
+def shared_sites(status: Document, names: Sequence[str]) -> list[list[str]]:
+    """Return the groups of the database's hosts that share a site."""
+    groups = (sorted(set(site["members"]) & set(names)) for site in status.get("sites", ()))
+    return [group for group in groups if len(group) > 1]
+
+
+def stranded_standbys(listing: str, has_data: Mapping[str, bool]) -> list[str]:
+    """Return the hosts of this run that have the database, if Patroni will promote none of them.
+
+    `listing` is etcdctl's JSON with Patroni's keys, or is empty if they are unknown. `has_data`
+    covers the hosts of this run. Another host counts if its Patroni is registered in etcd.
+    """
+    keys = {
+        b64decode(pair["key"]).decode().removeprefix(PATRONI_PREFIX): b64decode(
+            pair.get("value", "")
+        ).decode()
+        for pair in json.loads(listing or "{}").get("kvs", ())
+    }
+    sync = json.loads(keys.get("sync") or "{}")
+    registered = {key.removeprefix("members/") for key in keys if key.startswith("members/")}
+    survivors = {name for name, found in has_data.items() if found}
+    available = survivors | (registered - set(has_data))
+    if not sync.get("leader") or {keys.get("leader"), sync["leader"]} & available:
+        return []
+    # (H2) Any `quorum` + 1 of the listed standbys include one that has every commit.
+    standbys = set((sync.get("sync_standby") or "").split(","))
+    return [] if len(standbys & available) > (sync.get("quorum") or 0) else sorted(survivors)
+
+
+class FilterModule:
+    def filters(self) -> dict[str, Callable[..., Any]]:
+        return {
+            "postgresql_open_bridges": open_bridges,
+            "postgresql_servers": servers,
+            "postgresql_shared_sites": shared_sites,
+            "postgresql_stranded_standbys": stranded_standbys,
+        }

@@ -1,0 +1,193 @@
+"""Checks the inventory's variables for the database, and derives its settings. Pure.
+
+Invariants:
+(D1) No setting of the inventory lets PostgreSQL acknowledge a commit that only one host has.
+(D2) A setting from `patronictl edit-config` stays, unless the role or the inventory sets it too.
+(D3) `pg_hba` begins with the rules that Patroni needs, so no later rule can stop the replication.
+(D4) No message contains a password.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from ipaddress import IPv4Interface
+from typing import Any
+
+Document = Mapping[str, Any]
+
+RECORD = "keel"
+"""The key in Patroni's settings that says what the last run has written. Patroni ignores it."""
+NAME_BYTES = 63  # PostgreSQL silently truncates a longer name.
+ON = ("on", "true", "yes", "1")
+DURABLE_VALUES = {"fsync": ON, "full_page_writes": ON, "synchronous_commit": (*ON, "remote_apply")}
+MANAGED_PARAMETER = re.compile(
+    "listen_addresses|port|cluster_name|hot_standby|synchronous_standby_names|data_directory"
+    "|unix_socket_directories|(config|hba|ident)_file|include(_dir|_if_exists)?"
+    "|archive_.*|primary_.*|recovery_(target.*|end_command|min_apply_delay)|restore_command"
+)
+RESERVED_USER = re.compile("postgres|replicator|public|none|pg_.*")
+RESERVED_DATABASE = re.compile("postgres|template[01]")
+
+
+def parameter_texts(parameters: Document) -> dict[str, str]:
+    """Return the settings as PostgreSQL spells them. YAML reads `on` and `off` as booleans."""
+    return {
+        str(name).lower(): ("on" if value else "off") if isinstance(value, bool) else str(value)
+        for name, value in parameters.items()
+    }
+
+
+def unsafe_parameters(parameters: Document) -> list[str]:
+    """Return the names of the settings with which a failure can lose acknowledged commits."""
+    return [
+        name
+        for name, value in parameter_texts(parameters).items()
+        if name in DURABLE_VALUES and value.lower() not in DURABLE_VALUES[name]
+    ]
+
+
+def mistakes(variables: Document) -> list[str]:
+    """Return one sentence for each mistake in the inventory."""
+    return [
+        *_port_mistakes(variables["port"], variables["bridges"]),
+        *_parameter_mistakes(variables["parameters"]),
+        *_list_mistakes("postgresql_users", variables["users"], "password", RESERVED_USER),
+        *_list_mistakes("postgresql_databases", variables["databases"], "owner", RESERVED_DATABASE),
+    ]
+
+
+def _port_mistakes(port: object, bridges: object) -> Iterator[str]:
+    number = int(str(port)) if re.fullmatch("[0-9]{4,5}", str(port)) else 0
+    if not 1024 <= number <= 65535:
+        yield "postgresql_local_port must be a number from 1024 to 65535."
+    if not isinstance(bridges, Mapping) or not all(_is_bridge(*pair) for pair in bridges.items()):
+        yield (
+            "postgresql_local_bridges must give the host's IPv4 address on each bridge,"
+            " such as {docker0: 172.17.0.1/16}."
+        )
+
+
+def _is_bridge(name: object, address: object) -> bool:
+    try:
+        interface = IPv4Interface(str(address))
+    except ValueError:
+        return False
+    is_host = interface.network.is_private and interface.ip != interface.network.network_address
+    return is_host and re.fullmatch(r"\w[\w.-]{0,14}", str(name), re.ASCII) is not None
+
+
+def _parameter_mistakes(parameters: object) -> Iterator[str]:
+    if not isinstance(parameters, Mapping) or not all(
+        isinstance(value, str | int | float) for value in parameters.values()
+    ):
+        yield "postgresql_parameters must give one value for each name, such as {work_mem: 8MB}."
+        return
+    for name, value in parameter_texts(parameters).items():
+        if not re.fullmatch("[a-z_][a-z0-9_.]*", name) or not value.isprintable():
+            yield f"postgresql_parameters: {name!r} or its value has an invalid character."
+        elif MANAGED_PARAMETER.fullmatch(name):
+            yield f"postgresql_parameters: {name} is set by Patroni or by the playbook."
+    for name in unsafe_parameters(parameters):  # (D1)
+        yield f"postgresql_parameters: {name} must stay on, or a failure can lose commits."
+
+
+def _list_mistakes(
+    variable: str, entries: object, field: str, reserved: re.Pattern[str]
+) -> Iterator[str]:
+    if not isinstance(entries, list):
+        yield f"{variable} must be a list of entries with the fields name and {field}."
+        return
+    names = set()
+    for number, entry in enumerate(entries, start=1):
+        where = f"{variable}: entry {number}"  # (D4)
+        if not isinstance(entry, Mapping) or set(entry) != {"name", field}:
+            yield f"{where} must have exactly the fields name and {field}."
+        elif not all(
+            isinstance(text, str) and text and "\0" not in text for text in entry.values()
+        ):
+            yield f"{where} must have text in both fields. A number needs quotes."
+        elif len(entry["name"].encode()) > NAME_BYTES:
+            yield f"{where} has a name of more than {NAME_BYTES} bytes."
+        elif reserved.fullmatch(entry["name"]):
+            yield f"{where} has the reserved name {entry['name']}."
+        elif entry["name"] in names:
+            yield f"{where} repeats the name {entry['name']}."
+        else:
+            names.add(entry["name"])
+
+
+def settings_patch(
+    current: Document, settings: Document, parameters: Document, prefix: str
+) -> dict[str, Any]:
+    """Return what must change in Patroni's `current` settings. A value of None deletes its key.
+
+    `settings` are the role's, `parameters` are the inventory's, and `prefix` is the mesh's.
+    """
+    record = current.get(RECORD) or {}
+    texts = parameter_texts(parameters)
+    dropped = dict.fromkeys(record.get("parameters", ()))  # (D2)
+    rules = (current.get("postgresql") or {}).get("pg_hba") or []
+    wanted = {
+        **settings,
+        RECORD: {"parameters": sorted(texts), "prefix": prefix},
+        "postgresql": {
+            **settings["postgresql"],
+            "parameters": {**dropped, **settings["postgresql"]["parameters"], **texts},
+            "pg_hba": _access_rules(rules, record.get("prefix"), prefix),
+        },
+    }
+    return _difference(current, wanted)
+
+
+def _access_rules(rules: Sequence[str], old_prefix: str | None, prefix: str) -> list[str]:
+    required = [  # (D3)
+        "local all postgres peer",
+        "local replication replicator scram-sha-256",
+        f"host all postgres {prefix} scram-sha-256",
+        f"host replication replicator {prefix} scram-sha-256",
+    ]
+    if rules and old_prefix:
+        # The operator may have narrowed the general rules. A new mesh has a new prefix.
+        others = [rule.replace(old_prefix, prefix) for rule in rules]
+    else:
+        # Version 0.4.0 ignored the rules in etcd, so applications rely on the general rules.
+        others = [*rules, "local all all peer", f"host all all {prefix} scram-sha-256"]
+    return list(dict.fromkeys(required + others))
+
+
+def _difference(current: Document, wanted: Document) -> dict[str, Any]:
+    patch: dict[str, Any] = {}
+    for key, value in wanted.items():
+        if isinstance(value, Mapping):
+            if inner := _difference(current.get(key) or {}, value):
+                patch[key] = inner
+        elif str(current.get(key)) != str(value):  # Patroni compares in the same way.
+            patch[key] = value
+    return patch
+
+
+def sizes(host: Document) -> dict[str, str]:
+    """Return the settings that follow the host's memory and disk.
+
+    The inputs are rounded, because they vary a little with the kernel and the file system.
+    """
+    memory = max(round(host["memory_mb"] / 256), 1) * 256
+    disk = 1 << (host["disk_mb"].bit_length() - 1)
+    megabytes = {
+        "shared_buffers": memory // 4,
+        "effective_cache_size": memory // 2,
+        "maintenance_work_mem": min(max(memory // 16, 64), 1024),
+        "work_mem": min(max(memory // 1024, 4), 64),
+        "max_slot_wal_keep_size": disk // 8,
+    }
+    return {name: f"{value}MB" for name, value in megabytes.items()}
+
+
+class FilterModule:
+    def filters(self) -> dict[str, Callable[..., Any]]:
+        return {
+            "postgresql_mistakes": mistakes,
+            "postgresql_parameter_texts": parameter_texts,
+            "postgresql_settings_patch": settings_patch,
+            "postgresql_sizes": sizes,
+            "postgresql_unsafe_parameters": unsafe_parameters,
+        }

@@ -1,0 +1,58 @@
+"""Prints what the role must know about this host, as JSON. Changes nothing.
+
+Arguments: DATA_DIRECTORY LOCAL_PORT.
+"""
+
+import contextlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+MB = 1024**2
+UFW = Path("/etc/ufw/ufw.conf")
+
+
+def output(*argv: str) -> str:
+    return subprocess.run(argv, check=True, capture_output=True, text=True, timeout=60).stdout
+
+
+def memory() -> int:
+    """Return the machine's memory, or the limit of the container that this host is."""
+    total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    with contextlib.suppress(FileNotFoundError, ValueError):
+        return min(total, int(Path("/sys/fs/cgroup/memory.max").read_text()))
+    return total
+
+
+def other_listeners(port: str) -> list[str]:
+    """Return the programs that listen on the port, except those of the database."""
+    programs = set()
+    for name, pid in re.findall(r'\("(.*?)",pid=(\d+)', output("ss", "-Hltnp", f"sport = :{port}")):
+        with contextlib.suppress(FileNotFoundError):
+            unit = Path(f"/proc/{pid}/cgroup").read_text()
+            # Patroni uses only the mesh's address, so the local port may be 5432 too.
+            if not re.search(r"/(postgresql-port|patroni)\.service", unit):
+                programs.add(name)
+    return sorted(programs)
+
+
+def main() -> None:
+    data = Path(sys.argv[1])
+    existing = next(path for path in (data, *data.parents) if path.exists())
+    host = {
+        "memory_mb": memory() // MB,
+        "disk_mb": shutil.disk_usage(existing).total // MB,
+        "has_data": (data / "global/pg_control").exists(),
+        "has_ufw": UFW.exists() and "ENABLED=yes" in UFW.read_text().splitlines(),
+        "other_listeners": other_listeners(sys.argv[2]),
+        "routes": json.loads(output("ip", "-json", "-4", "route", "show", "table", "all")),
+    }
+    json.dump(host, sys.stdout)
+
+
+if __name__ == "__main__":
+    main()

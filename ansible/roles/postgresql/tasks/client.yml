@@ -1,0 +1,13 @@
+---
+# Gives the local port to a member that does not run the database.
+- name: Describe the host
+  ansible.builtin.import_tasks: host.yml
+
+- name: Install HAProxy
+  keel.cluster.packages:
+    names: [haproxy]
+
+- name: Offer the local port
+  ansible.builtin.import_tasks: port.yml
+  vars:
+    postgresql_all_names: "{{ postgresql_hosts }}"

@@ -1,0 +1,28 @@
+---
+# Without users and databases, this task still shows that the local port leads to the primary.
+# The time is limited, because a commit waits for a standby for ever.
+- name: Create the users and databases through the local port
+  vars:
+    postgresql_request:
+      port: "{{ postgresql_local_port }}"
+      users: "{{ postgresql_users }}"
+      databases: "{{ postgresql_databases }}"
+      dry_run: "{{ ansible_check_mode }}"
+  ansible.builtin.command:
+    argv: [timeout, --verbose, 10m, runuser, -u, postgres, --, python3, -Ic, "{{ lookup('file', 'create_objects.py') }}"]
+    stdin: "{{ postgresql_request | to_json }}"
+    expand_argument_vars: false
+  register: postgresql_objects
+  until: postgresql_objects.rc != 75
+  retries: "{{ 0 if ansible_check_mode else 12 }}"
+  check_mode: false
+  changed_when: postgresql_objects.stdout != ''
+  ignore_errors: true # The next task shows the error, which no_log hides here.
+  no_log: true
+
+# A check has not set up the port, so the port may be missing.
+- name: Report on the users and databases
+  ansible.builtin.debug:
+    msg: "{{ postgresql_objects.stdout_lines + postgresql_objects.stderr_lines }}"
+  when: postgresql_objects is changed or postgresql_objects is failed
+  failed_when: postgresql_objects.rc not in ([0, 75] if ansible_check_mode else [0])
