@@ -60,7 +60,7 @@ def set_up(lab: Lab, names: Sequence[Name], setting: Setting) -> None:
         etcdoptions.write(lab, name, f"election_ms: {setting.election_ms}")
     mesh.join_all(lab, names)
     laptop = Laptop(lab, Report("postgresql"))
-    laptop.prepare(*names, layers=["patroni"])
+    laptop.prepare(*names, layers=postgresql.LAYERS)
     laptop.write_inventory({name: laptop.host(name) for name in names})
     laptop.play("postgresql")
     postgresql.create_table(lab, names[0])

@@ -37,7 +37,7 @@ def run(lab: Lab, report: Report) -> None:
     laptop.play("replace", keel_replace=A)
     expect_voters(laptop, "the new a runs no etcd either")
 
-    laptop.prepare(*EVERYONE, layers=["patroni"])
+    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
     laptop.play("postgresql")
     postgresql.wait_for_primary(lab, EVERYONE)
     report.note("Patroni also runs on the host without etcd")

@@ -34,7 +34,7 @@ WRITABLE = ("home", "root", "etc", "var/lib/keel", "var/tmp")
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    laptop.prepare(A, B, C, D, layers=["patroni"])
+    laptop.prepare(A, B, C, D, layers=postgresql.LAYERS)
     with watching_arguments(lab) as arguments:
         set_up(laptop)
         commit_row(laptop)
@@ -130,7 +130,9 @@ def expect_no_secret(laptop: Laptop, arguments: set[bytes]) -> None:
         report.expect(key not in text and not TOKEN.search(text), f"no secret is in {where}")
     homes = (lab.machine(name).disk / "upper/home" for name in (B, C, D))
     kept = b"\n".join(text for home in homes for _, text in secrets.files_below(home))
-    report.expect(b"cat /etc/keel/spec.yaml" in kept, "the disks have the arguments of Ansible's modules")
+    report.expect(
+        b"cat /etc/keel/spec.yaml" in kept, "the disks have the arguments of Ansible's modules"
+    )
     report.expect(not TOKEN.search(kept), "no token is among them")
     for name in (A, B, C, D):
         disk = lab.machine(name).disk / "upper"
