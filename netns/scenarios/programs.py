@@ -14,7 +14,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, month
 
 NAME = "programs"
 LINK = "5ms,0ms,0%"
@@ -22,9 +22,6 @@ IMAGE = "patroni"
 
 A, B, C = EVERYONE = names(3)
 MANUAL = Path(__file__).parents[2] / "docs/applications.md"
-MADE, FORMED = "-31d", "-20d"
-"""A program's certificate is renewed after 30 days. The cluster must be younger than that, because
-etcd uses the machine's clock, and a member's certificate expires after 30 days."""
 COMMAND = ["keel", "mesh", "etcd", "credentials"]
 PROVIDE = [*COMMAND, "patroni", "--owner", "postgres", "--run", "systemctl reload patroni"]
 PLACE = "/etc/keel/credentials/patroni"
@@ -56,9 +53,7 @@ def run(lab: Lab, report: Report) -> None:
     leader = cluster(lab)
     report.expect(leader == {A: "leader", B: "replica"}, f"Patroni: {leader}")
     before, history, reloaded = serial(lab), timeline(lab), reloads(lab)
-    for name in EVERYONE:
-        clock.restore(lab, name)
-        lab.exec(name, ["systemctl", "restart", "keel-channel.service"])
+    month.return_to_today(lab, EVERYONE)
     lab.wait(lambda: after_a_pass(lab) != before, PATIENCE_SECONDS, "the certificate's renewal")
     lab.wait(lambda: reloads(lab) > reloaded, PATIENCE_SECONDS, "Patroni to reload")
     report.note(f"the certificate was renewed, and Patroni reloaded it: {serial(lab)}")
@@ -82,25 +77,11 @@ def manual(begins: str) -> str:
 
 def created_a_month_ago(lab: Lab, report: Report) -> None:
     """Create the mesh and Patroni's certificate on a, a month ago. b and c join 11 days later."""
-    for name in EVERYONE:
-        clock.older_keel(lab, name)
-    clock.shift(lab, A, MADE)
-    lab.exec(A, clock.shifted(["keel", "mesh", "create"], MADE), timeout=mesh.JOIN_SECONDS)
-    lab.exec(A, clock.shifted(etcdcluster.TEND, MADE))
-    paths = lab.exec(A, clock.shifted(PROVIDE, MADE)).stdout.split()
+    month.create_mesh(lab, EVERYONE)
+    paths = lab.exec(A, clock.shifted(PROVIDE, month.MADE)).stdout.split()
     report.expect(paths[0] == f"{PLACE}/cert.pem", f"a's Patroni has its files: {paths}")
-    for name in EVERYONE:
-        clock.shift(lab, name, FORMED)
-    lab.exec(A, ["systemctl", "restart", "keel-channel.service", "keel-passes.service"])
-    # By etcd's clock, a's member certificate has expired.
-    lab.exec(A, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/leaf"))
-    lab.exec(A, clock.shifted(etcdcluster.TEND, FORMED))
-    for name in (B, C):
-        token = lab.exec(A, clock.shifted(["keel", "mesh", "invite"], FORMED)).stdout.strip()
-        done = mesh.try_join(lab, name, token, clock=FORMED)
-        report.expect(done.exit == 0, f"{name}: {done}")
-    etcdcluster.wait_for_voters(lab, EVERYONE)
-    lab.exec(B, clock.shifted(PROVIDE, FORMED))
+    month.form_cluster(lab, report, EVERYONE)
+    lab.exec(B, clock.shifted(PROVIDE, month.FORMED))
 
 
 def patroni(lab: Lab, name: Name) -> None:
