@@ -25,7 +25,7 @@ import typing
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from enum import Enum
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
 from typing import Any, TypeVar, Union
 
@@ -85,7 +85,7 @@ def to_json(value: object) -> Any:
             return base64.b64encode(value).decode()
         case datetime():
             return format_time(value)
-        case IPv6Address() | Endpoint() | Path():
+        case IPv4Address() | IPv4Network() | IPv6Address() | Endpoint() | Path():
             return str(value)
         case _ if isinstance(value, Struct) or dataclasses.is_dataclass(value):
             fields = fields_of(value)
@@ -259,6 +259,8 @@ _TEXTS: Mapping[Any, Callable[[str], Any]] = {
     bytes: _parse_base64,
     datetime: parse_time,
     Endpoint: Endpoint.parse,
+    IPv4Address: IPv4Address,
+    IPv4Network: IPv4Network,
     IPv6Address: _parse_address,
 }
 """The parser of each type that is written as a string."""

@@ -41,6 +41,7 @@ EtcdClusterId = NewType("EtcdClusterId", int)
 LOCALHOST = IPv6Address("::1")
 NAME_DOMAIN = "keel"
 """The domain of the members' names in /etc/hosts and in etcd's certificates, as in b.keel."""
+_PRIVATE_RANGES = ("10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16")
 RELAY_NETWORK = IPv4Network("245.0.0.0/8")
 """The addresses of relayed paths, inside the mesh's interface (keel.mesh.reach.relay_addresses)."""
 _BROADCAST = IPv4Address("255.255.255.255")
@@ -150,6 +151,26 @@ def parse_wg_key(text: str) -> WgKey:
     if not re.fullmatch("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", text):
         raise ValueError("expected a WireGuard key, which is 44 characters of base64")
     return WgKey(text)
+
+
+def parse_interface(text: str) -> str:
+    """Accept only a name that is safe between the quotes of an nftables rule."""
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}", text):
+        raise ValueError("expected the exact name of an interface, such as docker0")
+    return text
+
+
+def parse_ipv4_range(text: str) -> IPv4Network:
+    """A range is a /16, because hashed addresses would often collide in a smaller one."""
+    expected = f"expected a /16 such as 10.77.0.0/16, within one of {', '.join(_PRIVATE_RANGES)}"
+    try:
+        network = IPv4Network(text)
+    except ValueError as error:
+        raise ValueError(expected) from error
+    is_private = any(network.subnet_of(IPv4Network(each)) for each in _PRIVATE_RANGES)
+    if network.prefixlen != 16 or not is_private:
+        raise ValueError(expected)
+    return network
 
 
 def parse_name(text: str) -> NodeName:

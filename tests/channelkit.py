@@ -94,6 +94,7 @@ def claimed(number: int = 0, key: SigningPair = JOINER, *, name: str = "delta") 
 def join_view(name="alpha", key=INVITER.public, wireguard="inviter", removed=()) -> View:
     member = SimpleNamespace(key=key, names={name}, wireguard=wg(wireguard).public)
     member.admission = SimpleNamespace(name=name, time=0)
+    member.ipv4_range = None
     return View(members=(member,), removed=dict.fromkeys(removed, ()), tallies={}, warnings=())
 
 

@@ -87,9 +87,9 @@ def apply(host: Host) -> Report:
     The command prints the changes that it made. It changes nothing on a node that already matches
     the file, or that is not in a mesh.
 
-    A new WireGuard port, MTU or endpoint is undone after two minutes unless most of the members
-    that were reachable before are reachable again. If new etcd settings need a restart, etcd is
-    restarted only when the other members agree.
+    A new WireGuard port, MTU, endpoint, IPv4 range or list of bridges is undone after two minutes
+    unless most of the members that were reachable before are reachable again. If new etcd settings
+    need a restart, etcd is restarted only when the other members agree.
 
     The exit status is 4 if you must confirm a network change yourself. Run `keel network confirm`
     and then this command again.

@@ -38,11 +38,20 @@ def paragraphs(found: Status) -> Iterator[str]:
     )
     if found.members:
         yield members_text(found.members)
+    if mesh.ipv4_range:
+        yield _ipv4_text(found)
     if found.etcd.phase is not ClusterPhase.NONE:
         yield _etcd_text(found.etcd)
     has_unreachable = any(member.unreachable for member in found.members)
     if found.recovery.recoverable and not (found.verdict.removed or has_unreachable):
         yield "recovery: ready, `keel mesh replace` can replace any dead member"
+
+
+def _ipv4_text(found: Status) -> str:
+    addresses = {member.name: member.ipv4_address for member in found.members}
+    addresses[found.node.name or "<removed>"] = found.node.ipv4_address
+    rows = [(name, str(addresses[name] or "-")) for name in sorted(addresses)]
+    return render.table(("NAME", f"ADDRESS IN {found.mesh.ipv4_range}"), rows)
 
 
 def cluster_paragraphs(found: Status) -> Iterator[str]:

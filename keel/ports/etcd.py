@@ -11,6 +11,9 @@ from msgspec import Struct
 
 from keel.record_types import public_record
 
+PEER_PORT = 2380
+CLIENT_PORT = 2379
+
 DataHash = tuple[int, int, int]
 """The revision, the compacted revision and the hash. keel only compares these values."""
 

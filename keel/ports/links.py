@@ -39,6 +39,9 @@ class Links(Protocol):
     def link(self, name: str) -> Link | None:
         """The interface, or None if it does not exist."""
 
+    def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
+        """The destination and the interface of the routes in all tables, local ones included."""
+
     def interface_for(self, address: IPv4Address | IPv6Address) -> str | None:
         """The interface through which a packet to the address leaves, or None without a route."""
 

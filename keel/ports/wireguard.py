@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from enum import StrEnum
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Network
 from typing import Protocol
 
 from msgspec import Struct
@@ -19,7 +19,7 @@ class WgBackend(StrEnum):
 class WgPeer(Struct, frozen=True, kw_only=True):
     key: WgKey
     allowed: IPv6Address
-    relay_networks: tuple[IPv4Network, ...] = ()  # allowed in addition to the overlay address
+    ipv4_networks: tuple[IPv4Network, ...] = ()  # also allowed: relay networks and IPv4 address
     endpoint: Endpoint | None = None
     keepalive_seconds: int = 10
     preshared: Secret | None = None
@@ -70,10 +70,12 @@ class WireGuard(Protocol):
         address: IPv6Address,
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
+        ipv4: IPv4Interface | None = None,
     ) -> None:
         """Make this the interface's only overlay address, and route the prefix to the interface.
 
-        With `relay_address`, do the same for that address and the relay network.
+        With `relay_address`, do the same for that address and the relay network, and for `ipv4`
+        and its network. Any other IPv4 /32 is then removed.
         """
 
     def peers(self, interface: str) -> tuple[WgPeerState, ...]:

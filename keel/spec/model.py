@@ -1,6 +1,7 @@
 """/etc/keel/spec.yaml as typed values with defaults. docs/reference.md explains each key."""
 
 from enum import StrEnum
+from ipaddress import IPv4Network
 
 from msgspec import Struct
 
@@ -12,6 +13,7 @@ MIN_MTU = 1280  # IPv6 does not work on a link with a smaller MTU
 MAX_MTU = 1420
 """Ethernet's 1500 bytes, minus the 80 bytes that WireGuard adds over IPv6."""
 MAX_ENDPOINTS = 8
+MAX_BRIDGES = 64
 MIN_QUOTA_MB = 64  # a smaller database would be full almost at once
 MAX_QUOTA_MB = 8192  # the largest size that etcd's documentation recommends
 MIN_ELECTION_MS = 1500  # etcd requires five heartbeats of 300 ms
@@ -69,6 +71,8 @@ class Network(Struct, frozen=True, kw_only=True):
     wireguard: WireGuardSpec = WireGuardSpec()
     tcp_bound: TcpBound = TcpBound.AUTO
     hosts_file: Switch = Switch.ON
+    ipv4_range: IPv4Network | None = None  # None: this node has no IPv4 address in the mesh
+    bridges: tuple[str, ...] = ()  # the bridges whose containers may use the mesh
 
 
 class Overlays(Struct, frozen=True, kw_only=True):

@@ -22,7 +22,15 @@ from keel.spec import model
 from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import MAX_KEEP
 from keel.spec.recipient import parse_recipient
-from keel.types import MAX_HOST_NAMES, Endpoint, Mode, NodeName, parse_name
+from keel.types import (
+    MAX_HOST_NAMES,
+    Endpoint,
+    Mode,
+    NodeName,
+    parse_interface,
+    parse_ipv4_range,
+    parse_name,
+)
 
 _INTERFACE = re.compile(r"keel[a-zA-Z0-9]{0,11}")  # IFNAMSIZ leaves 15 characters
 _HOST = re.compile(r"[\w-]+(\.[\w-]+)*\.?")
@@ -252,6 +260,17 @@ def _endpoints(value: object, path: str) -> tuple[Endpoint | str, ...]:
     return endpoints
 
 
+def _bridges(value: object, path: str) -> tuple[str, ...]:
+    """The result is sorted, so that another order is no change of the network."""
+    names = _list(partial(_parse, parse_interface), value, path)
+    if len(names) > model.MAX_BRIDGES:
+        raise SpecError(path, f"expected at most {model.MAX_BRIDGES} bridges")
+    for name in names:
+        if name == "lo" or _INTERFACE.fullmatch(name):
+            raise SpecError(path, f"expected a bridge of containers, not {_quote(name)}")
+    return tuple(sorted(set(names)))
+
+
 def _tagged(value: object, path: str, **kinds: tuple[type, str, Reader]) -> Any:
     """Read a mapping with `type` and one more key. `kinds` has each type's class, key, reader."""
     kind = _keyword(value.get("type")) if isinstance(value, Mapping) else ""
@@ -346,6 +365,8 @@ READERS: Mapping[str, Reader] = {
     "network.wireguard.keepalive": partial(_number, 1, MAX_KEEPALIVE),
     "network.tcp_bound": _tcp_bound,
     "network.hosts_file": _switch,
+    "network.ipv4_range": partial(_parse, parse_ipv4_range),
+    "network.bridges": _bridges,
     "overlays.etcd": partial(_choice, model.Overlay),
     "monitor.channels": partial(_list, _channel),
     "monitor.heartbeat": _url,

@@ -1,13 +1,13 @@
 """Reads interfaces, addresses and routes from the kernel, with pyroute2.
 
-pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module, and a
-join or a sync that has reached no member. The module uses only calls that behave alike in pyroute2
-0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
+pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module, a
+join or a sync that has reached no member, and the check of a new IPv4 range or bridge. The module
+uses only calls that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
 """
 
 import socket
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_interface, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_interface, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +54,14 @@ class NetlinkLinks:
             addresses=tuple(ip_interface(_address(address)) for address in addresses),
             routes=tuple(dict.fromkeys(ip_network(destination(route)) for route in routes)),
         )
+
+    def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
+        names = dict(socket.if_nameindex())
+        with IPRoute() as kernel:
+            return tuple(
+                (IPv4Network(destination(route)), names.get(route.get_attr("RTA_OIF")))
+                for route in kernel.get_routes(family=socket.AF_INET)
+            )
 
     def interface_for(self, address: IPv4Address | IPv6Address) -> str | None:
         """Let the kernel choose the route, because wg-quick may have added policy rules."""

@@ -166,6 +166,7 @@ class WireGuardTools:
         address: IPv6Address,
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
+        ipv4: IPv4Interface | None = None,
     ) -> None:
         """Set the address as a /128 and route the prefix, then remove any other overlay address."""
         link = self._link(interface)
@@ -178,8 +179,8 @@ class WireGuardTools:
             self._proc.run(["ip", "-6", "address", "add", str(wanted), "dev", interface, "nodad"])
         commands = [f"route replace {prefix} dev {interface}"]
         if relay_address is not None:
-            present = link.relay_addresses if link is not None else ()
-            commands += _relay_commands(interface, IPv4Interface(relay_address), present)
+            present = link.ipv4_addresses if link is not None else ()
+            commands += _ipv4_commands(interface, relay_address, ipv4, present)
         # Every sync runs these commands, so they share one process.
         script = "".join(f"{command}\n" for command in commands)
         self._proc.run(["ip", "-batch", "-"], stdin=script.encode())
@@ -318,18 +319,28 @@ class WireGuardTools:
             self._clock.sleep(POLL_SECONDS)
 
 
-def _relay_commands(
-    interface: str, wanted: IPv4Interface, present: tuple[IPv4Interface, ...]
+def _ipv4_commands(
+    interface: str,
+    relay: IPv4Address,
+    own: IPv4Interface | None,
+    present: tuple[IPv4Interface, ...],
 ) -> list[str]:
-    """Return the commands for `ip -batch` that set the relay address and route the relay network.
+    """Return the commands for `ip -batch` that set the IPv4 addresses and route their networks.
 
     A relayed packet is larger than the interface's MTU. With the locked MTU of the route, the
     kernel passes it to WireGuard without fragments.
     """
+    wanted = [IPv4Interface(relay)]
+    routes = [f"{RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}"]
+    if own is not None:
+        # With two addresses, each route must name its source. The kernel deletes such a route
+        # together with that address.
+        wanted.append(IPv4Interface(own.ip))
+        routes = [f"{routes[0]} src {relay}", f"{own.network} dev {interface} src {own.ip}"]
     return [
-        *(() if wanted in present else (f"address add {wanted} dev {interface}",)),
-        *(f"address del {other} dev {interface}" for other in present if other != wanted),
-        f"route replace {RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}",
+        *(f"address add {new} dev {interface}" for new in wanted if new not in present),
+        *(f"address del {other} dev {interface}" for other in present if other not in wanted),
+        *(f"route replace {route}" for route in routes),
     ]
 
 

@@ -28,6 +28,11 @@ class FakeLinks:
     def link(self, name: str) -> Link | None:
         return self.links.get(name)
 
+    def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
+        own = [(device.ipv4.network, name) for name, device in self.devices.items() if device.ipv4]
+        others = [(route, link.name) for link in self.links.values() for route in link.routes]
+        return (*own, *((route, name) for route, name in others if isinstance(route, IPv4Network)))
+
     def interface_for(self, address: Address) -> str | None:
         return self._route(address)[1]
 
@@ -50,7 +55,7 @@ class FakeLinks:
             if rule.table is None or rule.table in self.tables:
                 return rule.table, self.tables.get(rule.table or 0)
         routes: dict[str, tuple[IPv4Network | IPv6Network, ...]] = {
-            name: (device.prefix, RELAY_NETWORK)
+            name: (device.prefix, RELAY_NETWORK, *([device.ipv4.network] if device.ipv4 else []))
             for name, device in self.devices.items()
             if device.prefix
         }

@@ -519,4 +519,4 @@ def _agrees(session: _Session) -> bool:
 
 
 def _allows(peer: Peer, address: IPv4Address | None) -> bool:
-    return address is not None and any(address in each for each in peer.wanted.relay_networks)
+    return address is not None and any(address in each for each in peer.wanted.ipv4_networks)

@@ -5,7 +5,7 @@ import functools
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime
-from ipaddress import IPv4Address, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Network
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -53,6 +53,7 @@ class Device:
     address: IPv6Address | None = None
     prefix: IPv6Network | None = None
     relay_address: IPv4Address | None = None
+    ipv4: IPv4Interface | None = None
     peers: dict[WgKey, Peer] = field(default_factory=dict)
 
     @property
@@ -121,11 +122,13 @@ class FakeWireGuard:
         address: IPv6Address,
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
+        ipv4: IPv4Interface | None = None,
     ) -> None:
         self.effects.happen(f"wg address {interface} {address}")
         device = self._device(interface)
         device.address, device.prefix = address, prefix
         device.relay_address = relay_address or device.relay_address
+        device.ipv4 = ipv4 if relay_address else device.ipv4
 
     def peers(self, interface: str) -> tuple[WgPeerState, ...]:
         device = self.devices.get(interface)
@@ -200,7 +203,7 @@ def _shown_peer(key: WgKey, peer: Peer) -> WgPeerState:
     return WgPeerState(
         key=key,
         endpoint=peer.endpoint,
-        allowed=(f"{peer.wanted.allowed.compressed}/128", *map(str, peer.wanted.relay_networks)),
+        allowed=(f"{peer.wanted.allowed.compressed}/128", *map(str, peer.wanted.ipv4_networks)),
         latest_handshake=peer.latest_handshake,
         received_bytes=peer.received,
         keepalive_seconds=peer.wanted.keepalive_seconds,

@@ -1,6 +1,6 @@
 """keel's block in /etc/hosts: which names it has, and that all other bytes stay."""
 
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
 import pytest
 from hypothesis import given, strategies
@@ -127,3 +127,12 @@ def test_only_lines_behind_the_block_move():
 )
 def test_only_an_unused_address_in_the_mesh_misdirects_a_name(line, names):
     assert misdirected_names(DEBIAN + line, TWO, IPv6Network("fd00::/64")) == names
+
+
+def test_an_ipv4_line_follows_the_ipv6_line_and_is_repaired_and_removed_like_it():
+    ipv4 = {"a": IPv4Address("10.77.0.5")}
+    both = DEBIAN + OPEN + A + b"10.77.0.5 a.keel a\n" + B + CLOSE
+    for old in (DEBIAN, DEBIAN + BLOCK, both, DEBIAN + OPEN + A + b"10.77."):
+        assert with_block(old, TWO, hostname="this", ipv4=ipv4) == both
+    assert written(both) == DEBIAN + BLOCK
+    assert removed(both) == DEBIAN

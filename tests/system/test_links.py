@@ -2,7 +2,7 @@
 
 import io
 import socket
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
@@ -20,6 +20,10 @@ def test_the_loopback_has_its_address_and_a_missing_interface_is_none():
 
 def test_the_kernel_chooses_the_interface_for_an_address():
     assert NetlinkLinks().interface_for(IPv4Address("127.0.0.1")) == "lo"
+
+
+def test_the_ipv4_routes_include_other_tables_than_the_main_one():
+    assert (IPv4Network("127.0.0.0/8"), "lo") in NetlinkLinks().ipv4_routes()
 
 
 def test_a_bound_port_is_in_use():

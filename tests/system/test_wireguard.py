@@ -4,7 +4,7 @@ import base64
 import json
 import shutil
 import socket
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Network
 
 import pytest
 
@@ -274,6 +274,19 @@ def test_exactly_one_relay_address_stays(played, there, commands):
     assert batch.stdin.decode() == PREFIX_ROUTE + commands + RELAY_ROUTE
 
 
+def test_a_new_ipv4_address_replaces_the_old_one_and_each_route_names_its_source(played):
+    there = (f"{ADDRESS}/128", "10.78.0.9/32", "245.0.0.3/32")
+    played.proc.answers[SHOW_LINK] = _link(addresses=there)
+    own = IPv4Interface("10.77.0.5/16")
+    played.tools.set_address("keel0", ADDRESS, PREFIX, IPv4Address("245.0.0.3"), own)
+    assert played.proc.calls[-1].stdin.decode().splitlines()[1:] == [
+        "address add 10.77.0.5/32 dev keel0",
+        "address del 10.78.0.9/32 dev keel0",
+        f"{RELAY_ROUTE.strip()} src 245.0.0.3",
+        "route replace 10.77.0.0/16 dev keel0 src 10.77.0.5",
+    ]
+
+
 def test_the_peers_are_read_with_one_program(played):
     played.proc.answers[SHOW_DEVICE] = _dump(THERE)
     assert [peer.key for peer in played.tools.peers("keel0")] == [KEY]
@@ -308,7 +321,7 @@ THERE_WITH_PSK = THERE.replace("(none)", OTHER)
     {
         "plain": (PEER, [], "persistent-keepalive 10 allowed-ips fd00:1:2::7/128", b""),
         "with relay networks": (
-            WgPeer(key=KEY, allowed=PEER.allowed, relay_networks=(IPv4Network("245.0.0.7/32"),)),
+            WgPeer(key=KEY, allowed=PEER.allowed, ipv4_networks=(IPv4Network("245.0.0.7/32"),)),
             [],
             "persistent-keepalive 10 allowed-ips fd00:1:2::7/128,245.0.0.7/32",
             b"",

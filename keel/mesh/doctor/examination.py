@@ -33,6 +33,7 @@ from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring import notes, status, status_warnings
 from keel.mesh.monitoring.etcd_status import EtcdReport
@@ -214,6 +215,9 @@ class _Examination:
             node.prefix: routes_to([*members, node.prefix[1]]),
             RELAY_NETWORK: routes_to([RELAY_NETWORK[-2]]),
         }
+        if ipv4_range := self.spec.network.ipv4_range:
+            ipv4 = ipv4_addresses.usable(node.mesh, node.view, node.key, ipv4_range)
+            inside[ipv4_range] = routes_to(ipv4[key] for key in ipv4 if key != node.key)
         endpoints = direct_endpoints(self.host, node)
         paths = self.mesh.topology.reports[node.key] if self.mesh else {}
         direct = {key for key, path in paths.items() if path.kind is PathKind.DIRECT}

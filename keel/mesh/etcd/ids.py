@@ -9,10 +9,9 @@ import hashlib
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 
+from keel.ports.etcd import CLIENT_PORT as CLIENT_PORT, PEER_PORT as PEER_PORT
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, MeshId
 
-PEER_PORT = 2380
-CLIENT_PORT = 2379
 METRICS_PORT = 2381
 
 

@@ -31,12 +31,13 @@ from keel.mesh.invite.messages import (
     open_request,
 )
 from keel.mesh.invite.token import InviteKeys
-from keel.mesh.membership import commands, dsse
+from keel.mesh.membership import commands, dsse, ipv4_addresses
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
 from keel.record_types import replace
 from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
+_RENAME = "set node.name in /etc/keel/spec.yaml to another name, then join again"
 NEW_INVITE = "run `keel mesh invite` on a member, and join with the new token"
 SET_CLOCK = (
     "run `timedatectl set-ntp true` on the machine whose clock is wrong, then run the same command"
@@ -83,6 +84,8 @@ def validate(
     if invite.claim is None:
         replaced = invite.successor.predecessors if invite.successor else ()
         _check_conflicts(request, frame.keys, open_claims(invites, now), view, replaced)
+        if invite.successor is None and view.by_key(key) is None:
+            _check_ipv4_address(request, view)
     _check_clock(request, now)
     return request
 
@@ -207,21 +210,32 @@ def _check_conflicts(
         )
 
 
+def _check_ipv4_address(request: JoinRequest, view: View) -> None:
+    """A new name must not cost a member its IPv4 address."""
+    for network in {member.ipv4_range for member in view.members if member.ipv4_range}:
+        address = ipv4_addresses.address_of(request.mesh, network, request.name)
+        if owners := ipv4_addresses.claims(request.mesh, view, network).get(address):
+            raise Refused(
+                "join-name",
+                f"the names {request.name} and {owners[0].name} give the same IPv4 address",
+                _RENAME,
+            )
+
+
 def _name_taken(name: NodeName, invite: InviteId | None, replacement: str) -> Refused:
     """Most often the other node is the same machine, before a reinstall or a discarded join."""
-    rename = "set node.name in /etc/keel/spec.yaml to another name, then join again"
     if invite is not None:
         return Refused(
             "join-name",
             f"another node named {name} has started to join with invite {invite}, and has not"
             " finished yet",
-            f"{rename}. If that node was this machine before a reinstall or a discarded join, run"
+            f"{_RENAME}. If that node was this machine before a reinstall or a discarded join, run"
             f" `keel mesh invite --cancel {invite}` on the inviter instead",
         )
     return Refused(
         "join-name",
         f"the mesh already has a member named {name}",
-        f"{rename}. If this machine takes the place of a dead {name}, run `{replacement}`"
+        f"{_RENAME}. If this machine takes the place of a dead {name}, run `{replacement}`"
         " on a member instead, and join with its token",
     )
 

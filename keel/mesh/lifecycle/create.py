@@ -15,7 +15,7 @@ from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
-from keel.mesh.wireguard import tunnel
+from keel.mesh.wireguard import access_checks, tunnel
 from keel.outcome import Done, Plan, Row
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -48,6 +48,7 @@ def create(host: Host, spec: Spec, *later: Plan) -> Done[Node]:
             name = own_name(host, spec)
             host.wireguard.show(spec.network.wireguard.interface)
             host.wireguard.check_support(spec.network.wireguard.interface)
+            access_checks.refuse_unsuitable(host, spec)
             clock_check.refuse_wrong_clock(host)  # the clock sets the dates of etcd's root
             host.begin(
                 install_units_step(host),

@@ -47,7 +47,7 @@ from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.reach import host_names_lookup
-from keel.mesh.wireguard import tunnel
+from keel.mesh.wireguard import access_checks, tunnel
 from keel.outcome import Done
 from keel.ports import Deadline, Host, WgPeer
 from keel.record_types import replace
@@ -96,6 +96,7 @@ def join(
             before = store.load(host)
             others = join_plan.check(host, before, token, discard=discard)
             host.wireguard.check_support(spec.network.wireguard.interface)
+            access_checks.refuse_unsuitable(host, spec)
             host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)

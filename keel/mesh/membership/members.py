@@ -15,21 +15,40 @@ Invariants:
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from ipaddress import IPv6Address
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from ipaddress import IPv4Network, IPv6Address
+from typing import TypeVar
 
 from msgspec import Struct
 
 from keel.errors import Refused
-from keel.mesh.membership.records import SITE_PREFIX, Admission, Genesis, RecoveryKey, SelfRecord
+from keel.mesh.membership.records import (
+    IPV4_PREFIX,
+    SITE_PREFIX,
+    Admission,
+    Genesis,
+    RecoveryKey,
+    SelfRecord,
+)
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
 from keel.remedy import join_names as join_names  # belongs beside `list_names`
-from keel.types import Capability, Endpoint, NodeName, RecordHash, SigningKey, WgKey, parse_name
+from keel.types import (
+    Capability,
+    Endpoint,
+    NodeName,
+    RecordHash,
+    SigningKey,
+    WgKey,
+    parse_ipv4_range,
+    parse_name,
+)
 
 SHORT_LIST_COLUMNS = 22
+
+T = TypeVar("T")
 
 
 class Member(Struct, frozen=True, kw_only=True):
@@ -75,11 +94,18 @@ class Member(Struct, frozen=True, kw_only=True):
 
     @property
     def site(self) -> str | None:
-        """The member's node.site. A value that no spec accepts is ignored."""
+        return self._setting(SITE_PREFIX, parse_name)
+
+    @property
+    def ipv4_range(self) -> IPv4Network | None:
+        return self._setting(IPV4_PREFIX, parse_ipv4_range)
+
+    def _setting(self, prefix: str, parse: Callable[[str], T]) -> T | None:
+        """Return a setting that the member announces. A value that no spec accepts is ignored."""
         words = self.self_record.versions if self.self_record else ()
-        word = next((word for word in words if word.startswith(SITE_PREFIX)), None)
+        word = next((word for word in words if word.startswith(prefix)), None)
         try:
-            return parse_name(word.removeprefix(SITE_PREFIX)) if word else None
+            return parse(word.removeprefix(prefix)) if word else None
         except ValueError:
             return None
 

@@ -64,6 +64,7 @@ SENDS_ALERTS = "sends-alerts"
 COPIES_SNAPSHOTS = "copies-snapshots"
 
 SITE_PREFIX = "site="  # In `versions`, this is followed by the member's node.site.
+IPV4_PREFIX = "ipv4="  # Likewise for network.ipv4_range.
 
 
 _KIB = 1024

@@ -22,6 +22,7 @@ from keel.mesh.monitoring import (
     checks,
     etcd_status,
     heartbeat,
+    ipv4_warnings,
     liveness,
     liveness_file,
     recovery_status,
@@ -274,6 +275,7 @@ def _local_warnings(
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
     yield from _unfinished_commands(host, node, change)
+    yield from ipv4_warnings.warnings(host, node)
     yield from heartbeat.warnings(host, spec)
     yield from checks.warnings(checks.current(host))
 

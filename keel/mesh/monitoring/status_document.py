@@ -6,7 +6,7 @@ existing field never changes.
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv6Address
 from itertools import combinations
 from typing import Literal
 
@@ -19,7 +19,7 @@ from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki import certs
-from keel.mesh.membership import roster
+from keel.mesh.membership import ipv4_addresses, roster
 from keel.mesh.monitoring import notes, site_status, unreachable
 from keel.mesh.monitoring.etcd_status import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.liveness import Liveness
@@ -42,12 +42,14 @@ SCHEMA = "keel.status/1"
 class MeshSummary(Struct, frozen=True, kw_only=True):
     id: MeshId
     prefix: str
+    ipv4_range: str | None = None  # This node's range.
     digest: str  # The digest of the roster.
 
 
 class NodeSummary(Struct, frozen=True, kw_only=True):
     name: str | None  # None if this node was removed.
     address: IPv6Address
+    ipv4_address: IPv4Address | None = None
     mode: Mode
     capable: bool
     backend: str | None  # None, like `mtu`, if the interface does not exist.
@@ -60,6 +62,7 @@ class MemberRow(Struct, frozen=True, kw_only=True):
 
     name: str
     address: IPv6Address
+    ipv4_address: IPv4Address | None = None  # None unless this node has one in the same range.
     state: Liveness
     endpoint: str | None  # None, too, while WireGuard sends through a relay.
     endpoint_source: Literal["static", "learned"]
@@ -202,22 +205,30 @@ def summarize(
     node = mesh.node
     shown_warnings = _without_implied(warnings(spec, mesh, etcd, now))
     rows = overview(mesh, etcd)
+    ipv4_range = node.me.ipv4_range if node.me else None
+    ipv4 = ipv4_addresses.announced(node.mesh, node.view, node.key)
     return Status(
         verdict=judge(mesh, etcd, rows, shown_warnings),
         overview=rows,
         mesh=MeshSummary(
-            id=node.mesh, prefix=node.prefix.compressed, digest=roster.digest(node.roster)
+            id=node.mesh,
+            prefix=node.prefix.compressed,
+            ipv4_range=str(ipv4_range) if ipv4_range else None,
+            digest=roster.digest(node.roster),
         ),
         node=NodeSummary(
             name=node.me.display if node.me else None,
             address=node.address,
+            ipv4_address=ipv4.get(node.key),
             mode=spec.installation.mode,
             capable=capability is Capability.ETCD,
             backend=mesh.device.backend if mesh.device else None,
             mtu=mesh.device.mtu if mesh.device else None,
             tcp_bound=mesh.tcp_bound,
         ),
-        members=tuple(_member(mesh, report, now) for report in mesh.members),
+        members=tuple(
+            _member(mesh, report, ipv4.get(report.member.key), now) for report in mesh.members
+        ),
         paths=tuple(_paths(mesh)),
         sites=site_status.rows(mesh),
         pending_change=_pending_change(mesh.pending_change) if mesh.pending_change else None,
@@ -240,7 +251,9 @@ def summarize(
     )
 
 
-def _member(mesh: MeshReport, report: MemberReport, now: datetime) -> MemberRow:
+def _member(
+    mesh: MeshReport, report: MemberReport, ipv4: IPv4Address | None, now: datetime
+) -> MemberRow:
     handshake = report.peer.latest_handshake if report.peer else None
     endpoint = report.peer.endpoint if report.peer else None
     relay = relay_name(mesh, report.member)
@@ -251,6 +264,7 @@ def _member(mesh: MeshReport, report: MemberReport, now: datetime) -> MemberRow:
     return MemberRow(
         name=report.member.display,
         address=report.member.address,
+        ipv4_address=ipv4,
         state=report.state,
         endpoint=None if endpoint is None else str(endpoint),
         endpoint_source="static" if endpoint in report.member.endpoints else "learned",

@@ -97,6 +97,16 @@ KINDS: Mapping[str, WarningKind] = {
         "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
         " Then run `keel spec apply` on that member",
     ),
+    "ipv4-twice": _warning(
+        "{detail} have no IPv4 address, because their names give the same address, {subject}",
+        "set another network.ipv4_range in the spec of every member, and run `keel spec apply` on"
+        " each. All IPv4 addresses change with the range",
+    ),
+    "ipv4-range-differs": _warning(
+        "{subject} is not reachable over IPv4: it has the range {detail}",
+        "set the same network.ipv4_range in the spec of both members, and run `keel spec apply`"
+        " where you changed it",
+    ),
     "join-unconfirmed": _warning(
         "{subject} has not confirmed this node's join yet",
         "if the join was interrupted, run `keel mesh join` again with the same token. Otherwise"

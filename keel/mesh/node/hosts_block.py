@@ -11,12 +11,13 @@ Invariants:
 (H4) keel adds no name that the operator's lines have. It adds no short name that means this
      machine, that the system reserves, or that a resolver could read as an IPv4 address.
 (H5) A name that two members have points to neither of them.
+(H6) A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
 """
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv6Address, IPv6Network
 
 from keel.mesh.membership.members import View
 from keel.types import NAME_DOMAIN, NodeName
@@ -25,10 +26,12 @@ BEGIN = b"# BEGIN keel mesh members (to remove this block, see network.hosts_fil
 END = b"# END keel mesh members"
 
 Addresses = Mapping[NodeName, IPv6Address]
+Ipv4Addresses = Mapping[NodeName, IPv4Address]
 
 _RESERVED = r"localhost[0-9]*|localdomain|loopback|ip6-.*|broadcasthost|wpad|isatap|metadata"
 _NUMBER = r"[0-9]+|0x[0-9a-f]*"
-_ENTRY = rb"fd[0-9a-f:]+[ \t]+[a-z0-9-]+\.%b(?:[ \t]+[a-z0-9-]+)?" % NAME_DOMAIN.encode()
+_ADDRESS = rb"fd[0-9a-f:]+|(?:10|100|172|192)(?:\.[0-9]+){3}"
+_ENTRY = rb"(?:%b)[ \t]+[a-z0-9-]+\.%b(?:[ \t]+[a-z0-9-]+)?" % (_ADDRESS, NAME_DOMAIN.encode())
 
 
 def addresses_of(view: View) -> Addresses:
@@ -36,21 +39,24 @@ def addresses_of(view: View) -> Addresses:
     return {member.name: member.address for member in view.members if view.has_own_name(member)}
 
 
-def with_block(content: bytes, addresses: Addresses, *, hostname: str) -> bytes:
+def with_block(
+    content: bytes, addresses: Addresses, *, hostname: str, ipv4: Ipv4Addresses | None = None
+) -> bytes:
     """Return the file with a block for these members, or without a block if there are none.
 
     An existing block keeps its place. A new block goes to the end, but before a last line that has
     no line ending (H2).
     """
+    ipv4 = ipv4 or {}
     *complete, rest = content.split(b"\n")
     lines = [line + b"\n" for line in complete] + ([rest] if rest else [])
     own = _own_lines(lines)
-    if rest and len(lines) - 2 in own and _is_remnant(rest, lines[-2], addresses):
+    if rest and len(lines) - 2 in own and _is_remnant(rest, lines[-2], addresses, ipv4):
         own.add(len(lines) - 1)
     place = min(own, default=len(complete))
     before = b"".join(lines[:place])
     after = b"".join(line for n, line in enumerate(lines[place:], place) if n not in own)
-    entries = list(_entries(addresses, before + after, hostname))
+    entries = list(_entries(addresses, ipv4, before + after, hostname))
     block = [BEGIN, *entries, END] if entries else []
     if [lines[n].split() for n in sorted(own)] == [line.split() for line in block]:
         return content  # An editor may have changed the blanks or the line endings.
@@ -105,26 +111,32 @@ def _is_entry(line: bytes) -> bool:
     return re.fullmatch(_ENTRY, line.strip()) is not None
 
 
-def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses) -> bool:
+def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses, ipv4: Ipv4Addresses) -> bool:
     """Whether an interrupted write left `rest`, the unfinished line after half a block.
 
     Such a write leaves zeros, or the beginning of one of keel's lines.
     """
     text = rest.rstrip(b"\0")
-    expected = (_entry(name, address, short=True) for name, address in addresses.items())
+    expected = [_entry(name, address, short=True) for name, address in addresses.items()]
+    expected += [_entry(name, address, short=True) for name, address in ipv4.items()]
     return previous.strip() != END and any(line.startswith(text) for line in (END, *expected))
 
 
-def _entries(addresses: Addresses, others: bytes, hostname: str) -> Iterator[bytes]:
-    """Yield a line for each member, without the names that (H4) excludes."""
+def _entries(
+    addresses: Addresses, ipv4: Ipv4Addresses, others: bytes, hostname: str
+) -> Iterator[bytes]:
+    """Yield a line for each address, without the names that (H4) excludes."""
     taken = _names_in(others, addresses)
     for name, address in sorted(addresses.items()):
         if f"{name}.{NAME_DOMAIN}" not in taken:
             is_special = name == hostname or re.fullmatch(f"{_RESERVED}|{_NUMBER}", name)
-            yield _entry(name, address, short=not is_special and name not in taken)
+            short = not is_special and name not in taken
+            yield _entry(name, address, short=short)
+            if name in ipv4:
+                yield _entry(name, ipv4[name], short=short)
 
 
-def _entry(name: NodeName, address: IPv6Address, *, short: bool) -> bytes:
+def _entry(name: NodeName, address: IPv4Address | IPv6Address, *, short: bool) -> bytes:
     line = f"{address.compressed} {name}.{NAME_DOMAIN}"
     return (f"{line} {name}" if short else line).encode()
 

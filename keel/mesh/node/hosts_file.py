@@ -13,6 +13,7 @@ import codecs
 import errno
 
 from keel.errors import DiskTrouble, StateCorrupt
+from keel.mesh.membership import ipv4_addresses
 from keel.mesh.node import hosts_block, store
 from keel.mesh.node.store import Node
 from keel.outcome import Row
@@ -106,6 +107,11 @@ def _wanted(spec: Spec, node: Node | None) -> hosts_block.Addresses:
     return hosts_block.addresses_of(node.view)
 
 
+def _ipv4_by_name(node: Node) -> hosts_block.Ipv4Addresses:
+    by_key = ipv4_addresses.announced(node.mesh, node.view, node.key)
+    return {member.name: by_key[member.key] for member in node.view.members if member.key in by_key}
+
+
 def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
     """Return the file's current content and its wanted content."""
     old = host.files.read_shared(host.paths.hosts, max_bytes=MAX_BYTES)
@@ -114,7 +120,8 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
     wanted = _wanted(spec, node)
     if wanted and old.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise StateCorrupt(host.paths.hosts, "is encoded in UTF-16, which no resolver reads")
-    return old, hosts_block.with_block(old, wanted, hostname=host.machine.hostname())
+    ipv4 = _ipv4_by_name(node) if node else {}
+    return old, hosts_block.with_block(old, wanted, hostname=host.machine.hostname(), ipv4=ipv4)
 
 
 def _write(host: Host, old: bytes, new: bytes) -> bool:

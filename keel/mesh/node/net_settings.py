@@ -1,4 +1,4 @@
-"""network.json: the port, the MTU and the endpoints that were last applied.
+"""network.json: the port, MTU, endpoints, IPv4 range and bridges that were last applied.
 
 An edit of these settings in the spec takes effect only as a confirmed change. Until then, the
 timers use this file.
@@ -37,4 +37,10 @@ def with_settings(spec: Spec, settings: Settings) -> Spec:
         host_names=settings.host_names or (),
         interface=settings.interface or spec.network.wireguard.interface,
     )
-    return replace(spec, network=replace(spec.network, wireguard=wireguard))
+    network = replace(
+        spec.network,
+        wireguard=wireguard,
+        ipv4_range=settings.ipv4_range,
+        bridges=settings.bridges or (),
+    )
+    return replace(spec, network=network)

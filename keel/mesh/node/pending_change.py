@@ -8,21 +8,23 @@ Invariants:
 (P2) The witnesses are the members that responded to a full-size ping just before the change. The
      member that is being removed is not a witness. More than half of them must respond again.
 (P3) Only the operator can confirm a change that has no witnesses, or that affects an SSH session. A
-     removal affects the sessions from that member. New settings affect all sessions in the mesh.
+     removal affects the sessions from that member. New settings affect all sessions in the mesh,
+     and those from the old and the new IPv4 range.
 """
 
 from collections.abc import Collection
 from datetime import datetime, timedelta
 from enum import StrEnum
-from ipaddress import IPv4Address, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from keel.record_types import StateRecord
 from keel.spec.model import Spec
-from keel.types import Endpoint, Nonce, SigningKey
+from keel.types import Endpoint, Nonce, SigningKey, parse_interface, parse_ipv4_range
 
 WINDOW_SECONDS = 120.0
 """This is long enough to open a new SSH session over a bad link, and to run one command."""
 
+ACCESS_SETTINGS = ("ipv4_range", "bridges")  # These are not in the section `wireguard`.
 
 Sessions = Collection[IPv4Address | IPv6Address]  # The remote addresses of sshd's connections.
 
@@ -41,6 +43,14 @@ class Settings(StateRecord, frozen=True, kw_only=True):
     endpoints: tuple[Endpoint, ...] = ()
     host_names: tuple[str, ...] | None = None  # the endpoints of the form HOST-NAME:PORT, if any
     interface: str | None = None
+    ipv4_range: IPv4Network | None = None
+    bridges: tuple[str, ...] | None = None
+
+    def __post_init__(self) -> None:
+        if self.ipv4_range:
+            parse_ipv4_range(str(self.ipv4_range))
+        for name in self.bridges or ():
+            parse_interface(name)
 
 
 def settings_of(spec: Spec) -> Settings:
@@ -51,6 +61,8 @@ def settings_of(spec: Spec) -> Settings:
         endpoints=wanted.endpoints,
         host_names=wanted.host_names or None,
         interface=wanted.interface,
+        ipv4_range=spec.network.ipv4_range,
+        bridges=spec.network.bridges or None,
     )
 
 
@@ -125,8 +137,11 @@ def describe(pending: PendingChange) -> str:
         case PeerRemoval(name=name):
             return f"the removal of {name}"
         case SettingsChange(before=before, after=after):
-            settings = " and ".join(differences(before, after)).replace("mtu", "MTU")
-            return f"the change of the WireGuard {settings}"
+            names = differences(before, after)
+            parts = [f"network.{name}" for name in names if name in ACCESS_SETTINGS]
+            if others := " and ".join(name for name in names if name not in ACCESS_SETTINGS):
+                parts.insert(0, f"the WireGuard {others.replace('mtu', 'MTU')}")
+            return f"the change of {' and '.join(parts)}"
 
 
 def differences(before: Settings, after: Settings) -> tuple[str, ...]:
@@ -134,6 +149,8 @@ def differences(before: Settings, after: Settings) -> tuple[str, ...]:
         "port": before.port != after.port,
         "mtu": before.mtu != after.mtu,
         "endpoints": all_endpoints(before) != all_endpoints(after),
+        "ipv4_range": before.ipv4_range != after.ipv4_range,
+        "bridges": before.bridges != after.bridges,
     }
     return tuple(name for name in differs if differs[name])
 
@@ -149,7 +166,8 @@ def _why_operator_confirms(
     if isinstance(change, PeerRemoval):
         touched = change.address in sessions
     else:
-        touched = any(remote in prefix for remote in sessions)
+        networks = (prefix, change.before.ipv4_range, change.after.ipv4_range)
+        touched = any(remote in each for each in networks if each for remote in sessions)
     if touched:
         return "the change affects an SSH session to this node"
     return "" if witnesses else "no other member was reachable to test the change"

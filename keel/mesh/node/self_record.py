@@ -14,6 +14,7 @@ from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, trust_store
 from keel.mesh.membership.records import (
     COPIES_SNAPSHOTS,
+    IPV4_PREFIX,
     KINDS,
     MAX_ENDPOINTS,
     SELF,
@@ -60,7 +61,6 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     rotation = node.key_rotation
     last = me.self_record
     now = host.clock.now()
-    site = (SITE_PREFIX + spec.node.site,) if spec.node.site else ()
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -70,7 +70,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *_duties(spec), *_faults(host), *site),
+        versions=(*VERSIONS, *_duties(spec), *_faults(host), *_settings(spec)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
@@ -84,6 +84,11 @@ def _duties(spec: Spec) -> tuple[str, ...]:
     """Return what this node does for the whole mesh, so that the others notice when that ends."""
     duties = {COPIES_SNAPSHOTS: spec.backup.copies, SENDS_ALERTS: spec.monitor.channels}
     return tuple(f"{duty}.v1" for duty, destinations in duties.items() if destinations)
+
+
+def _settings(spec: Spec) -> tuple[str, ...]:
+    settings = {SITE_PREFIX: spec.node.site, IPV4_PREFIX: spec.network.ipv4_range}
+    return tuple(f"{prefix}{value}" for prefix, value in settings.items() if value)
 
 
 def _faults(host: Host) -> tuple[str, ...]:

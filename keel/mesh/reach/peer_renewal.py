@@ -20,7 +20,7 @@ def renew(host: Host, interface: str, member: Member, peer: WgPeerState, at: End
     renewed = WgPeer(
         key=peer.key,
         allowed=member.address,
-        relay_networks=tuple(IPv4Network(text) for text in peer.allowed if ":" not in text),
+        ipv4_networks=tuple(IPv4Network(text) for text in peer.allowed if ":" not in text),
         endpoint=at,
         keepalive_seconds=peer.keepalive_seconds,
     )

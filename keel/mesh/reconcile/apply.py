@@ -21,7 +21,7 @@ from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import diff, tend
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
-from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
 from keel.record_types import replace
@@ -112,6 +112,7 @@ def apply(host: Host) -> Done[Applied]:
         return Done(value=Applied())
     refuse_interface(host, spec)
     ipv4_loopback.refuse_taken_port(host, spec)
+    access_checks.refuse_unsuitable(host, spec)
     units.refuse_masked(host)
     host.begin(_plan(host, spec, node))
     network = _change_network(host, spec)
@@ -145,7 +146,7 @@ def _done(applied: Applied) -> Done[Applied]:
 
 
 def _change_network(host: Host, spec: Spec) -> tuple[Step, ...] | Incomplete[PendingChange]:
-    """Change the port, the MTU and the endpoints, and return the steps that were taken.
+    """Change the settings of keel.mesh.node.net_settings, and return the steps that were taken.
 
     The change must be confirmed, unless this node has no other member from which to be cut off.
     """

@@ -73,7 +73,7 @@ class Difference(Struct, frozen=True):
 
 
 def differences(spec: Spec, view: NodeView) -> tuple[Difference, ...]:
-    compared = (*_interface(spec, view), *_machine(spec, view))
+    compared = (*_interface(spec, view), *_access(spec, view), *_machine(spec, view))
     return tuple(sorted((d for d in compared if d.now != d.wanted), key=lambda d: d.name))
 
 
@@ -107,6 +107,10 @@ def _describe_step(change: Difference) -> str:
             return "update the members' names in /etc/hosts"
         case Action.PUBLISH_SITE:
             return "announce node.site to the other members"
+        case Action.RESET if change.name in pending_change.ACCESS_SETTINGS:
+            if change.wanted == ABSENT:
+                return f"turn off network.{change.name}"
+            return f"set network.{change.name} to {change.wanted}"
         case _:
             return _describe_interface_step(change)
 
@@ -141,6 +145,14 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
     for name, (now, wanted) in pairs.items():
         action = Action.RESET if name in guarded else Action.RAISE
         yield Difference(name=f"wireguard.{name}", now=now or ABSENT, wanted=wanted, action=action)
+
+
+def _access(spec: Spec, view: NodeView) -> Iterator[Difference]:
+    both = (view.in_force or settings_of(spec), settings_of(spec))
+    now, wanted = (str(settings.ipv4_range or ABSENT) for settings in both)
+    yield Difference("ipv4_range", now, wanted, Action.RESET)
+    now, wanted = (",".join(settings.bridges or ()) or ABSENT for settings in both)
+    yield Difference("bridges", now, wanted, Action.RESET)
 
 
 def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:

@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from keel import codec
 from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt, taking_back
 from keel.mesh.channel import broadcast, rpc
+from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import short_list
 from keel.mesh.membership.trust_store import is_blocked
 from keel.mesh.node import net_settings, pending_change, self_record, store
@@ -94,7 +95,7 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
             id=host.nonce(),
             now=host.clock.now(),
             witnesses=[member.key for member in witnesses],
-            sessions=host.machine.ssh_sessions(),
+            sessions=_ssh_sessions(host, node),
             prefix=node.prefix,
         )
         if pending.resetting is not None:
@@ -109,6 +110,14 @@ def _begin(host: Host, spec: Spec, change: Callable[[Node], Change]) -> PendingC
                 _undo(host, spec)
             raise
     return pending
+
+
+def _ssh_sessions(host: Host, node: Node) -> pending_change.Sessions:
+    """A session from a member's IPv4 address also counts as one from its IPv6 address."""
+    remotes = host.machine.ssh_sessions()
+    ipv4 = ipv4_addresses.announced(node.mesh, node.view, node.key)
+    members = (member for member in node.view.members if ipv4.get(member.key) in remotes)
+    return (*remotes, *(member.address for member in members))
 
 
 def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
@@ -229,7 +238,7 @@ def apply_state(host: Host, spec: Spec) -> Node:
 
 
 def change_settings(host: Host, spec: Spec) -> Incomplete[PendingChange] | None:
-    """Apply the spec's port, MTU and endpoints. Incomplete if the operator must confirm them."""
+    """Apply the spec's network settings. Incomplete if the operator must confirm them."""
     before = pending_change.settings_of(net_settings.in_force(host, spec))
     after = pending_change.settings_of(spec)
     pending = change(host, spec, lambda _: SettingsChange(before=before, after=after))

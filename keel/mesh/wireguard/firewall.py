@@ -13,21 +13,21 @@ Invariants:
      member's own relay address. So it relays no packet that another relay has forwarded.
 (F6) A packet that circles between relays grows with every round, and is dropped as soon as it needs
      fragments. Fragments would multiply.
+
+keel.mesh.wireguard.access_rules has the only exceptions: to (F1) for the bridges in the spec, and
+to (F4) for this node's address in the IPv4 range.
 """
 
-import re
-from ipaddress import IPv4Address, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from keel.errors import Internal
 from keel.mesh.reach import relay_addresses
 from keel.mesh.wireguard.wgconf import RELAYED_PACKET
 from keel.ports import CHANNEL_PORT
-from keel.types import RELAY_NETWORK
+from keel.types import RELAY_NETWORK, parse_interface
 
 DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # This works even without a table.
 DELETE_RELAY_TABLE = "table netdev keel\ndelete table netdev keel\n"
-
-_INTERFACE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
 _RULES = """\
 table inet keel {{
@@ -76,7 +76,7 @@ counter fwd to "{interface}"
   }}
   chain fragments {{
     type filter hook egress device "{interface}" priority filter; policy accept;
-    ip frag-off & 0x3fff != 0 counter drop
+    {outside_range}ip frag-off & 0x3fff != 0 counter drop
   }}
 }}
 """
@@ -125,13 +125,14 @@ def relayed_rules(*, interface: str, number: int, port: int, may_rewrite: bool =
     )
 
 
-def relay_rules(*, interface: str, number: int) -> str:
+def relay_rules(*, interface: str, number: int, ipv4_range: IPv4Network | None = None) -> str:
     """Return the input for `nft -f -` that makes this node a relay. Not every kernel accepts it."""
     _check_name(interface)
     members = relay_addresses.relay_network(0)
     return DELETE_RELAY_TABLE + _RELAY_RULES.format(
         interface=interface,
         members=members,
+        outside_range=f"ip daddr != {ipv4_range} " if ipv4_range else "",
         relayed=relay_addresses.relay_network(number),
         relay_bits=IPv4Address(number << relay_addresses.NUMBER_BITS),
         other_bits=IPv4Address(int(RELAY_NETWORK.netmask) | int(members.hostmask)),
@@ -148,5 +149,7 @@ def rules_without_relay() -> str:
 
 
 def _check_name(interface: str) -> None:
-    if not _INTERFACE.fullmatch(interface):
-        raise Internal(f"{interface!r} is not a valid interface name")
+    try:
+        parse_interface(interface)
+    except ValueError as error:
+        raise Internal(f"{interface!r} is not a valid interface name") from error

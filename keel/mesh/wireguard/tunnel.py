@@ -12,15 +12,19 @@ Invariants:
 (U5) A peer that WireGuard rejects does not keep the other peers from being set.
 (U6) A node whose WireGuard key belongs to another member has no peers.
 (U7) Only a member that lists `reach` may send relayed packets, and only with its own number.
+(U8) A member may send from one address in the IPv4 range, which this node derives itself.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import partial
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from keel.errors import KeelError, ProcFailed
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InviteState, claimed_members, open_at
+from keel.mesh.membership import ipv4_addresses
+from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import (
     BALLOT,
     CRL,
@@ -33,11 +37,11 @@ from keel.mesh.membership.records import (
     SIGNING,
     VOTE,
 )
-from keel.mesh.node import net_settings, pending_change, self_record, store, units
+from keel.mesh.node import etcd_ipv4, net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
-from keel.mesh.wireguard import firewall, wgconf
+from keel.mesh.wireguard import access_rules, firewall, wgconf
 from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.record_types import replace
@@ -70,13 +74,40 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     )
     number = _own_number(node)
     relay_address = relay_addresses.own_address(number)
-    host.wireguard.set_address(wanted.interface, node.address, node.prefix, relay_address)
-    _load_firewall(host, node, device, number=number, port=wanted.port)
+    ipv4 = _own_ipv4(spec, node)
+    host.wireguard.set_address(wanted.interface, node.address, node.prefix, relay_address, ipv4)
+    _load_firewall(host, _access(spec, node, ipv4), number)
     _change_peers(host, node, device, wanted_peers(spec, node, invites, host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
     units.install_channel_address(host, node.address)
+    if ipv4 and self_record.is_capable(host, spec):
+        etcd_ipv4.listen(host, ipv4.ip)
+    else:
+        etcd_ipv4.close(host)
     return device
+
+
+def _ipv4_addresses(spec: Spec, node: Node) -> Mapping[SigningKey, IPv4Address]:
+    return ipv4_addresses.usable(node.mesh, node.view, node.key, spec.network.ipv4_range)
+
+
+def _own_ipv4(spec: Spec, node: Node) -> IPv4Interface | None:
+    network = spec.network.ipv4_range
+    address = _ipv4_addresses(spec, node).get(node.key)
+    return IPv4Interface((address, network.prefixlen)) if network and address else None
+
+
+def _access(spec: Spec, node: Node, ipv4: IPv4Interface | None) -> access_rules.Access:
+    return access_rules.Access(
+        interface=spec.network.wireguard.interface,
+        port=spec.network.wireguard.port,
+        prefix=node.prefix,
+        address=node.address,
+        ipv4_range=spec.network.ipv4_range,
+        ipv4_address=ipv4.ip if ipv4 else None,
+        bridges=spec.network.bridges,
+    )
 
 
 def _own_number(node: Node) -> int:
@@ -84,17 +115,20 @@ def _own_number(node: Node) -> int:
     return relay_addresses.numbers(node.roster).get(node.key, relay_addresses.UNUSED_NUMBER)
 
 
-def _load_firewall(host: Host, node: Node, device: WgDevice, *, number: int, port: int) -> None:
+def _load_firewall(host: Host, access: access_rules.Access, number: int) -> None:
     """Load both tables. On a kernel that rejects some rules, this node works, but is no relay."""
-    interface = device.name
-    base = firewall.ruleset(interface=interface, prefix=node.prefix, address=node.address)
-    relayed = partial(firewall.relayed_rules, interface=interface, number=number, port=port)
+    interface = access.interface
+    base = firewall.ruleset(interface=interface, prefix=access.prefix, address=access.address)
+    relayed = partial(firewall.relayed_rules, interface=interface, number=number, port=access.port)
+    relay = firewall.relay_rules(interface=interface, number=number, ipv4_range=access.ipv4_range)
 
     def load(rules: str) -> None:
-        host.proc.run(("nft", "-f", "-"), stdin=(base + rules).encode())
+        host.proc.run(
+            ("nft", "-f", "-"), stdin=(base + rules + access_rules.render(access)).encode()
+        )
 
     try:
-        load(relayed() + firewall.relay_rules(interface=interface, number=number))
+        load(relayed() + relay)
     except ProcFailed:
         try:
             load(relayed() + firewall.rules_without_relay())
@@ -180,6 +214,7 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
     """Update the peers, if the interface exists. The caller holds the lock."""
     device = host.wireguard.show(spec.network.wireguard.interface)
     if device is not None:
+        spec = net_settings.in_force(host, spec)
         peers = wanted_peers(spec, node, load_invites(host), host.clock.now())
         _change_peers(host, node, device, peers)
 
@@ -210,15 +245,19 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
         return ()  # Every handshake would take a tunnel away from the key's owner (U6).
     keepalive = spec.network.wireguard.keepalive
     numbers = relay_addresses.numbers(node.roster)
+    ipv4 = _ipv4_addresses(spec, node)
+
+    def ipv4_networks(member: Member) -> Iterator[IPv4Network]:
+        if member.speaks(REACH):  # (U7)
+            yield from relay_addresses.allowed_networks(numbers[member.key])
+        if member.key in ipv4:  # (U8)
+            yield IPv4Network(ipv4[member.key])
+
     candidates = [
         WgPeer(
             key=member.wireguard,
             allowed=member.address,
-            relay_networks=(
-                relay_addresses.allowed_networks(numbers[member.key])
-                if member.speaks(REACH)
-                else ()
-            ),
+            ipv4_networks=tuple(ipv4_networks(member)),
             endpoint=next(iter(published_endpoints(node, member)), None),
             keepalive_seconds=keepalive,
         )
@@ -276,8 +315,9 @@ def merge_records(
             units.kick_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
-            if _own_number(node) != _own_number(before):
-                units.kick_sync(host)  # The sync updates the relay address and the rules.
+            ipv4_differs = _ipv4_addresses(spec, node) != _ipv4_addresses(spec, before)
+            if ipv4_differs or _own_number(node) != _own_number(before):
+                units.kick_sync(host)  # The sync updates the addresses, the rules and the names.
     if any(node.roster.entries[record].kind in URGENT for record in merged.added):
         units.kick_tend(host)
     if sender is not None and _has_new_key(before, node, sender):

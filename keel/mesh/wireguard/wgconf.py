@@ -1,7 +1,8 @@
 """Parses the output of `wg` and `ip`, and plans the changes to an interface's peers. Pure.
 
 Invariants:
-(G1) A peer has exactly one allowed overlay address, a /128, and otherwise only its relay networks.
+(G1) A peer has exactly one allowed IPv6 address, a /128. Otherwise it has only its relay networks
+     and its IPv4 address.
 (G2) Removals come first. So no step takes an address away from another peer.
 (G3) A peer that is correct is not touched, and keeps its session.
 (G4) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
@@ -32,7 +33,7 @@ class LinkFacts(Struct, frozen=True, kw_only=True):
     up: bool
     kind: str  # This is `wireguard` for the kernel's interface, and `tun` for wireguard-go.
     addresses: tuple[IPv6Interface, ...]  # Only the global addresses are listed.
-    relay_addresses: tuple[IPv4Interface, ...] = ()
+    ipv4_addresses: tuple[IPv4Interface, ...] = ()  # Only relay addresses and /32s are listed.
     batch_packets: int = 1  # The most packets that the kernel passes to the interface at once.
 
 
@@ -68,11 +69,15 @@ def parse_link(text: str) -> LinkFacts:
                 for address in link.get("addr_info", ())
                 if address.get("family") == "inet6" and address.get("scope") == "global"
             ),
-            relay_addresses=tuple(each for each in ipv4_addresses if each.ip in RELAY_NETWORK),
+            ipv4_addresses=tuple(filter(_may_be_keels, ipv4_addresses)),
             batch_packets=int(link.get("gso_max_segs", 1)),
         )
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise BadValue("ip", "cannot parse the output of `ip -j address show`") from error
+
+
+def _may_be_keels(address: IPv4Interface) -> bool:
+    return address.ip in RELAY_NETWORK or address.network.num_addresses == 1
 
 
 def find_peer(device: WgDevice | None, key: WgKey | None) -> WgPeerState | None:
@@ -128,7 +133,7 @@ def _matches(peer: WgPeer, state: WgPeerState) -> bool:
 
 
 def allowed_ips(peer: WgPeer) -> tuple[str, ...]:
-    return (_allowed(peer), *map(str, peer.relay_networks))
+    return (_allowed(peer), *map(str, peer.ipv4_networks))
 
 
 def _allowed(peer: WgPeer) -> str:

@@ -34,7 +34,7 @@ def test_the_path_finder_leaves_the_endpoint_before_the_session_expires(world):
     assert paths(world, "a", "b") == "direct"
     assert str(peer(world, "b", "a").endpoint) == PUBLIC
     after = peer(world, "b", "a").wanted
-    assert (after.relay_networks, after.keepalive_seconds) == (before.relay_networks, 10)
+    assert (after.ipv4_networks, after.keepalive_seconds) == (before.ipv4_networks, 10)
 
 
 def test_a_one_way_path_is_reported_as_no_path(world):

@@ -252,7 +252,7 @@ def test_a_member_of_an_older_release_is_no_relay_and_is_not_relayed(tmp_path):
     for name in "bd":
         world.up(name)
     world.find_paths("b", "d", seconds=60)
-    assert peer(world, "b", "a").wanted.relay_networks == ()
+    assert peer(world, "b", "a").wanted.ipv4_networks == ()
     assert not [change for change in endpoint_changes(world, "b") if " 245." in change]
 
 

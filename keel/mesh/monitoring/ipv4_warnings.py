@@ -1,0 +1,35 @@
+"""The warnings about the members' IPv4 addresses. A node without a range has none."""
+
+from collections.abc import Iterator
+
+from keel.mesh.membership import ipv4_addresses
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
+from keel.mesh.node import etcd_ipv4, store
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.ports.etcd import CLIENT_PORT
+from keel.unit_names import ETCD_IPV4_SOCKET
+
+FREE_THE_PORT = (
+    f"run `ss -ltnp` to see whether another program uses TCP port {CLIENT_PORT} on 0.0.0.0. Give"
+    " that program another address, then run `keel mesh sync`"
+)
+
+
+def warnings(host: Host, node: Node) -> Iterator[StatusWarning]:
+    network = node.me.ipv4_range if node.me else None
+    if network is None:
+        return
+    for member in store.others(node):
+        if member.ipv4_range not in (None, network):
+            detail = f"{member.ipv4_range}, but this node has {network}"
+            yield warn("ipv4-range-differs", subject=member.display, detail=detail)
+    for address, members in ipv4_addresses.claims(node.mesh, node.view, network).items():
+        is_wanted = any(member.ipv4_range == network for member in members)
+        names_differ = len({member.name for member in members}) > 1  # Otherwise: name-twice.
+        if is_wanted and names_differ:
+            names = join_names([member.display for member in members])
+            yield warn("ipv4-twice", subject=str(address), detail=names)
+    if etcd_ipv4.has_failed(host):
+        yield warn("unit-idle", subject=ETCD_IPV4_SOCKET, detail="has failed", remedy=FREE_THE_PORT)

@@ -1,0 +1,50 @@
+"""Offers etcd's client port at this node's IPv4 address, for containers that have no IPv6.
+
+keel.system.tcp_proxy passes each connection to [::1]. TLS still ends in etcd, which therefore needs
+neither another setting nor a restart when the address comes or goes.
+
+Invariants:
+(X1) The socket runs only with the address in its drop-in: it stops before that file changes.
+(X2) A node without the drop-in and without an address asks systemd nothing.
+"""
+
+from ipaddress import IPv4Address
+
+from keel.errors import ProcFailed
+from keel.ports import Host
+from keel.ports.etcd import CLIENT_PORT
+from keel.unit_names import ETCD_IPV4_SOCKET, ETCD_IPV4_UNIT
+
+
+def listen(host: Host, address: IPv4Address) -> None:
+    """The socket is never enabled, because `keel mesh up` and every sync call this function."""
+    path = host.paths.etcd_ipv4_drop_in
+    text = (
+        "# Written by keel; follows the IPv4 address in the mesh.\n"
+        f"[Socket]\nListenStream=\nListenStream={address}:{CLIENT_PORT}\n"
+    ).encode()
+    if host.files.read(path) != text:
+        close(host)
+        host.files.make_dir(path.parent, mode=0o755)
+        host.files.write(path, text, mode=0o644)
+    state = host.units.state(ETCD_IPV4_SOCKET)
+    if state.active == "active" or state.enabled.startswith("masked"):
+        return
+    if state.stale:
+        host.units.reload_configuration()
+    try:
+        host.units.start(ETCD_IPV4_SOCKET)
+    except ProcFailed as error:  # The mesh works without the socket, and the status warns.
+        host.console.say(f"Failed to start {ETCD_IPV4_SOCKET}: {error.summary()}")
+
+
+def close(host: Host) -> None:
+    if host.files.exists(host.paths.etcd_ipv4_drop_in):
+        host.units.stop(ETCD_IPV4_SOCKET)
+        host.units.stop(ETCD_IPV4_UNIT)
+        host.files.remove(host.paths.etcd_ipv4_drop_in)
+
+
+def has_failed(host: Host) -> bool:
+    is_wanted = host.files.exists(host.paths.etcd_ipv4_drop_in)
+    return is_wanted and host.units.state(ETCD_IPV4_SOCKET).active == "failed"

@@ -1,0 +1,64 @@
+"""Refuses a `network.ipv4_range` or `network.bridges` that does not suit this machine's network."""
+
+from collections.abc import Iterator
+from ipaddress import IPv4Network
+
+from keel.errors import Refused
+from keel.mesh.node import net_settings, store
+from keel.ports import Host
+from keel.spec.model import Spec
+
+SHORTEST_PREFIX = 8
+"""A wider route is a default route, or a part of one, such as the 0.0.0.0/1 of a VPN."""
+
+
+def refuse_unsuitable(host: Host, spec: Spec) -> None:
+    """Check the values that are not in force yet, so that an old value blocks no other change."""
+    wanted = spec.network
+    applied = net_settings.load(host)
+    current = (net_settings.with_settings(spec, applied) if applied else Spec()).network
+    if wanted.ipv4_range and wanted.ipv4_range != current.ipv4_range:
+        _refuse_overlap(host, wanted.ipv4_range, wanted.wireguard.interface)
+    for name in wanted.bridges:
+        if name not in current.bridges:
+            _refuse_lan(host, name)
+
+
+def _refuse_overlap(host: Host, network: IPv4Network, interface: str) -> None:
+    if overlap := next(_overlaps(host, network, interface), None):
+        raise Refused(
+            "ipv4-overlap",
+            f"network.ipv4_range: {network} overlaps {overlap}",
+            "choose a range that `ip -4 route show table all` shows on no member. Set it in"
+            " /etc/keel/spec.yaml, then run the same command again",
+        )
+
+
+def _overlaps(host: Host, network: IPv4Network, interface: str) -> Iterator[str]:
+    for route, device in host.links().ipv4_routes():
+        if device != interface and route.prefixlen >= SHORTEST_PREFIX and route.overlaps(network):
+            yield f"this machine's route to {route}" + (f" on {device}" if device else "")
+    node = store.load(host)
+    for member in store.others(node) if node else ():
+        for endpoint in member.endpoints:
+            if endpoint.host in network:
+                yield f"the endpoint {endpoint} of {member.display}"
+
+
+def _refuse_lan(host: Host, name: str) -> None:
+    """A missing bridge is accepted, because podman creates its bridge with the first container."""
+    link = host.links().link(name)
+    if link is None:
+        return
+    if link.kind != "bridge":
+        fault = "is not a bridge"
+    elif any(route.prefixlen == 0 for route in link.routes):
+        fault = "has this machine's default route"
+    else:
+        return
+    raise Refused(
+        "bridge-lan",
+        f"network.bridges: {name} {fault}, so other machines could reach the mesh through it",
+        "list only the bridges of containers in /etc/keel/spec.yaml, such as docker0 or podman0."
+        " Then run the same command again",
+    )

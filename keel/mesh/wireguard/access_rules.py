@@ -1,0 +1,134 @@
+"""Renders the nftables rules for `network.ipv4_range` and `network.bridges`. Pure.
+
+The rules extend the table of keel.mesh.wireguard.firewall. Here, a mesh address is an address in
+the mesh's prefix or in the IPv4 range.
+
+Invariants:
+(B1) A node with neither setting has no rules. Only a listed bridge needs connection tracking.
+(B2) A packet from a mesh address arrives only on the mesh's interface or the loopback. A packet to
+     a mesh address may also arrive on a listed bridge. Both are checked before any translation, so
+     a port that is published at a mesh address is closed to the LAN.
+(B3) A packet to the IPv4 range never leaves the host unencrypted.
+(B4) The mesh's interface forwards only from and to the listed bridges, whoever has turned
+     forwarding on. A bridge reaches only mesh addresses there, and so no relay address.
+(B5) A container has its member's address, on other members and on its own member. It reaches
+     neither the channel nor etcd's peer port of any member.
+(B6) WireGuard sends nothing to the IPv4 range, so no packet circles there, and fragments are safe.
+"""
+
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+
+from msgspec import Struct
+
+from keel.ports import CHANNEL_PORT
+from keel.ports.etcd import PEER_PORT
+from keel.types import parse_interface
+
+_BEFORE_MASQUERADE = 90
+"""The rules of Docker and podman have priority 100, and would choose the relay address."""
+
+
+class Access(Struct, frozen=True, kw_only=True):
+    interface: str
+    port: int  # WireGuard's
+    prefix: IPv6Network
+    address: IPv6Address
+    ipv4_range: IPv4Network | None
+    ipv4_address: IPv4Address | None  # During a collision, a node has a range but no address.
+    bridges: tuple[str, ...]
+
+    @property
+    def networks(self) -> Iterator[tuple[str, IPv4Network | IPv6Network]]:
+        """The mesh's networks, each after the word for its protocol in nftables."""
+        yield "ip6", self.prefix
+        if self.ipv4_range:
+            yield "ip", self.ipv4_range
+
+    @property
+    def addresses(self) -> Iterator[tuple[str, IPv4Address | IPv6Address]]:
+        yield "ip6", self.address
+        if self.ipv4_address:
+            yield "ip", self.ipv4_address
+
+
+def render(access: Access) -> str:
+    """Return the input for `nft -f -` that follows `ruleset` and `relayed_rules`."""
+    if not (access.ipv4_range or access.bridges):
+        return ""
+    chains = (
+        _chain("access_arrivals", "filter hook prerouting priority raw", _arrivals(access)),
+        _chain("access_forward", "filter hook forward priority filter - 10", _forward(access)),
+        _chain("access_output", "filter hook output priority filter - 10", _output(access)),
+        *_translations(access),
+    )
+    exceptions = (f"insert rule inet keel {rule}\n" for rule in _exceptions(access))
+    return "".join(("table inet keel {\n", *chains, "}\n", *exceptions))
+
+
+def _exceptions(access: Access) -> Iterator[str]:
+    """Yield the exceptions to the table's own chains, each after the name of its chain."""
+    if access.ipv4_address:
+        between_members = f"ip saddr {access.ipv4_range} ip daddr {access.ipv4_address}"
+        yield f"relayed_input iifname {_names(access.interface)} {between_members} accept"
+    if access.bridges:
+        yield f"input iifname {_names(*access.bridges)} ip6 daddr {access.address} accept"
+
+
+def _arrivals(access: Access) -> Iterator[str]:
+    own = (access.interface, "lo")
+    for ip, network in access.networks:  # (B2)
+        yield f"iifname != {_names(*own)} {ip} saddr {network} counter drop"
+        yield f"iifname != {_names(*own, *access.bridges)} {ip} daddr {network} counter drop"
+    if access.bridges:  # (B5) These two services have no IPv4 address.
+        services = f"ip6 daddr {access.prefix} tcp dport {{ {PEER_PORT}, {CHANNEL_PORT} }}"
+        yield f"iifname {_names(*access.bridges)} {services} counter drop"
+
+
+def _forward(access: Access) -> Iterator[str]:
+    mesh = _names(access.interface)
+    if access.bridges:  # (B4)
+        bridges = _names(*access.bridges)
+        for ip, network in access.networks:
+            yield f"iifname {bridges} oifname {mesh} {ip} daddr {network} accept"
+        yield f"iifname {mesh} oifname {bridges} ct status snat,dnat accept"
+    yield f"iifname {mesh} counter drop"
+    yield f"oifname {mesh} counter drop"
+    if access.ipv4_range:
+        yield f"ip daddr {access.ipv4_range} counter drop"  # (B3)
+
+
+def _output(access: Access) -> Iterator[str]:
+    if access.ipv4_range:
+        to_range = f"ip daddr {access.ipv4_range}"
+        yield f"oifname != {_names(access.interface, 'lo')} {to_range} counter drop"  # (B3)
+        yield f"{to_range} udp sport {access.port} counter drop"  # (B6)
+
+
+def _translations(access: Access) -> Iterator[str]:
+    """Yield the chains that give a container its member's address (B5)."""
+    if not access.bridges:
+        return
+    bridges = f"iifname {_names(*access.bridges)}"
+    mesh = _names(access.interface)
+    yield _chain(
+        "bridges_to_others",
+        f"nat hook postrouting priority {_BEFORE_MASQUERADE}",
+        (f"{bridges} oifname {mesh} snat {ip} to {own}" for ip, own in access.addresses),
+    )
+    yield _chain(
+        "bridges_to_this_node",
+        f"nat hook input priority {_BEFORE_MASQUERADE}",
+        (f"{bridges} {ip} daddr {own} snat {ip} to {own}" for ip, own in access.addresses),
+    )
+
+
+def _chain(name: str, kind: str, rules: Iterable[str]) -> str:
+    """Return "" for a chain without rules."""
+    body = "".join(f"    {rule}\n" for rule in rules)
+    return body and f"  chain {name} {{\n    type {kind}; policy accept;\n{body}  }}\n"
+
+
+def _names(*interfaces: str) -> str:
+    quoted = ", ".join(f'"{parse_interface(name)}"' for name in interfaces)
+    return quoted if len(interfaces) == 1 else f"{{ {quoted} }}"

@@ -1,0 +1,53 @@
+"""Passes each connection of a listening socket to a port on [::1].
+
+systemd-socket-proxyd cannot turn off Nagle's algorithm towards the server, and so adds 40 ms to
+every request that a client writes in two parts.
+
+Invariants:
+(Y1) The number of connections is limited, and each holds at most one chunk for each direction.
+     Further clients wait in the socket's queue.
+(Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
+"""
+
+import asyncio
+import socket
+from contextlib import suppress
+
+MAX_CONNECTIONS = 1024
+CHUNK_BYTES = 32 << 10
+
+
+async def serve(listener: socket.socket, port: int, limit: int = MAX_CONNECTIONS) -> None:
+    """Run until cancelled."""
+    listener.setblocking(False)
+    free = asyncio.Semaphore(limit)
+    async with asyncio.TaskGroup() as connections:
+        while True:
+            await free.acquire()
+            client, _ = await asyncio.get_running_loop().sock_accept(listener)
+            connection = connections.create_task(_connect(client, port))
+            connection.add_done_callback(lambda _: free.release())
+
+
+async def _connect(client: socket.socket, port: int) -> None:
+    """If the server is down, the client sees its connection closed."""
+    with suppress(OSError), client, socket.socket(socket.AF_INET6) as server:
+        for each in (client, server):
+            each.setblocking(False)
+            each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(server, ("::1", port))
+        async with asyncio.TaskGroup() as directions:
+            requests = directions.create_task(_copy(client, server))
+            await _copy(server, client)
+            requests.cancel()  # (Y2)
+
+
+async def _copy(source: socket.socket, target: socket.socket) -> None:
+    """Copy until the source ends or either socket fails, and pass the end on."""
+    loop = asyncio.get_running_loop()
+    with suppress(OSError):
+        while chunk := await loop.sock_recv(source, CHUNK_BYTES):
+            await loop.sock_sendall(target, chunk)
+            await asyncio.sleep(0)  # Neither call yields to other connections while data flows.
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_WR)

@@ -1,0 +1,290 @@
+"""network.ipv4_range and network.bridges on whole nodes. The scenario ipv4 has real packets."""
+
+import itertools
+import re
+from ipaddress import IPv4Network
+
+import pytest
+
+from keel.errors import Exit, Refused
+from keel.mesh.membership.ipv4_addresses import address_of
+from keel.outcome import Incomplete
+from keel.ports import Completed
+from keel.ports.links import Link
+from keel.unit_names import ETCD_IPV4_SOCKET
+from tests.flow.arranged import arranged, given
+from tests.flow.commands import document, typed
+from tests.flow.doctor import doctor_kit
+from tests.flow.held import codes, says
+from tests.flow.network.pending_change_kit import edit, over_ssh
+from tests.flow.node.hosts_kit import hosts, two_with_hosts
+from tests.flow.replace import relay_kit
+from tests.flow.threats.threats_kit import admit_key, deliver, run
+
+RANGE, OTHER = IPv4Network("10.77.0.0/16"), IPv4Network("10.78.0.0/16")
+
+
+def write(world, name, network=RANGE, bridges=""):
+    spec = world.net.nodes[name].paths.spec
+    spec.write_text(re.sub(r"  (ipv4_range|bridges):.*\n", "", spec.read_text()))
+    edit(world, name, "network:\n", f"network:\n  ipv4_range: {network}\n  bridges: [{bridges}]\n")
+
+
+def configure(world, names, network=RANGE, bridges=""):
+    for name in names:
+        write(world, name, network, bridges)
+        run(world, name, "spec apply")
+
+
+@arranged
+def two_of_three(scratch):
+    """a and b use IPv4, and c does not."""
+    world = two_with_hosts(scratch)
+    world.admit("c")
+    world.timers()
+    configure(world, "ab")
+    return world
+
+
+world = given(two_of_three)
+
+
+def device(world, name):
+    return world.net.nodes[name].wireguard.devices["keel0"]
+
+
+def own(world, name):
+    ipv4 = device(world, name).ipv4
+    return ipv4 and ipv4.ip
+
+
+def allowed(world, on, name):
+    """Return the addresses outside the relay network from which the peer may send."""
+    networks = device(world, on).peers[device(world, name).key].wanted.ipv4_networks
+    return [address for each in networks if not each.is_reserved for address in each]
+
+
+def rules(world, name):
+    calls = world.net.nodes[name].proc.calls
+    return [call.stdin for call in calls if b"table inet keel {" in call.stdin][-1].decode()
+
+
+def add_link(world, on, name, kind, route):
+    link = Link(name=name, kind=kind, up=True, mtu=1500, addresses=(), routes=(IPv4Network(route),))
+    world.host(on).links().links[name] = link
+
+
+def refusal(world, name, line="spec apply"):
+    status, answer = document(world, name, line)
+    assert status == Exit.REFUSED
+    return answer["rule"]
+
+
+def colliding_name(world, name):
+    mesh, address = world.loaded(name).mesh, own(world, name)
+    candidates = (f"n{number}" for number in itertools.count())
+    return next(each for each in candidates if address_of(mesh, RANGE, each) == address)
+
+
+def test_only_members_with_the_range_use_ipv4_with_each_other(world):
+    for on, name in ("ab", "ba"):
+        assert own(world, name) in RANGE
+        assert allowed(world, on, name) == [own(world, name)]
+        assert f"\n{own(world, name)} {name}.keel {name}\n" in hosts(world, on).read_text()
+    assert allowed(world, "a", "c") == allowed(world, "c", "a") == []
+    assert own(world, "c") is None
+    assert "10.77." not in hosts(world, "c").read_text() + rules(world, "c")
+    assert [codes(world, name) for name in "abc"] == [[], [], []]
+    assert typed(world, "a", "diff")[0] == Exit.DONE
+
+
+def test_the_status_shows_the_addresses(world):
+    _, status = document(world, "a", "mesh status")
+    shown = [row["ipv4_address"] for row in (status["self"], *status["members"])]
+    assert shown == [str(own(world, "a")), str(own(world, "b")), None]
+    assert status["mesh"]["ipv4_range"] == str(RANGE)
+    assert re.search(rf"\nb +{own(world, 'b')}\nc +-", typed(world, "a", "mesh status --long")[1])
+
+
+def test_an_edit_takes_effect_only_when_it_is_applied(world):
+    write(world, "c", bridges="docker0")
+    assert "set network.bridges to docker0" in typed(world, "c", "spec apply --dry-run")[1]
+    world.boot("c")
+    world.timers()
+    assert (own(world, "c"), allowed(world, "a", "c")) == (None, [])
+    assert "docker0" not in rules(world, "c")
+    run(world, "c", "spec apply")
+    assert f'"docker0" oifname "keel0" snat ip to {own(world, "c")}' in rules(world, "c")
+
+
+def test_turning_it_off_leaves_nothing_behind(world):
+    def footprint():
+        files = [hosts(world, name).read_text() for name in "ac"]
+        settings = world.net.nodes["c"].paths.settings.read_text()
+        return own(world, "c"), allowed(world, "a", "c"), rules(world, "c"), files, settings
+
+    before = footprint()
+    configure(world, "c", bridges="docker0")
+    assert all(new != old for new, old in zip(footprint(), before, strict=True))
+    configure(world, "c", "null")
+    assert footprint() == before
+
+
+def test_the_address_outlasts_a_new_key_a_broken_spec_and_a_reboot(world):
+    address = own(world, "b")
+    run(world, "b", "mesh rotate-key")
+    edit(world, "b", "/16", "/61")
+    world.off("b")
+    world.boot("b")
+    world.timers()
+    assert allowed(world, "a", "b") == [own(world, "b")] == [address]
+
+
+@pytest.mark.lives
+def test_the_successor_of_a_relay_gets_its_address_when_the_dead_member_is_removed(tmp_path):
+    world = relay_kit.reconnected(tmp_path)
+    configure(world, "bx")
+    assert own(world, "x") is None
+    assert "ipv4-twice" not in codes(world, "b")
+    relay_kit.finish(world, "b")
+    address = address_of(world.loaded("b").mesh, RANGE, "a")
+    assert allowed(world, "b", "x") == [own(world, "x")] == [address]
+
+
+@pytest.mark.parametrize("route", ["10.77.3.0/24", "10.77.0.0/16", "10.0.0.0/8"])
+def test_a_range_that_overlaps_a_route_is_refused(world, route):
+    add_link(world, "c", "eth1", "", route)
+    write(world, "c")
+    assert refusal(world, "c") == "ipv4-overlap"
+    world.sync("c")
+    assert own(world, "c") is None
+
+
+def test_the_default_route_of_a_vpn_is_no_overlap(world):
+    add_link(world, "c", "tun0", "tun", "0.0.0.0/1")
+    configure(world, "c")
+    assert own(world, "c") in RANGE
+
+
+def test_a_range_with_the_endpoint_of_a_member_is_refused(world):
+    edit(world, "b", "port: 51820", "port: 51820, endpoints: ['10.78.0.9:51820']")
+    run(world, "b", "spec apply")
+    write(world, "c", OTHER)
+    assert refusal(world, "c") == "ipv4-overlap"
+
+
+def test_a_new_node_checks_its_range_first_and_has_its_address_after_the_join(world):
+    node = world.node("d", mode="cloud")
+    write(world, "d")
+    add_link(world, "d", "eth1", "", "10.77.3.0/24")
+    token = world.invite("a")
+    assert refusal(world, "d", "mesh create") == "ipv4-overlap"
+    with pytest.raises(Refused, match="overlaps"):
+        world.join("d", token)
+    assert not node.paths.mesh.exists()
+    node.host.links().links.clear()
+    world.join("d", token)
+    world.settle()
+    assert allowed(world, "a", "d") == [own(world, "d")]
+
+
+def test_doctor_finds_a_later_route_that_hides_a_member(world):
+    assert "route-diverted" not in doctor_kit.codes(world)
+    add_link(world, "a", "br-1", "bridge", own(world, "b"))
+    assert "route-diverted" in doctor_kit.codes(world)
+
+
+@pytest.mark.parametrize(("kind", "route"), [("", "192.168.1.0/24"), ("bridge", "0.0.0.0/0")])
+def test_the_lan_is_refused_as_a_bridge(world, kind, route):
+    add_link(world, "a", "lan0", kind, route)
+    write(world, "a", bridges="lan0")
+    assert refusal(world, "a") == "bridge-lan"
+
+
+def test_bridges_are_undone_on_a_kernel_without_nat(world):
+    world.net.nodes["a"].proc.answers["nft",] = lambda call: Completed(
+        returncode=int(b"type nat" in call.stdin), stdout=b"", stderr=b"Not supported"
+    )
+    write(world, "a", bridges="docker0")
+    assert typed(world, "a", "spec apply")[0] != Exit.DONE
+    world.sync("a")
+    assert "docker0" not in rules(world, "a")
+
+
+def test_only_the_operator_confirms_a_change_under_an_ssh_session_over_ipv4(world):
+    address = own(world, "a")
+    over_ssh(world, "a", own(world, "b"))
+    write(world, "a", "null")
+    assert typed(world, "a", "spec apply")[0] == Exit.INCOMPLETE
+    assert world.undo("a").changed == ("the change of network.ipv4_range undone",)
+    assert own(world, "a") == address
+    assert isinstance(world.remove("a", "b"), Incomplete)
+
+
+def test_a_differing_range_is_reported_on_both_sides_and_not_routed(world):
+    configure(world, "c", OTHER)
+    assert set(codes(world, "a")) == set(codes(world, "c")) == {"ipv4-range-differs"}
+    assert allowed(world, "a", "c") == allowed(world, "c", "a") == []
+    configure(world, "c")
+    assert codes(world, "a") == codes(world, "c") == []
+
+
+@pytest.mark.lives
+def test_a_colliding_name_cannot_join_and_an_earlier_collision_ends_with_another_range(world):
+    world.node("d", mode="cloud")
+    edit(world, "d", "name: d", f"name: {colliding_name(world, 'b')}")
+    token = world.invite("c")
+    with pytest.raises(Refused, match="and b give the same IPv4 address"):
+        world.join("d", token)
+    configure(world, "ab", "null")
+    world.join("d", token)
+    world.timers()
+    configure(world, "abd")
+    assert own(world, "b") is own(world, "d") is None
+    assert allowed(world, "a", "b") == allowed(world, "a", "d") == []
+    assert codes(world, "a") == codes(world, "b") == ["ipv4-twice"]
+    configure(world, "abd", OTHER)
+    assert allowed(world, "b", "d") == [own(world, "d")]
+    assert codes(world, "a") == []
+
+
+def test_a_member_cannot_announce_the_address_of_another(world):
+    address = own(world, "b")
+    for value in (address, f"{address}/16", f"{address}/32", "0.0.0.0/0", "245.0.0.0/16", ""):
+        counter = world.member("a", "c").self_record.counter + 1
+        deliver(world, "c", "a", [says(world, "c", versions=(f"ipv4={value}",), counter=counter)])
+        assert world.member("a", "c").self_record.counter == counter
+        assert (allowed(world, "a", "b"), allowed(world, "a", "c")) == ([address], [])
+
+
+def test_the_address_of_two_members_of_one_name_belongs_to_neither(world):
+    taken = IPv4Network(own(world, "b"))
+    deliver(world, "c", "a", [admit_key(world, "c", "b")])
+    assert all(taken not in peer.wanted.ipv4_networks for peer in device(world, "a").peers.values())
+
+
+def test_the_socket_for_etcd_follows_the_address_and_ends_with_a_leave(world):
+    node = world.net.nodes["b"]
+    socket = node.units.unit(ETCD_IPV4_SOCKET)
+    assert not socket.active
+    world.make_capable("b")
+    world.sync("b")
+    world.sync("b")
+    assert (socket.active, socket.starts) == (True, 1)
+    configure(world, "b", OTHER)
+    assert (socket.active, socket.starts) == (True, 2)
+    assert f"={own(world, 'b')}:2379\n" in node.paths.etcd_ipv4_drop_in.read_text()
+    world.leave("b")
+    assert not socket.active
+    assert not node.paths.etcd_ipv4_drop_in.exists()
+
+
+def test_a_socket_that_cannot_listen_is_reported_and_retried(world):
+    units = world.net.nodes["b"].units
+    units.on_start[ETCD_IPV4_SOCKET] = lambda: False
+    world.make_capable("b")
+    world.sync("b")
+    assert "unit-idle" in codes(world, "b")
+    del units.on_start[ETCD_IPV4_SOCKET]
+    world.sync("b")
+    assert "unit-idle" not in codes(world, "b")

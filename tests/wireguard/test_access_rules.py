@@ -1,0 +1,66 @@
+"""The rules for IPv4 and bridges. The scenario ipv4 sends packets through them."""
+
+from ipaddress import IPv4Network, IPv6Network
+
+import pytest
+
+from keel.mesh.wireguard.access_rules import Access, render
+
+PREFIX, RANGE = IPv6Network("fd01::/64"), IPv4Network("10.77.0.0/16")
+
+WITHOUT_BRIDGES = """\
+table inet keel {
+  chain access_arrivals {
+    type filter hook prerouting priority raw; policy accept;
+    iifname != { "keel0", "lo" } ip6 saddr fd01::/64 counter drop
+    iifname != { "keel0", "lo" } ip6 daddr fd01::/64 counter drop
+    iifname != { "keel0", "lo" } ip saddr 10.77.0.0/16 counter drop
+    iifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 counter drop
+  }
+  chain access_forward {
+    type filter hook forward priority filter - 10; policy accept;
+    iifname "keel0" counter drop
+    oifname "keel0" counter drop
+    ip daddr 10.77.0.0/16 counter drop
+  }
+  chain access_output {
+    type filter hook output priority filter - 10; policy accept;
+    oifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 counter drop
+    ip daddr 10.77.0.0/16 udp sport 51820 counter drop
+  }
+}
+insert rule inet keel relayed_input iifname "keel0" ip saddr 10.77.0.0/16 ip daddr 10.77.0.5 accept
+"""
+
+
+def rules(network=None, address=None, bridges=()):
+    node = {"interface": "keel0", "port": 51820, "prefix": PREFIX, "address": PREFIX[1]}
+    return render(Access(**node, ipv4_range=network, ipv4_address=address, bridges=bridges))
+
+
+def test_a_node_without_the_settings_has_no_rules():
+    assert rules() == ""
+
+
+def test_a_range_alone_forwards_nothing_and_tracks_no_connection():
+    assert rules(RANGE, RANGE[5]) == WITHOUT_BRIDGES
+
+
+def test_during_a_collision_the_range_is_guarded_but_not_accepted():
+    assert rules(RANGE) == WITHOUT_BRIDGES.partition("insert")[0]
+
+
+def test_a_bridge_may_not_send_from_a_mesh_address():
+    forged = [line for line in WITHOUT_BRIDGES.splitlines() if "saddr" in line]
+    assert set(forged) < set(rules(RANGE, RANGE[5], ("docker0",)).splitlines())
+
+
+def test_a_bridge_without_a_range_gets_only_ipv6():
+    text = rules(bridges=("docker0",))
+    assert "snat ip6 to fd01::1" in text
+    assert " ip " not in text
+
+
+def test_an_invalid_name_is_not_rendered():
+    with pytest.raises(ValueError, match="exact name"):
+        rules(bridges=('a"b',))
