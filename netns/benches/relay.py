@@ -56,7 +56,7 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
     keel = tunnels.join_through_first(lab, EVERYONE)
     keel.wait_for_path(B, C, path)
     start_nebula(lab, use_relay=is_relayed)
-    lab.exec(C, ["systemd-run", "-q", "-u", IPERF_UNIT, "iperf3", "--server", "--port", IPERF_PORT])
+    start_iperf(lab)
 
     def turns(seconds: int) -> tuple[list[Transfer], list[Transfer]]:
         ours = []
@@ -80,6 +80,10 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
     if is_relayed:
         found.append(_row(f"{label}: CPU time of the relay (ms/MB)", fast, "relay_cpu", 0))
     return found
+
+
+def start_iperf(lab: Lab) -> None:
+    lab.exec(C, ["systemd-run", "-q", "-u", IPERF_UNIT, "iperf3", "--server", "--port", IPERF_PORT])
 
 
 def start_nebula(lab: Lab, *, use_relay: bool) -> None:

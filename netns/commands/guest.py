@@ -23,7 +23,7 @@ from netns.machines.process import PATIENCE_SECONDS, output
 from netns.network.topology import Name, names
 from netns.scenario import RTT_MS, STANDARD, Report, measure_link
 from netns.scenarios.etcd_reboot import finished_transfers
-from netns.steps import etcdcluster, memory, mesh
+from netns.steps import bridges, etcdcluster, memory, mesh
 from netns.steps.tunnels import DIRECT, Tunnels
 
 APPLIANCE = Path("/appliance")
@@ -129,7 +129,19 @@ def relayed_pair(lab: Lab, report: Report) -> None:
         packets = relayed_packets(lab, A)
         report.expect(packets > 0, f"a's nftables rule has relayed {packets} packets")
         tunnels.expect_status(report, B, C, A)
+        containers(lab, report)
     tunnels.expect_path(report, B, C, DIRECT)
+
+
+def containers(lab: Lab, report: Report) -> None:
+    """A container on c reaches every member and its etcd over IPv4, and its own etcd over IPv6.
+
+    The connections to etcd pass the address filters of the proxy and of etcd.
+    """
+    first = bridges.connect_container(lab, report, C, EVERYONE)
+    second = bridges.attach(lab, C, "other0", 1, ipv6=True)
+    bridges.configure(lab, C, bridges.RANGE, [first.bridge, second.bridge])
+    bridges.expect_writes(lab, report, second, f"[{etcdcluster.address(lab, C)}]")
 
 
 def cut_and_heal(lab: Lab, report: Report) -> None:
