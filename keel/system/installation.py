@@ -34,6 +34,7 @@ PROGRAMS = {
     "channel": 'guarded("keel.entrypoints.channel")',
     "passes": 'guarded("keel.entrypoints.worker")',
     "etcd-guard": 'guarded("keel.entrypoints.etcdguard")',
+    "etcd-ipv4": 'guarded("keel.entrypoints.etcd_ipv4")',
 }
 LOCAL_PATHS = {
     "/usr/bin/keel": f"/{LOCAL / LIBEXEC}/keel",

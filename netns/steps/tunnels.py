@@ -44,7 +44,7 @@ class Tunnels:
         """Return the member's address in the relay range. A member of keel 0.2 has none."""
         shown = self.lab.exec(name, ["ip", "-j", "-4", "address", "show", "dev", "keel0"]).stdout
         found = [one["local"] for device in json.loads(shown) for one in device["addr_info"]]
-        return IPv4Address(found[0]) if found else None
+        return next((one for one in map(IPv4Address, found) if one in RELAYED), None)
 
     def through(self, relay: Name, member: Name) -> IPv4Address:
         """Return the address of a member through a relay."""

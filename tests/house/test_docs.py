@@ -108,7 +108,7 @@ def test_the_reference_has_every_setting_with_its_default():
     listed = re.findall(r"^\| `([a-z][a-z0-9_.]+)` \| (.+?) \|", chapter, flags=re.MULTILINE)
     told = {path: default.strip("`") for path, default in listed if "." in path}
     assert (told.pop("node.name"), told.pop("backup.recipient")) == ("the host name", "none")
-    assert told.pop("monitor.heartbeat") == "none"
+    assert told.pop("monitor.heartbeat") == told.pop("network.ipv4_range") == "none"
     assert told.pop("node.site") == "a guess"
     assert told == dict(settings(as_document(Spec())))
 

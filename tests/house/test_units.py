@@ -285,7 +285,8 @@ def test_no_other_service_is_a_way_around_the_channels_sandbox(path):
     channel = section(SYSTEMD / "keel-channel.service", "Service")
     its = set(section(path, "Service")["CapabilityBoundingSet"][0].split())
     mine = set(channel["CapabilityBoundingSet"][0].split())
-    assert path.name == "keel-channel.service" or its - mine
+    is_other_user = section(path, "Service").get("DynamicUser") == ["yes"]
+    assert path.name == "keel-channel.service" or is_other_user or its - mine
 
 
 def test_every_unit_that_the_help_names_exists():

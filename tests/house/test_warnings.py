@@ -56,6 +56,8 @@ CAUSES = {
     "hosts-outdated": ("node/test_hosts_file", "/etc/hosts is immutable"),
     "interface-changed": ("warnings_node", "ip link set down"),
     "interface-missing": ("warnings_node", "ip link delete"),
+    "ipv4-range-differs": ("network/test_ipv4", "two specs have different ranges"),
+    "ipv4-twice": ("network/test_ipv4", "two names give one address"),
     "join-unconfirmed": ("monitoring/test_warning_causes", "the confirmation is lost"),
     "key-rotation-open": ("lifecycle/test_rotate_key", "the command is killed"),
     "member-blocked": ("lifecycle/test_remove", "a member removes one that it did not admit"),
