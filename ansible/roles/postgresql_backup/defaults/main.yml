@@ -1,0 +1,13 @@
+---
+# docs/postgresql-backup.md describes these variables.
+postgresql_backup_repository: ""
+postgresql_backup_passphrase: ""
+postgresql_backup_ssh_key: ""
+postgresql_backup_host_keys: ""
+postgresql_backup_s3_key: ""
+postgresql_backup_s3_secret: ""
+postgresql_backup_s3_region: us-east-1
+postgresql_backup_keep_days: 14
+postgresql_backup_queue_mb: 4096
+postgresql_backup_test_days: 7
+postgresql_backup_options: {}

@@ -1,0 +1,1 @@
+"""The program keel-postgresql-backup. docs/postgresql-backup.md describes what it does."""

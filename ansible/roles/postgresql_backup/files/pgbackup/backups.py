@@ -1,0 +1,172 @@
+"""The timer's pass: it notes the newest backup, completes the archive, and makes backups.
+
+Invariants:
+* Only the primary writes to the repository.
+* A new primary compares the archive with its own history, so it finds a gap without help from the
+  host that has left the gap.
+* Only the playbook initializes a repository. A directory that has lost its mount stays empty.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import functools
+import time
+from dataclasses import asdict, dataclass
+
+from . import host, policy
+from .host import FAILED, GAP, HOUR, PROGRAM, STATE, WAL, Backup, Failure
+
+RETRY_SECONDS = 600
+NEEDS_RESTART = (
+    "PostgreSQL archives no log until it has restarted. "
+    "Hint: run the playbook keel.cluster.postgresql_update."
+)
+
+
+@dataclass(kw_only=True)
+class Known:
+    """What the last passes have seen. The checks read only this, and never the repository."""
+
+    read_at: float = 0
+    newest_start: float = 0
+    compared_timeline: str = ""
+    backup_failed_at: float = 0
+    error: str = ""
+
+    @staticmethod
+    def load() -> Known:
+        return Known(**host.load("repository.json"))
+
+    def store(self) -> None:
+        host.store("repository.json", asdict(self))
+
+
+def archives() -> bool:
+    return host.sql("show archive_mode") != "off"
+
+
+def initialize() -> None:
+    """Assign an unused repository to the database, if this host is the primary."""
+    if host.primary_segment() and host.catalog().database is None:
+        host.pgbackrest("stanza-create")
+        host.say("Created the repository.")
+
+
+def tend(*, at_once: bool, force: bool = False) -> None:
+    """Run a pass. With `force`, make a backup even if none is due. Raises Failure."""
+    with (STATE / "pass.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            if not at_once:
+                return
+            host.say("Waiting for the backup that is running.")
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        known, segment = Known.load(), host.primary_segment()
+        if force and not segment:
+            raise Failure(
+                f"This host is not the primary. Hint: run `{PROGRAM} backup` on the leader "
+                "in `patronictl -c /etc/patroni/config.yml list`."
+            )
+        if force and not archives():
+            raise Failure(NEEDS_RESTART)
+        if not at_once and not has_work(known, segment, host.modified(GAP), time.time()):
+            return
+        try:
+            work(known, segment, force=force)
+            known.error = ""
+        except Failure as failure:
+            known.error = str(failure)
+            raise
+        finally:
+            known.store()
+
+
+def has_work(known: Known, segment: str | None, gap: float, now: float) -> bool:
+    if 0 <= now - known.backup_failed_at < RETRY_SECONDS:
+        return False
+    return (
+        bool(known.error)
+        or not 0 <= now - known.read_at < HOUR
+        or policy.is_due(known.newest_start, gap, now)
+        or (segment is not None and segment[:8] != known.compared_timeline)
+    )
+
+
+def read(known: Known) -> list[Backup]:
+    found = host.catalog()
+    known.read_at = time.time()
+    known.newest_start = found.backups[-1].start if found.backups else 0
+    if found.database is None:
+        raise Failure(
+            "The repository is empty. Hint: if it is a directory, mount the same storage on every "
+            "host. Then run the playbook keel.cluster.postgresql."
+        )
+    return found.backups
+
+
+def work(known: Known, segment: str | None, *, force: bool) -> None:
+    backups = read(known)
+    if not segment or not archives():
+        return
+    if backups and segment[:8] != known.compared_timeline:
+        complete_archive(backups[-1], segment)
+    known.compared_timeline = segment[:8]
+    known.store()
+    if not force and not policy.is_due(known.newest_start, host.modified(GAP), time.time()):
+        return
+    host.say("Making a backup.")
+    FAILED.unlink(missing_ok=True)  # The repository responds, so the archiver need not pause.
+    time.sleep(1)  # The time of a backup's start is rounded down, and must lie after the gap.
+    kind = policy.next_type(backups, time.time())
+    try:
+        # A backup waits for its log, which may be at the end of a long queue.
+        host.pgbackrest("backup", f"--type={kind}", "--archive-timeout=900", seconds=None)
+    except Failure:
+        known.backup_failed_at = time.time()
+        raise
+    known.backup_failed_at = 0
+    host.say(f"Created the backup {read(known)[-1].label}.")
+
+
+def complete_archive(backup: Backup, segment: str) -> None:
+    """Note a gap since this backup, and send the missing files that this host still has.
+
+    PostgreSQL never archives the segments that it has received as a standby, even if the former
+    primary has died before it could archive them.
+    """
+    timeline = int(segment[:8], 16)
+    text = (WAL / f"{segment[:8]}.history").read_text() if timeline > 1 else ""
+    history = policy.parse_history(text)
+    if not policy.descends(timeline, history, backup):
+        GAP.touch()
+        return
+    # The queue is read first, so that a file that leaves it meanwhile is found in the archive.
+    waiting = host.waiting_files()
+    archived = functools.lru_cache(maxsize=1)(host.archived)
+    for name in policy.needed_files(backup, segment, history):
+        if name in waiting or name in archived("" if name.endswith(".history") else name[:16]):
+            continue
+        GAP.touch()
+        if (WAL / name).exists():
+            host.pgbackrest("archive-push", "--no-archive-async", WAL / name)
+            host.say(f"Archived {name}, which the former primary had left.")
+
+
+def flush() -> None:
+    """Archive the commits up to now, if this host is the primary. Raises Failure."""
+    if host.primary_segment() and archives():
+        # A restore to a time ends at the first commit after that time, so there must be one.
+        host.sql("set synchronous_commit = local; select pg_current_xact_id();")
+        host.pgbackrest("check")
+
+
+def summary(backups: list[Backup]) -> str:
+    if not backups:
+        advice = f"Hint: run `{PROGRAM} backup` on the primary." if archives() else NEEDS_RESTART
+        return f"The database has no backup yet. {advice}"
+    return (
+        f"The newest backup is from {host.shown(backups[-1].start)}. "
+        f"A restore can go back to {host.shown(backups[0].stop + 1)}."
+    )

@@ -1,0 +1,80 @@
+"""The checks for keel. None asks the repository, so a repository that hangs delays none."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from . import host
+from .backups import NEEDS_RESTART, Known, archives
+from .host import CONFIG, DAY, ETC, FAILED, GAP, HOUR, PROGRAM, shown
+
+OK, WARNING, CRITICAL, UNKNOWN = range(4)
+Result = tuple[int, str]
+MAKE_ONE = f"Hint: run `{PROGRAM} backup` on the primary."
+
+
+def judge_age(known: Known, now: float) -> Result:
+    advice = known.error or MAKE_ONE
+    if not known.newest_start:
+        return CRITICAL, f"This host knows of no backup. {advice}"
+    fact = f"The newest backup is from {shown(known.newest_start)}."
+    if now - known.newest_start > 3 * DAY:
+        return CRITICAL, f"{fact} {advice}"
+    if now - known.newest_start > 36 * HOUR or known.error:
+        return WARNING, f"{fact} {advice}"
+    return OK, fact
+
+
+def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
+    if gap and gap >= known.newest_start:
+        return CRITICAL, (
+            f"The archive has had a gap since the last backup, seen at {shown(gap)}. No restore "
+            "can pass a gap. The primary makes a new backup when the repository works."
+        )
+    if segment and segment[:8] != known.compared_timeline and known.error:
+        return CRITICAL, f"The former primary may have left a gap in the archive. {known.error}"
+    return OK, "This host knows of no gap since the last backup."
+
+
+def judge_test(last: Mapping[str, Any], days: int, configured: float, now: float) -> Result:
+    again = f"Hint: run `{PROGRAM} test`."
+    if days == 0:
+        return OK, "The test restore is turned off on this host."
+    if not last:
+        is_late = now - configured > DAY
+        return (WARNING if is_late else OK), f"No test restore has run yet. {again}"
+    if last["state"] == OK and now - last["time"] > (days + 1) * DAY:
+        return WARNING, f"The last test restore was at {shown(last['time'])}. {again}"
+    return last["state"], f"Test at {shown(last['time'])}: {last['text']}"
+
+
+def archiving(now: float) -> Result:
+    if not host.primary_segment():
+        return OK, "Only the primary archives its log."
+    if not archives():
+        return CRITICAL, NEEDS_RESTART
+    waiting = host.waiting_files()
+    if not waiting:
+        return OK, "The log is archived."
+    seconds = max(0, now - min(waiting.values()))
+    fact = f"{len(waiting)} MB of log have waited for up to {seconds:.0f} s."
+    with contextlib.suppress(FileNotFoundError):
+        error = host.first_error(FAILED.read_text(errors="replace"))
+        return CRITICAL, f"Archiving fails. {fact} {error}"
+    return (WARNING, f"Archiving is slow. {fact}") if seconds > 60 else (OK, fact)
+
+
+def days_between_tests() -> int:
+    return int((ETC / "test_days").read_text())
+
+
+CHECKS: dict[str, Callable[[float], Result]] = {
+    "backup": lambda now: judge_age(Known.load(), now),
+    "archive": archiving,
+    "archive-gap": lambda _: judge_gap(Known.load(), host.primary_segment(), host.modified(GAP)),
+    "restore-test": lambda now: judge_test(
+        host.load("test.json"), days_between_tests(), host.modified(CONFIG), now
+    ),
+}

@@ -1,0 +1,190 @@
+"""This host's files and programs, and the repository as pgBackRest shows it."""
+
+from __future__ import annotations
+
+import json
+import os
+import pwd
+import re
+import subprocess
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+PROGRAM = "keel-postgresql-backup"
+BIN = Path("/usr/lib/postgresql/17/bin")
+DATA = Path("/var/lib/postgresql/17/keel")
+WAL = DATA / "pg_wal"
+SOCKETS = Path("/run/postgresql")
+ETC = Path("/etc") / PROGRAM
+CONFIG = ETC / "pgbackrest.conf"
+STATE = Path("/var/lib") / PROGRAM
+GAP = STATE / "gap"
+"""Touched whenever log is dropped, or found missing in the repository."""
+FAILED = STATE / "failed"
+"""Has pgBackRest's error while archiving fails."""
+ARCHIVE = "archive/keel/17-1"
+HOUR = 3600
+DAY = 24 * HOUR
+MB = 1024**2
+
+
+class Failure(Exception):
+    """The text is for the operator, and has no secret."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Backup:
+    label: str
+    start: int
+    stop: int
+    first_segment: str
+    last_position: str
+    size: int
+
+    @property
+    def timeline(self) -> int:
+        return int(self.first_segment[:8], 16)
+
+    @property
+    def is_full(self) -> bool:
+        return self.label.endswith("F")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Catalog:
+    database: int | None
+    """The system identifier of the repository's database, or None for an unused repository."""
+    backups: list[Backup]
+    """The oldest backup is first."""
+    last_segment: str
+
+
+def run(*argv: str | Path, stdin: str = "", seconds: float | None = 90) -> str:
+    """Run a program as the user postgres, and return its output. Raises Failure."""
+    name = Path(argv[0]).name
+    as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"]
+    try:
+        done = subprocess.run(
+            [*(as_postgres if os.getuid() == 0 else []), *argv],
+            input=stdin,
+            capture_output=True,
+            errors="replace",
+            timeout=seconds,
+            cwd="/",
+            env={"PATH": "/usr/bin", "LC_ALL": "C.UTF-8", "TZ": "UTC", "PGTZ": "UTC"},
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise Failure(f"{name} did not end within {seconds} s.") from None
+    if done.returncode != 0:
+        raise Failure(f"{name} failed: {first_error(done.stderr + done.stdout)}")
+    return done.stdout
+
+
+def first_error(output: str) -> str:
+    """Return one line, because the following lines may quote requests or statements."""
+    output = output.replace("unable to find a valid repository:", "")  # The cause follows.
+    lines = re.split(r"ERROR: (?:\[\d+\]:)?", output, maxsplit=1)[-1].strip().splitlines()
+    return lines[0][:500].rstrip(".:") + "." if lines else "no message."
+
+
+def pgbackrest(*arguments: str | Path, config: Path = CONFIG, seconds: float | None = 90) -> str:
+    return run("pgbackrest", f"--config={config}", "--stanza=keel", *arguments, seconds=seconds)
+
+
+def sql(statements: str, sockets: Path = SOCKETS) -> str:
+    options = ["-XqAt", "--set=ON_ERROR_STOP=1", f"--host={sockets}"]
+    return run(BIN / "psql", *options, stdin=statements, seconds=20).strip()
+
+
+def primary_segment() -> str | None:
+    """Return the segment that this host writes, or None unless it runs as the primary."""
+    if (DATA / "standby.signal").exists() or not (SOCKETS / ".s.PGSQL.5432").exists():
+        return None
+    return sql("select pg_walfile_name(pg_current_wal_lsn()) where not pg_is_in_recovery()") or None
+
+
+def waiting_files() -> dict[str, float]:
+    """Return the files that PostgreSQL has yet to archive, and since when each has waited."""
+    found = {}
+    for path in WAL.glob("archive_status/*.ready"):
+        if since := modified(path):
+            found[path.stem] = since
+    return found
+
+
+def catalog(config: Path = CONFIG) -> Catalog:
+    """Read the list of backups. Raises Failure."""
+    # After a wrong passphrase, the message quotes random bytes without escaping them.
+    (stanza,) = json.loads(pgbackrest("info", "--output=json", config=config), strict=False)
+    # `info` always succeeds. 1 and 3 mean an unused repository, and 2 means that it has no backup.
+    status = stanza["repo"][0]["status"]
+    if status["code"] not in (0, 1, 2, 3):
+        if "CryptoError" in status["message"] or "FormatError" in status["message"]:
+            raise Failure(
+                "postgresql_backup_passphrase does not decrypt the repository. "
+                "A repository keeps its first passphrase."
+            )
+        raise Failure(f"The repository cannot be read: {first_error(status['message'])}")
+    backups = [
+        Backup(
+            label=one["label"],
+            start=one["timestamp"]["start"],
+            stop=one["timestamp"]["stop"],
+            first_segment=one["archive"]["start"],
+            last_position=one["lsn"]["stop"],
+            size=one["info"]["size"],
+        )
+        for one in stanza["backup"]
+    ]
+    database = stanza["db"][-1]["system-id"] if stanza["db"] else None
+    last = stanza["archive"][-1]["max"] if stanza["archive"] else None
+    return Catalog(database=database, backups=backups, last_segment=last or "")
+
+
+def archived(directory: str = "") -> set[str]:
+    """Return the names in a directory of the archive, without the checksums."""
+    listing = pgbackrest("repo-ls", Path(ARCHIVE, directory), seconds=HOUR)
+    return {name.partition("-")[0] for name in listing.split()}
+
+
+def become_postgres() -> None:
+    """Give up root's rights, which must not be used in directories that postgres can change."""
+    if os.getuid() == 0:
+        user = pwd.getpwnam("postgres")
+        os.initgroups(user.pw_name, user.pw_gid)
+        os.setgid(user.pw_gid)
+        os.setuid(user.pw_uid)
+
+
+def load(name: str) -> dict[str, Any]:
+    """Return a record of the state. A damaged record counts as missing, and is observed again."""
+    try:
+        return dict(json.loads((STATE / name).read_text()))
+    except (FileNotFoundError, ValueError):
+        return {}
+
+
+def store(name: str, record: dict[str, Any]) -> None:
+    draft = STATE / f"{name}.new"
+    draft.write_text(json.dumps(record))
+    draft.replace(STATE / name)
+
+
+def modified(path: Path) -> float:
+    """Return the time of the file's last change, or 0 if the file is missing."""
+    try:
+        return path.stat().st_mtime
+    except FileNotFoundError:
+        return 0
+
+
+def shown(moment: float) -> str:
+    """Return a time in the form that a restore accepts."""
+    return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def say(text: str) -> None:
+    print(text, flush=True)  # noqa: T201

@@ -1,0 +1,113 @@
+"""The decisions: which backup is due, which log a backup needs, and what a restore follows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from .host import DAY, MB, Backup, Failure, shown
+
+SEGMENTS_IN_DIRECTORY = 4096  # The playbook creates the database with segments of 1 MB.
+
+
+@dataclass(frozen=True)
+class Fork:
+    """A line of a history file: the end of an earlier timeline."""
+
+    timeline: int
+    position: int
+    went_back: bool
+    """True for a restore to a time, and False for a failover."""
+
+
+def position(text: str) -> int:
+    high, low = text.split("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def parse_history(text: str) -> list[Fork]:
+    rows = [line.split("\t") for line in text.splitlines() if line[:1].isdigit()]
+    return [
+        Fork(int(timeline), position(end), reason.startswith(("before ", "after ")))
+        for timeline, end, reason in rows
+    ]
+
+
+def descends(timeline: int, history: Sequence[Fork], backup: Backup) -> bool:
+    """Return whether the log can lead from the backup to this timeline."""
+    return timeline == backup.timeline or any(
+        fork.timeline == backup.timeline and fork.position >= position(backup.last_position)
+        for fork in history
+    )
+
+
+def needed_files(backup: Backup, current: str, history: Sequence[Fork]) -> Iterator[str]:
+    """Yield the files that lead from the backup up to the current segment, but not that segment."""
+
+    def number_of(segment: str) -> int:
+        return int(segment[8:16], 16) * SEGMENTS_IN_DIRECTORY + int(segment[16:], 16)
+
+    newest = int(current[:8], 16)
+    for timeline in [*(fork.timeline for fork in history), newest]:
+        if timeline > backup.timeline:
+            yield f"{timeline:08X}.history"
+    for number in range(number_of(backup.first_segment), number_of(current)):
+        # A new timeline starts with a copy of the segment in which it forks.
+        timeline = next((one.timeline for one in history if number < one.position // MB), newest)
+        directory, rest = divmod(number, SEGMENTS_IN_DIRECTORY)
+        yield f"{timeline:08X}{directory:08X}{rest:08X}"
+
+
+def is_due(newest_start: float, gap: float, now: float) -> bool:
+    """Only a backup that has started after a gap closes that gap."""
+    return gap >= newest_start or now - newest_start >= DAY
+
+
+def next_type(backups: Sequence[Backup], now: float) -> str:
+    return "diff" if any(one.is_full and now - one.start < 7 * DAY for one in backups) else "full"
+
+
+def parse_time(text: str, now: float) -> datetime | None:
+    """Return a restore's target, or None for the end of the archive. Raises Failure."""
+    if text == "latest":
+        return None
+    try:
+        target = datetime.fromisoformat(text.replace(" UTC", "Z"))
+    except ValueError:
+        target = None
+    if target is None or target.tzinfo is None:
+        raise Failure(
+            f"'{text}' is not a time with a time zone. Hint: write it without spaces, like "
+            f"{shown(now)} for UTC, or with an offset such as +02:00 instead of the Z."
+        )
+    if target.timestamp() > now:
+        raise Failure(f"{text} is in the future. Hint: check the zone. It is now {shown(now)}.")
+    return target.astimezone(UTC)
+
+
+def choose_backup(backups: Sequence[Backup], target: datetime | None) -> Backup:
+    if not backups:
+        raise Failure("The repository has no backup. Hint: check postgresql_backup_repository.")
+    # The time of a backup's end is rounded down.
+    usable = [one for one in backups if target is None or one.stop + 1 <= target.timestamp()]
+    if not usable:
+        raise Failure(f"No backup is that old. The earliest time is {shown(backups[0].stop + 1)}.")
+    return usable[-1]
+
+
+def choose_timeline(
+    backup: Backup, histories: Mapping[int, Sequence[Fork]], target: datetime | None
+) -> int:
+    """Return the timeline that has the database as it was at the target time.
+
+    A cluster that was restored to a time makes a backup at once. A target that selects an earlier
+    backup therefore lies before that restore, and means the timeline that the restore has left.
+    """
+
+    def fits(timeline: int) -> bool:
+        history = histories[timeline]
+        went_back = any(one.went_back for one in history if one.timeline >= backup.timeline)
+        return descends(timeline, history, backup) and not (target and went_back)
+
+    return max(filter(fits, histories), default=backup.timeline)

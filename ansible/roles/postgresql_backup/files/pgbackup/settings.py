@@ -1,0 +1,231 @@
+"""Turns the inventory's variables into pgBackRest's configuration.
+
+Invariants:
+* A new configuration is tried before it replaces the old one.
+* A repository belongs to one database. Nothing runs `stanza-upgrade` or `stanza-delete`, so
+  pgBackRest itself also refuses the log and the backups of any other database.
+* No message quotes a secret or the repository's URL, which may contain one by mistake.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from . import host
+from .checks import CHECKS
+from .host import CONFIG, DATA, ETC, PROGRAM, STATE, Failure
+
+Variables = Mapping[str, Any]
+"""The inventory's variables, without the prefix `postgresql_backup_`."""
+
+CHECKS_DIRECTORY = Path("/etc/keel/checks.d")
+FORMS = (
+    "postgresql_backup_repository must be sftp://USER@HOST[:PORT]/PATH, "
+    "s3://HOST[:PORT]/BUCKET/PATH, the absolute path of a mounted directory, or none."
+)
+COMMON = {
+    "repo1-cipher-type": "aes-256-cbc",
+    "repo1-retention-full-type": "time",
+    # Each file costs several round trips, so small files are bundled, and the log is sent in
+    # parallel.
+    "repo1-bundle": "y",
+    "archive-async": "y",
+    "process-max": "4",
+    "compress-type": "zst",
+    "compress-level": "1",
+    "start-fast": "y",
+    "io-timeout": "30",
+    "archive-timeout": "30",
+    "log-level-file": "off",
+    "lock-path": f"{STATE}/lock",
+    "spool-path": f"{STATE}/spool",
+}
+
+
+def text(variables: Variables, name: str) -> str:
+    value = variables.get(name, "")
+    if not isinstance(value, str):
+        raise Failure(f"postgresql_backup_{name} is not a text. Hint: put its value in quotes.")
+    if not value.strip():
+        raise Failure(f"postgresql_backup_{name} is missing. Hint: add it to the inventory.")
+    return value
+
+
+def line(variables: Variables, name: str) -> str:
+    """Return a value for pgBackRest's file, which has no quotes and no escapes."""
+    # `ansible-vault encrypt_string` keeps the newline that ends its input.
+    value = text(variables, name).removesuffix("\n")
+    if value != value.strip() or not value.isprintable():
+        raise Failure(f"postgresql_backup_{name} must be one line, without a space at either end.")
+    return value
+
+
+def number(variables: Variables, name: str, least: int) -> str:
+    value = str(variables[name])
+    if not re.fullmatch("[0-9]{1,7}", value) or int(value) < least:
+        raise Failure(f"postgresql_backup_{name} must be a whole number of at least {least}.")
+    return value
+
+
+def known_hosts(variables: Variables, server: str, port: int) -> str:
+    """Name the server as libssh2 looks it up, whatever name `ssh-keyscan` was given."""
+    keys = re.findall(r"((?:ssh|ecdsa)-\S+ AAAA\S+)", text(variables, "host_keys"))
+    if not keys:
+        raise Failure("postgresql_backup_host_keys has no key. Hint: use ssh-keyscan's output.")
+    name = server if port == 22 else f"[{server}]:{port}"
+    return "".join(f"{name} {key}\n" for key in keys)
+
+
+def storage(variables: Variables, directory: Path) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the options for the kind of repository, and the files that those options name."""
+    location = line(variables, "repository").rstrip("/")
+    if location.startswith("/"):
+        return {"repo1-path": location}, {}
+    try:
+        url = urlsplit(location)
+        port = url.port
+    except ValueError:
+        raise Failure(FORMS) from None
+    if not url.hostname or not url.path or url.password or url.query or url.fragment:
+        raise Failure(FORMS)
+    if url.scheme == "sftp" and url.username:
+        return {
+            "repo1-type": "sftp",
+            "repo1-path": url.path,
+            "repo1-sftp-host": url.hostname,
+            "repo1-sftp-host-port": str(port or 22),
+            "repo1-sftp-host-user": url.username,
+            "repo1-sftp-private-key-file": f"{directory}/ssh_key",
+            "repo1-sftp-known-host": f"{directory}/known_hosts",
+            "repo1-sftp-host-key-check-type": "strict",
+            "repo1-sftp-host-key-hash-type": "sha256",
+        }, {
+            "ssh_key": text(variables, "ssh_key").strip() + "\n",
+            "known_hosts": known_hosts(variables, url.hostname, port or 22),
+        }
+    if url.scheme == "s3" and not url.username:
+        bucket, _, path = url.path[1:].partition("/")
+        return {
+            "repo1-type": "s3",
+            "repo1-path": f"/{path}",
+            "repo1-s3-endpoint": url.netloc,
+            "repo1-s3-bucket": bucket,
+            "repo1-s3-uri-style": "path",
+            "repo1-s3-region": line(variables, "s3_region"),
+            "repo1-s3-key": line(variables, "s3_key"),
+            "repo1-s3-key-secret": line(variables, "s3_secret"),
+        }, {}
+    raise Failure(FORMS)
+
+
+def render(variables: Variables, directory: Path) -> dict[Path, str]:
+    """Return the files of the configuration. Raises Failure."""
+    options, files = storage(variables, directory)
+    options |= COMMON
+    options["repo1-cipher-pass"] = line(variables, "passphrase")
+    options["repo1-retention-full"] = number(variables, "keep_days", 1)
+    number(variables, "queue_mb", 16)  # This value goes into Patroni's configuration.
+    extra = variables["options"]
+    if not isinstance(extra, dict) or not all(f"{k}{v}".isprintable() for k, v in extra.items()):
+        raise Failure("postgresql_backup_options must map pgBackRest's options to single lines.")
+    lines = [f"{name}={value}" for name, value in (options | extra).items()]
+    files["test_days"] = number(variables, "test_days", 0)
+    files[CONFIG.name] = "\n".join(["[global]", *lines, "", "[keel]", f"pg1-path={DATA}", ""])
+    return {directory / name: content for name, content in files.items()}
+
+
+def require_mounted(location: str) -> None:
+    if not location.startswith("/"):
+        return
+    try:
+        host.run("test", "-d", location, "-a", "-w", location)
+        mounts = host.run("findmnt", "--noheadings", "--output=TARGET", "--target", location)
+    except Failure:
+        raise Failure(
+            f"{location} is not a directory that the user postgres can write. "
+            f"Hint: mount the storage, and run `install -d -o postgres {location}`."
+        ) from None
+    if DATA.is_relative_to(mounts.splitlines()[0]):
+        raise Failure(
+            f"{location} is on this host's own disk. Hint: mount the storage on every host."
+        )
+
+
+def try_out(variables: Variables) -> None:
+    """Refuse a repository that cannot be read, or that belongs to another database."""
+    require_mounted(line(variables, "repository"))
+    with tempfile.TemporaryDirectory(dir="/run") as scratch:
+        Path(scratch).chmod(0o755)
+        for path, content in render(variables, Path(scratch)).items():
+            write(path, content)
+        try:
+            owner = host.catalog(Path(scratch, CONFIG.name)).database
+        except Failure as failure:
+            raise Failure(
+                f"{failure} Hint: correct the inventory, or repair the repository. To go on "
+                "without backups, set postgresql_backup_repository to none."
+            ) from None
+    if owner is None:
+        return
+    if variables["is_new_database"]:
+        raise Failure(
+            "The repository has the backups of a database, and no host has that database. Hint: to "
+            "get it back, run the playbook keel.cluster.postgresql_restore with "
+            "`-e postgresql_restore_into=cluster`. For a new, empty database, put another path "
+            "into postgresql_backup_repository."
+        )
+    control = DATA / "global/pg_control"  # This file starts with the system identifier.
+    if control.exists() and int.from_bytes(control.read_bytes()[:8], sys.byteorder) != owner:
+        raise Failure(
+            "The repository has the backups of another database. "
+            "Hint: put another path into postgresql_backup_repository."
+        )
+
+
+def write(path: Path, content: str) -> None:
+    path.parent.mkdir(exist_ok=True)
+    with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".", delete=False) as draft:
+        draft.write(content)
+        draft.flush()
+        os.fsync(draft.fileno())
+    if path.parent == CHECKS_DIRECTORY:
+        os.chmod(draft.name, 0o700)
+    else:
+        shutil.chown(draft.name, group="postgres")
+        os.chmod(draft.name, 0o640)
+    os.replace(draft.name, path)
+
+
+def configure(variables: Variables, *, dry_run: bool) -> bool:
+    """Write the configuration and the checks, and return whether they differed. Raises Failure."""
+    checks = {
+        CHECKS_DIRECTORY / f"postgresql-{name}": (
+            f"#!/bin/sh\nexec /usr/local/sbin/{PROGRAM} check {name}\n"
+        )
+        for name in CHECKS
+    }
+    wanted = {} if variables["repository"] == "none" else render(variables, ETC) | checks
+    present = {path: path.read_text() for path in [*ETC.glob("*"), *checks] if path.exists()}
+    # An unchanged repository is not asked, so that its outage does not block other changes.
+    if wanted and (wanted != present or variables["is_new_database"]):
+        try_out(variables)
+    if dry_run or wanted == present:
+        return wanted != present
+    STATE.mkdir(mode=0o700, exist_ok=True)
+    shutil.chown(STATE, "postgres", "postgres")
+    for path, content in wanted.items():
+        write(path, content)
+    for path in present.keys() - wanted.keys():
+        path.unlink()
+    # These records may describe another repository.
+    for name in ("repository.json", "test.json"):
+        (STATE / name).unlink(missing_ok=True)
+    return True

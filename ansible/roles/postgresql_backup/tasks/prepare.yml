@@ -1,0 +1,23 @@
+---
+# The role postgresql runs these tasks before it configures Patroni, so a refusal creates no database.
+- name: Prepare the backups
+  any_errors_fatal: true
+  block:
+    - name: Look at the host
+      ansible.builtin.import_tasks: survey.yml
+
+    - name: Keep a forgotten variable from ending the backups
+      ansible.builtin.assert:
+        that: postgresql_backup_repository is truthy or not postgresql_backup_configured
+        fail_msg: >-
+          This host makes backups, but the inventory names no repository.
+          Hint: set postgresql_backup_repository again. To end the backups, set it to none.
+        quiet: true
+
+    - name: Configure the repository
+      ansible.builtin.include_tasks: configure.yml
+      when: postgresql_backup_wanted or postgresql_backup_configured
+
+    - name: Restore the database for the new cluster
+      ansible.builtin.include_tasks: copy.yml
+      when: postgresql_backup_restoring

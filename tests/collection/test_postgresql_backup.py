@@ -1,0 +1,167 @@
+"""The decisions of keel-postgresql-backup. The scenario postgresql_backup runs the program."""
+
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql_backup/files"))
+
+from pgbackup import checks, policy, settings
+from pgbackup.backups import Known, has_work
+from pgbackup.checks import CRITICAL, OK, WARNING
+from pgbackup.host import DAY, HOUR, Backup, Failure
+
+NOW = 1_800_000_000
+FAILOVER = "no recovery target specified"
+RESTORE = "before 2027-01-15 07:00:00+00"
+SECOND_TIMELINE = "000000020000000100000002"
+VARIABLES = {
+    "repository": "sftp://me@[2001:db8::1]:23/srv/keel/",
+    "passphrase": "a #=;'\"\\$b\n",
+    "ssh_key": "private",
+    "host_keys": "# store:23 SSH-2.0\nstore ssh-ed25519 AAAAC3",
+    "s3_key": "id",
+    "s3_secret": "hidden",
+    "s3_region": "north",
+    "keep_days": 14,
+    "queue_mb": "4096",
+    "test_days": 7,
+    "options": {},
+}
+
+
+def backup(start=NOW - HOUR, label="1F"):
+    return Backup(
+        label=label,
+        start=start,
+        stop=start + 10,
+        first_segment="000000010000000000000FFE",
+        last_position="0/FFE00100",
+        size=1,
+    )
+
+
+def at(moment):
+    return datetime.fromtimestamp(moment, UTC)
+
+
+def rendered(**changes):
+    files = settings.render(VARIABLES | changes, Path("/etc"))
+    return {path.name: text for path, text in files.items()}
+
+
+def test_the_needed_log_changes_its_timeline_in_the_segment_of_the_fork():
+    history = policy.parse_history(f"1\t1/1000A0\t{FAILOVER}\n\n")
+    assert list(policy.needed_files(backup(), SECOND_TIMELINE, history)) == [
+        "00000002.history",
+        "000000010000000000000FFE",
+        "000000010000000000000FFF",
+        "000000010000000100000000",
+        "000000020000000100000001",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("end", "reason", "target", "timeline"),
+    [
+        ("1/0", FAILOVER, at(NOW), 2),
+        ("1/0", RESTORE, at(NOW), 1),
+        ("1/0", RESTORE, None, 2),
+        ("0/FFE000A0", FAILOVER, None, 1),
+    ],
+)
+def test_a_restore_follows_the_timeline_that_was_live(end, reason, target, timeline):
+    histories = {2: policy.parse_history(f"1\t{end}\t{reason}\n")}
+    assert policy.choose_timeline(backup(), histories, target) == timeline
+
+
+def test_a_restore_starts_from_a_backup_that_has_ended_before_its_target():
+    old, new = backup(NOW - DAY), backup(NOW - HOUR)
+    assert policy.choose_backup([old, new], at(new.stop + 0.5)) == old
+    assert policy.choose_backup([old, new], at(new.stop + 1)) == new
+    with pytest.raises(Failure, match="earliest time is 2027-01-14T08:00:11Z"):
+        policy.choose_backup([old, new], at(old.stop))
+
+
+@pytest.mark.parametrize(
+    "text", ["2027-01-15T08:00:00Z", "2027-01-15 13:30+05:30", "2027-01-15 08:00:00 UTC"]
+)
+def test_a_time_may_have_any_zone(text):
+    assert str(policy.parse_time(text, NOW)) == "2027-01-15 08:00:00+00:00"
+
+
+@pytest.mark.parametrize("text", ["", "2027-01-15", "2027-01-15T07:00", "2027-01-15T08:01Z", "x"])
+def test_a_time_without_a_zone_or_in_the_future_is_refused(text):
+    with pytest.raises(Failure, match="zone"):
+        policy.parse_time(text, NOW)
+
+
+def test_a_full_backup_is_made_once_a_week():
+    assert policy.next_type([], NOW) == "full"
+    assert policy.next_type([backup(NOW - 6 * DAY)], NOW) == "diff"
+    assert policy.next_type([backup(NOW - 7 * DAY), backup(label="1F_2D")], NOW) == "full"
+
+
+def test_a_pass_asks_the_repository_only_with_a_reason():
+    known = Known(read_at=NOW, newest_start=NOW - DAY + 60, compared_timeline="00000002")
+    assert not has_work(known, SECOND_TIMELINE, 0, NOW)
+    assert has_work(known, SECOND_TIMELINE, 0, NOW + 60)
+    assert has_work(known, SECOND_TIMELINE, NOW - 1, NOW)
+    assert has_work(known, "000000030000000100000002", 0, NOW)
+
+
+@pytest.mark.parametrize(
+    ("start", "state"),
+    [(0, CRITICAL), (NOW - DAY, OK), (NOW - 2 * DAY, WARNING), (NOW - 4 * DAY, CRITICAL)],
+)
+def test_an_old_or_missing_backup_fails_its_check(start, state):
+    assert checks.judge_age(Known(newest_start=start), NOW)[0] == state
+
+
+def test_only_a_later_backup_closes_a_gap():
+    assert checks.judge_gap(Known(newest_start=NOW), None, NOW + 0.5)[0] == CRITICAL
+    assert checks.judge_gap(Known(newest_start=NOW + 1), None, NOW + 0.5)[0] == OK
+
+
+def test_a_test_restore_that_does_not_run_fails_its_check():
+    last = {"state": OK, "time": NOW, "text": "Restored."}
+    assert checks.judge_test(last, 7, 0, NOW + 7 * DAY)[0] == OK
+    assert checks.judge_test(last, 7, 0, NOW + 9 * DAY)[0] == WARNING
+    assert checks.judge_test({}, 7, NOW, NOW + 2 * DAY)[0] == WARNING
+    assert checks.judge_test({}, 0, NOW, NOW + 2 * DAY)[0] == OK
+
+
+def test_the_configuration_keeps_odd_characters_and_pins_the_server():
+    files = rendered()
+    assert "\nrepo1-cipher-pass=a #=;'\"\\$b\nrepo1" in files["pgbackrest.conf"]
+    assert files["known_hosts"] == "[2001:db8::1]:23 ssh-ed25519 AAAAC3\n"
+
+
+def test_an_s3_url_names_the_endpoint_the_bucket_and_the_path():
+    lines = rendered(repository="s3://store:9000/pail/a/b")["pgbackrest.conf"].splitlines()
+    assert {"repo1-s3-endpoint=store:9000", "repo1-s3-bucket=pail", "repo1-path=/a/b"} < set(lines)
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("repository", "sftp://me:hidden@store/keel"),
+        ("repository", "sftp://me@store:hidden"),
+        ("repository", "s3://bucket"),
+        ("repository", "backups"),
+        ("passphrase", ""),
+        ("passphrase", 1234),
+        ("passphrase", "hidden "),
+        ("passphrase", "hidden\nrepo1-path=/"),
+        ("host_keys", "SHA256:abc"),
+        ("keep_days", 0),
+        ("queue_mb", "4GB"),
+        ("options", {"a": "hidden\nb"}),
+    ],
+)
+def test_a_refusal_names_the_variable_and_not_its_value(name, value):
+    with pytest.raises(Failure, match=f"postgresql_backup_{name}") as refusal:
+        rendered(**{name: value})
+    assert "hidden" not in str(refusal.value)
