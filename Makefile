@@ -75,6 +75,7 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/roles/postgresql/files
+	$(VENV)/bin/mypy ansible/roles/postgresql_backup/files/pgbackup
 	$(VENV)/bin/lint-imports --no-cache
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs)
 	$(PY) -m pytest -m tools tests/house

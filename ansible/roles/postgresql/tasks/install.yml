@@ -91,6 +91,11 @@
     dest: "{{ postgresql_defaults_file }}"
     mode: "0644"
 
+- name: Prepare the backups
+  ansible.builtin.include_role:
+    name: keel.cluster.postgresql_backup
+    tasks_from: prepare
+
 - name: Write Patroni's configuration
   ansible.builtin.template:
     src: config.yml.j2
@@ -99,6 +104,12 @@
     group: postgres
     mode: "0640"
   no_log: true
+
+- name: Put the restored database into place
+  ansible.builtin.include_role:
+    name: keel.cluster.postgresql_backup
+    tasks_from: fill
+  when: postgresql_restoring | default(false)
 
 - name: Start Patroni
   ansible.builtin.systemd_service:

@@ -20,3 +20,8 @@
 
 - name: Say what is left to do
   ansible.builtin.import_tasks: report.yml
+
+- name: Start the backups
+  ansible.builtin.include_role:
+    name: keel.cluster.postgresql_backup
+    tasks_from: finish
