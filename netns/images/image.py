@@ -19,6 +19,7 @@ Each layer is named by a hash of its recipe.
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
     laptop      on bare: ansible-core, age and SSH, and no keel (netns.steps.laptop)
     linter      on laptop: ansible-lint
+    engines     on appliance: podman, Docker and Compose (netns.steps.engines)
     nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
     venv        on appliance: python3-venv (netns.images.wheels)
     guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (`make vm`)
@@ -154,6 +155,13 @@ MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sud
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
 LAPTOP = Recipe(name="laptop", parent=BARE, packages=("ansible-core", "age", "openssh-client"))
 LINTER = Recipe(name="linter", parent=LAPTOP, packages=("ansible-lint",))
+ENGINES = Recipe(
+    name="engines",
+    parent=APPLIANCE,
+    packages=("podman", "crun", "aardvark-dns", "docker.io", "docker-cli", "docker-compose"),
+    # Docker changes the firewall, so it runs only where a scenario enables it.
+    setup="systemctl disable docker.socket docker containerd; rm -f /etc/systemd/system/*/podman*",
+)
 NEBULA = Recipe(name="nebula", parent=APPLIANCE, packages=("nebula", "iperf3"))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
 GUEST = Recipe(
@@ -196,7 +204,7 @@ OLDER = Recipe(
 _ALL = (
     *(BOOKWORM, TESTING, PLAIN),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
-    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE),
+    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, ENGINES),
 )
 RECIPES = {one.name: one for one in _ALL}
 
