@@ -155,7 +155,17 @@ def upgrade(lab: Lab, report: Report, version: str) -> None:
 def refusals_of_make(publisher: Publisher, report: Report) -> None:
     before = {path: path.read_bytes() for path in publisher.directory.iterdir()}
     rebuilt = publisher.empty_package("keel", sources.PREVIOUS.version)
+    added = publisher.empty_package("added", "1")
+    weak = {
+        "sha1": ("rsa2048", "SHA1"),
+        "short": ("rsa1024", "SHA512"),
+        "dsa": ("dsa2048", "SHA512"),
+    }
+    for name, (algorithm, digest) in weak.items():
+        generate = ("--quick-generate-key", name, algorithm, "sign", "never")
+        publisher.run("gpg", "--batch", "--passphrase=", "--cert-digest-algo", digest, *generate)
     for key, deb, expected in (
+        *((name, added, "apt rejects the key") for name in weak),
         ("", rebuilt, "name the signing key"),
         ("nobody@example.org", rebuilt, "exactly one secret key"),
         ("example.org", rebuilt, "exactly one secret key"),
