@@ -17,6 +17,7 @@ from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.membership.members import join_names, name_of
 from keel.mesh.node import spec_file, store, units
 from keel.ports import Deadline, Host
+from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import Spec
 from keel.types import Endpoint, NodeName
 
@@ -95,20 +96,27 @@ def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
         yield Report(notes=(f"{name} has joined the mesh",))
 
 
+def _parse_target(text: str) -> Endpoint | str:
+    """A hint has the placeholder ADDRESS, which must not be taken for a host name."""
+    if is_host_name(text) and not text.startswith("ADDRESS:"):
+        return parse_host_name(text)
+    return Endpoint.parse(text)
+
+
 @changes(
     "keel mesh accept ef8c5a57 203.0.113.7:51820",
     argument("invite", "ID", "the ID of the invite, or its beginning"),
     argument(
         "endpoints",
         "ADDRESS:PORT",
-        "an address and UDP port at which this node can reach the new node",
+        "the new node's address or host name, and its UDP port",
         nargs="+",
-        type=Endpoint.parse,
+        type=_parse_target,
     ),
     resume="this node keeps connecting to the new node while the invite is open. Run"
     " `keel mesh invite --list` to see whether the node has joined",
 )
-def accept(host: Host, *, invite: str, endpoints: Sequence[Endpoint]) -> Report:
+def accept(host: Host, *, invite: str, endpoints: Sequence[Endpoint | str]) -> Report:
     """Connect to a new node that cannot reach this node, so that the new node can join.
 
     You need this command if this node is behind NAT and the new node has a public address. When

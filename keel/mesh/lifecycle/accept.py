@@ -22,6 +22,7 @@ from keel.mesh.invite.token import MAX_ENDPOINTS
 from keel.mesh.lifecycle import inviter, join_contact
 from keel.mesh.node import removed, self_record, store
 from keel.mesh.node.store import Node
+from keel.mesh.reach import host_names_lookup
 from keel.mesh.reach.endpoints import is_usable
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done
@@ -33,20 +34,28 @@ from keel.types import Endpoint, InviteId
 WAIT_SECONDS = 120.0
 TURN_SECONDS = 12.0  # The time for one endpoint, in which WireGuard sends three handshakes.
 POLL_SECONDS = 1.0
+USE_ADDRESS = "run the command again with the new node's public address"
 
 
-def accept(host: Host, spec: Spec, wanted: str, endpoints: Sequence[Endpoint]) -> Done[InviteState]:
+def accept(
+    host: Host, spec: Spec, wanted: str, targets: Sequence[Endpoint | str]
+) -> Done[InviteState]:
     """Connect to the node that joins with the invite whose ID starts with `wanted`.
 
-    Return the invite when the node has joined.
+    A target is an endpoint or HOST-NAME:PORT. Return the invite when the node has joined.
     """
     since = host.clock.now()
+    endpoints, problems = _resolve(host, targets)  # A name server must not delay the lock.
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
         state = invite_state.find_invite(files.load_invites(host), wanted)
         if state.phase is InvitePhase.SPENT:
             return Done(value=state)
         _check(node, state, endpoints, since)
+        if not endpoints:
+            raise Refused("accept-endpoint", "; ".join(problems), USE_ADDRESS)
+        for problem in problems:
+            host.console.say(f"Skipping an endpoint: {problem}")
         at = " or ".join(map(str, endpoints))
         expires = codec.format_time(state.expires)
         host.begin(
@@ -64,6 +73,19 @@ def notes_on_tokens(host: Host, spec: Spec) -> tuple[str, ...]:
     return fallback.notes_for_inviter(endpoints, store.others(store.require(host)))
 
 
+def _resolve(host: Host, targets: Sequence[Endpoint | str]) -> tuple[list[Endpoint], list[str]]:
+    """Return the targets' endpoints, and the problem of each host name that has none."""
+    names = [target for target in targets if isinstance(target, str)]
+    answers = host_names_lookup.look_up_all(host, names, store.require(host).prefix)
+    endpoints: list[Endpoint] = []
+    for target in targets:
+        endpoints += answers[target].endpoints if isinstance(target, str) else [target]
+    problems = [
+        f"cannot resolve {name}: {one.problem}" for name, one in answers.items() if one.problem
+    ]
+    return list(dict.fromkeys(endpoints)), problems
+
+
 def _check(node: Node, state: InviteState, endpoints: Sequence[Endpoint], now: datetime) -> None:
     if not invite_state.open_at(state, now):
         closed = "was cancelled" if state.phase is InvitePhase.CANCELLED else "has expired"
@@ -73,7 +95,7 @@ def _check(node: Node, state: InviteState, endpoints: Sequence[Endpoint], now: d
             raise Refused(
                 "accept-endpoint",
                 f"a new node cannot be reached at {endpoint.host}",
-                "run the command again with the new node's public address",
+                USE_ADDRESS,
             )
 
 

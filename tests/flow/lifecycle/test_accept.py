@@ -212,6 +212,8 @@ def test_an_expired_invite_is_refused(world):
         "inside the mesh": ("{id} [{overlay}]:51820", Exit.REFUSED, "cannot be reached"),
         "no port": ("{id} 203.0.113.2", Exit.USAGE, "expected ADDRESS:PORT"),
         "placeholder": ("{id} ADDRESS:51820", Exit.USAGE, "is not an IP address"),
+        "unknown name": ("{id} b.example.org:51820", Exit.REFUSED, "cannot resolve b.example.org"),
+        "name in the mesh": ("{id} b.keel:51820", Exit.USAGE, "from outside the mesh"),
         "no endpoint": ("{id}", Exit.USAGE, "ADDRESS:PORT"),
     },
 )
@@ -264,3 +266,13 @@ def test_a_token_from_replace_is_accepted_in_the_same_way(world):
     world.net.clock.after(5, lambda: world.join("x", token))
     line = f"mesh accept {token.invite[:8]} 203.0.113.3:51820"
     assert typed(world, "a", line)[1] == "Added b to the mesh."
+
+
+def test_a_host_name_is_resolved_and_a_name_without_an_address_is_skipped(world):
+    node = world.net.nodes["a"]
+    node.proc.answers["getent", "ahosts", "b.example.org"] = b"203.0.113.2 DGRAM\n"
+    line = accept_line(world, "gone.example.org:51820", "b.example.org:51820")
+    assert B_ENDPOINT in str(typed(world, "a", f"{line} --dry-run"))
+    accepted, joined = accept_during_join(world, line)
+    assert (accepted[0], joined[0]) == (Exit.DONE, Exit.DONE)
+    assert "cannot resolve gone.example.org" in str((accepted, node.console.said))

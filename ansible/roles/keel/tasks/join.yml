@@ -13,15 +13,27 @@
       register: keel_invited
       no_log: true
 
-    # This command and the join wait for each other. Its arguments are not secret.
     - name: Connect from behind NAT to {{ keel_joiner }}
-      ansible.builtin.command:
-        argv: "{{ ['keel', 'mesh', 'accept', keel_invite.invite] + hostvars[keel_joiner].keel_endpoints }}"
-      delegate_to: "{{ keel_inviter }}"
+      vars:
+        keel_accept: "{{ ['mesh', 'accept', keel_invite.invite] + hostvars[keel_joiner].keel_endpoints }}"
       when: keel_joiner in keel_public_hosts and keel_inviter not in keel_public_hosts
-      async: 300
-      poll: 0
-      changed_when: true
+      block:
+        # Ansible does not show the refusal of a command that runs in the background.
+        - name: Check the endpoints of {{ keel_joiner }}
+          keel.cluster.run:
+            command: "{{ keel_accept + ['--dry-run'] }}"
+            repeat_seconds: 120
+            read_only: true
+          delegate_to: "{{ keel_inviter }}"
+
+        # This command and the join wait for each other. Its arguments are not secret.
+        - name: Start connecting to {{ keel_joiner }}
+          ansible.builtin.command:
+            argv: "{{ ['keel'] + keel_accept }}"
+          delegate_to: "{{ keel_inviter }}"
+          async: 300
+          poll: 0
+          changed_when: true
 
     - name: Join with the token on {{ keel_joiner }}
       keel.cluster.run:
