@@ -9,7 +9,9 @@
   no_log: true
 
 - name: Read the spec's file
-  ansible.builtin.command: cat /etc/keel/spec.yaml
+  ansible.builtin.command:
+    cmd: cat /etc/keel/spec.yaml
+    strip_empty_ends: false
   register: keel_file
   check_mode: false
   changed_when: false
@@ -33,45 +35,36 @@
           Run `keel mesh leave` on {{ inventory_hostname }}, and then run the playbook again.
         quiet: true
 
-# keel itself writes overlays.etcd, and `keel mesh adopt` writes the port and the endpoints.
-- name: Combine keel's settings with the inventory's
+# keel itself writes overlays.etcd. `to_json` decrypts the values from Ansible's vault.
+- name: Combine the host's settings with the inventory's
   vars:
-    keel_kept:
-      installation:
-        mode: "{{ keel_written.installation.mode | default('cloud_advanced') }}"
-      network:
-        wireguard:
-          interface: "{{ keel_shown.json.spec.network.wireguard.interface }}"
-          port: "{{ keel_shown.json.spec.network.wireguard.port }}"
-          endpoints: "{{ keel_endpoints | default(keel_shown.json.spec.network.wireguard.endpoints) }}"
+    keel_public: "{{ {'network': {'wireguard': {'endpoints': keel_endpoints}}} if keel_endpoints is defined else {} }}"
     keel_fixed:
       node: {name: "{{ inventory_hostname }}"}
-      overlays: "{{ keel_shown.json.spec.overlays }}"
+      overlays: {etcd: null}
     keel_without_etcd: {installation: {mode: cloud}, overlays: {etcd: disabled}}
     keel_with_etcd: {installation: {mode: cloud_advanced}}
     keel_mode: "{{ {} if keel_etcd is undefined else keel_with_etcd if keel_etcd | bool else keel_without_etcd }}"
     keel_place: "{{ {'node': {'site': keel_site}} if keel_site is defined else {} }}"
   ansible.builtin.set_fact:
-    keel_settings: "{{ keel_kept | combine(keel_spec, keel_fixed, keel_mode, keel_place, recursive=true) }}"
+    keel_combined: >-
+      {{ keel_public | combine(keel_spec, keel_fixed, keel_mode, keel_place, recursive=true) | to_json | from_json
+         | keel.cluster.spec_file(text=keel_file.stdout, written=keel_file.stdout | from_yaml or {},
+                                  shown=keel_shown.json.spec, is_member=inventory_hostname in keel_members) }}
   no_log: true
 
-# The defaults of the section `network` work on any host.
-- name: Require that no setting made by hand is lost
-  vars:
-    keel_both: "{{ keel_written | combine(keel_settings, recursive=true) }}"
-    keel_dropped: >-
-      {{ keel_both.items() | reject('in', keel_settings.items() | list) | map('first') | reject('eq', 'network') }}
+- name: Require that no entry of a list is lost
   ansible.builtin.assert:
-    that: keel_file.stdout is match('# Ansible') or keel_dropped | length == 0
+    that: keel_combined.conflicts | length == 0
     fail_msg: >-
-      /etc/keel/spec.yaml has settings in {{ keel_dropped | join(', ') }} that keel_spec lacks.
-      Copy them to keel_spec in the inventory, or delete them from that file.
+      /etc/keel/spec.yaml has entries in {{ keel_combined.conflicts | join(', ') }} that keel_spec lacks,
+      and that may have been written by hand. Copy them to keel_spec in the inventory, or delete them from that file.
     quiet: true
 
 - name: Check the settings
   keel.cluster.run:
     command: [spec, check, /dev/stdin]
-    stdin: "{{ keel_settings | to_nice_yaml }}"
+    stdin: "{{ keel_combined.text }}"
     statuses: [0, 2, 3]
     read_only: true
   register: keel_checked
@@ -85,9 +78,23 @@
       Correct keel_spec, keel_site or keel_endpoints in the inventory.
     quiet: true
 
+- name: Show the settings that the inventory lacks
+  ansible.builtin.debug:
+    msg: >-
+      /etc/keel/spec.yaml keeps {{ keel_combined.kept | join(', ') }}, which a replacement of this host would not get.
+      Copy each setting to the inventory, or delete it from that file.
+  when: keel_combined.kept | length > 0
+
+- name: Show the settings that the inventory overrides
+  ansible.builtin.debug:
+    msg: The inventory replaces the value of {{ keel_combined.replaced | join(', ') }} in /etc/keel/spec.yaml.
+  when: keel_combined.replaced | length > 0
+
 - name: Look for missing firewall rules
+  vars:
+    keel_wireguard: "{{ keel_combined.settings.network.wireguard }}"
   ansible.builtin.command:
-    cmd: sh -s {{ keel_settings.network.wireguard.port | int }} {{ keel_settings.network.wireguard.interface | quote }}
+    cmd: sh -s {{ keel_wireguard.port | int }} {{ keel_wireguard.interface | quote }}
     stdin: "{{ lookup('file', 'missing-rules') }}"
   register: keel_rules
   check_mode: false
@@ -101,9 +108,7 @@
 - name: Write the spec
   ansible.builtin.copy:
     dest: /etc/keel/spec.yaml
-    content: |
-      # Ansible writes this file. Change keel_spec in the inventory instead.
-      {{ keel_settings | to_nice_yaml(indent=2) | trim }}
+    content: "{{ keel_combined.text }}"
     mode: "0640"
   diff: false
 
