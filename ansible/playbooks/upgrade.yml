@@ -16,6 +16,11 @@
         fail_msg: This playbook does not support --check, and has changed nothing. Run it without --check.
         quiet: true
 
+    - name: Look for keel
+      ansible.builtin.import_role:
+        name: keel.cluster.keel
+        tasks_from: installed
+
     # etcd and WireGuard keep running while keel is upgraded.
     - name: Upgrade keel
       ansible.builtin.import_role:

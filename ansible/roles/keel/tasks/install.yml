@@ -22,10 +22,7 @@
     quiet: true
 
 - name: Look for keel
-  ansible.builtin.raw: dpkg-query --show --showformat '${Status}' keel-overlay-etcd || true
-  register: keel_package
-  check_mode: false
-  changed_when: "'ok installed' not in keel_package.stdout"
+  ansible.builtin.import_tasks: installed.yml
 
 # Check mode cannot go further on such a host, which may even lack Python.
 - name: Install keel

@@ -1,5 +1,5 @@
 ---
-# Installs or upgrades keel's two packages.
+# Installs or upgrades keel's packages, after installed.yml.
 - name: Require one source of keel's packages
   ansible.builtin.assert:
     that:
@@ -25,6 +25,13 @@
       Correct {{ 'keel_packages' if keel_packages else 'keel_repository_key' }} in the inventory.
     quiet: true
 
+- name: Require that the file of keel-overlay-etcd can be left out
+  ansible.builtin.fail:
+    msg: >-
+      {{ inventory_hostname }} runs no etcd, and needs only the package keel.
+      Give the files of keel_packages the names that `make packages` has printed.
+  when: keel_package_files | length != keel_package_names | length and keel_packages | length > 0
+
 - name: Install Python, which Ansible's modules need
   keel.cluster.packages:
     names: [python3]
@@ -39,12 +46,12 @@
     src: "{{ item }}"
     dest: "{{ keel_package_directory }}/"
     mode: "0644"
-  loop: "{{ keel_package_paths }}"
+  loop: "{{ keel_package_files }}"
 
 - name: Install keel with apt
   vars:
-    keel_files: "{{ keel_package_paths | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
+    keel_files: "{{ keel_package_files | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
   keel.cluster.packages:
-    names: "{{ keel_files or ['keel', 'keel-overlay-etcd'] }}"
+    names: "{{ keel_files or keel_package_names }}"
     upgrade: true
     recommends: true

@@ -9,5 +9,10 @@ keel_public_hosts: >-
 keel_hosts_without_etcd: >-
   {{ groups.keel | zip(groups.keel | map('extract', hostvars) | map(attribute='keel_etcd', default=true) | map('bool'))
      | rejectattr(1) | map('first') }}
-# The settings that the host's spec states. `keel spec show` adds the defaults to them.
-keel_written: "{{ keel_file.stdout | from_yaml or {} }}"
+# With the packaged spec, the installation of keel-overlay-etcd alone makes a member a voter.
+keel_omits_overlay: >-
+  {{ '<member>' in keel_package.stdout and not keel_etcd | default(false) | bool
+     and keel_package.stdout is not search('<keel-overlay-etcd (?!not-installed|config-files)') }}
+keel_package_names: "{{ ['keel'] if keel_omits_overlay else ['keel', 'keel-overlay-etcd'] }}"
+keel_package_files: >-
+  {{ keel_package_paths | reject('search', 'overlay[^/]*$') if keel_omits_overlay else keel_package_paths }}
