@@ -29,6 +29,13 @@
         quiet: true
       run_once: true
 
+    - name: Require that the recovery key can be read
+      ansible.builtin.assert:
+        that: lookup('file', keel_key_path, errors='ignore') is string
+        fail_msg: You cannot read the recovery key. Run `sudo chown $USER {{ keel_key_path | quote }}`.
+        quiet: true
+      run_once: true
+
     - name: Check the variables
       ansible.builtin.import_role:
         name: keel.cluster.keel

@@ -1,16 +1,17 @@
 ---
+# The inventory's ansible_become would override the keyword `become`, but not a task's variable.
 - name: Create the recovery key on this machine
   ansible.builtin.command:
     argv: [age-keygen, -o, "{{ keel_key_path }}"]
     creates: "{{ keel_key_path }}"
   delegate_to: localhost
-  become: false
+  vars: {ansible_become: false}
 
 - name: Read the public part of the recovery key
   ansible.builtin.command:
     argv: [age-keygen, -y, "{{ keel_key_path }}"]
   delegate_to: localhost
-  become: false
+  vars: {ansible_become: false}
   register: keel_recipient
   changed_when: false
   failed_when: false
