@@ -11,7 +11,12 @@
     keel_living: "{{ keel_members | reject('in', keel_dead) }}"
     keel_operator: >-
       {{ keel_survivor | default(keel_living | reject('in', keel_hosts_without_etcd) | first) | default(keel_living[0]) }}
-    keel_command: "{{ ['mesh', 'replace', '--key', '/dev/stdin', '--yes'] + keel_dead }}"
+    # The members that the mesh still lists, although their hosts are new machines.
+    keel_outdated: >-
+      {{ keel_statuses[keel_operator].members | selectattr('name', 'in', keel_dead)
+         | rejectattr('name', 'in', keel_members + keel_joining) }}
+    keel_verb: [mesh, replace, --key, /dev/stdin, --yes]
+    keel_command: "{{ [keel_verb, keel_targets] | flatten }}"
     keel_key: "{{ lookup('file', keel_key_path) }}"
   block:
     - name: Require that keel_survivor has survived
@@ -19,6 +24,27 @@
         that: keel_operator in keel_members | difference(keel_dead)
         fail_msg: Set keel_survivor to one of {{ keel_members | reject('in', keel_dead) | join(', ') }}.
         quiet: true
+
+    # For a day after a replacement, keel takes the name for the machine that was replaced then.
+    - name: Ask which members the names stand for
+      keel.cluster.run:
+        command: "{{ keel_verb + keel_dead + ['--dry-run'] }}"
+        stdin: "{{ keel_key }}"
+        statuses: [0, 3]
+        read_only: true
+      delegate_to: "{{ keel_operator }}"
+      when: keel_outdated | length > 0
+      register: keel_by_name
+      no_log: true
+
+    # The other names stay plain, because keel recognizes a repeated command by them.
+    - name: Use the address of a member that its name does not select
+      vars:
+        keel_selected: >-
+          {{ keel_by_name.json.steps | default([]) | selectattr('action', 'eq', 'sign-removal') | map(attribute='subject') }}
+        keel_missed: "{{ keel_outdated | rejectattr('name', 'in', keel_selected) | items2dict('name', 'address') }}"
+      ansible.builtin.set_fact:
+        keel_targets: "{{ keel_dead | reject('in', keel_missed) + keel_missed.values() | list }}"
 
     - name: Plan the replacement
       keel.cluster.run:
