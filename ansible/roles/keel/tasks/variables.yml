@@ -18,7 +18,8 @@
       - keel_spec is mapping
       - keel_etcd | default(true) | string | lower in ['true', 'false', 'yes', 'no']
     fail_msg: >-
-      keel_endpoints must be a list, such as ["203.0.113.7:51820"].
+      keel_endpoints must be a list, such as ['203.0.113.7:51820'] in YAML,
+      or `keel_endpoints="['203.0.113.7:51820']"` on the host's line of an INI inventory.
       keel_etcd must be true or false.
       keel_spec must be a mapping, such as {etcd: {quota_mb: 512}}. Correct the inventory.
     quiet: true
