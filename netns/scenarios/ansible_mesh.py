@@ -95,14 +95,18 @@ def mistakes(laptop: Laptop) -> None:
     expect("has no directory /x", "mesh", keel_recovery_key="/x/recovery.key")
 
     write_inventory(laptop, C)
+    shell(laptop.lab, C, "mv /etc/os-release /root")
+    expect("keel needs Debian 13", "mesh")
+    shell(laptop.lab, C, "mv /root/os-release /etc")
     expect("keel_endpoints must be a list", "mesh", keel_endpoints="203.0.113.7:51820")
     expect("etcd.quota: unknown key", "mesh", "--check", keel_spec={"etcd": {"quota": 1}})
     expect("does not support --check", "upgrade", "--check")
     expect("a list of two files", "upgrade", keel_packages=["keel.deb"])
     expect("has no file /x.deb", "upgrade", keel_packages=["/x.deb", "/y.deb"])
     expect("has no file /x.key", "replace", keel_replace=C, keel_recovery_key="/x.key")
-    shell(laptop.lab, C, "echo 'backup: {keep: 3}' >>/etc/keel/spec.yaml")
-    expect("has settings in backup", "mesh")
+    by_hand = "backup: {copies: [{type: directory, path: /mnt}]}"
+    shell(laptop.lab, C, f"echo '{by_hand}' >>/etc/keel/spec.yaml")
+    expect("has entries in backup.copies", "mesh")
     shell(laptop.lab, C, "sed -i '$d' /etc/keel/spec.yaml")
 
 

@@ -9,7 +9,6 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from netns.images import build
 from netns.machines.lab import Lab
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
@@ -45,12 +44,8 @@ def run(lab: Lab, report: Report) -> None:
 
 def write_inventory(laptop: Laptop, public: Name) -> None:
     """The appliance `public` is the host a. It comes last, so the playbook has to look for it."""
-    built = build.packages()
-    assert built
-    for deb in built.glob("*.deb"):
-        laptop.path(f"/root/{deb.name}").write_bytes(deb.read_bytes())
     hosts = {B: laptop.host(B), C: laptop.host(C), A: laptop.host(public, public=True)}
-    laptop.write_inventory(hosts, keel_packages=[f"~/{deb.name}" for deb in built.glob("*.deb")])
+    laptop.write_inventory(hosts, keel_packages=laptop.copy_packages())
 
 
 def set_up(laptop: Laptop) -> None:

@@ -80,6 +80,9 @@ def upgrade(laptop: Laptop) -> None:
         report.expect(is_new, f"{name} runs keel {keel} and etcd {etcd}")
     writer.judge(report, VOTERS)
     report.expect(not laptop.play("upgrade").changed, "a second run changes nothing")
+    dead = laptop.play("upgrade", check=False, keel_repository=url_of(lab, "gone"))
+    has_stopped = dead.status != 0 and "cannot read the source of keel" in dead.output
+    report.expect(has_stopped, "an upgrade stops if keel's own source is dead")
 
 
 def reboot(laptop: Laptop) -> None:

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from netns.images import image
+from netns.images import build, image
 from netns.images.sources import CHECKOUT
 from netns.machines.appliance import Machine, within
 from netns.machines.lab import BOOT_SECONDS, Lab
@@ -119,6 +119,14 @@ class Laptop:
             repository.offer(self.lab, name, "managed", *layers)
             repository.install(self.lab, name, "sudo")
             self.lab.exec(name, ["sh", "-ec", ADD_USER], input=key)
+
+    def copy_packages(self) -> list[str]:
+        """Copy the checkout's packages to the laptop, and return the value for keel_packages."""
+        built = build.packages()
+        assert built
+        for deb in built.glob("*.deb"):
+            shutil.copy(deb, self.path("/root"))
+        return [f"~/{deb.name}" for deb in built.glob("*.deb")]
 
     def host(self, appliance: Name, *, public: bool = False) -> dict[str, Any]:
         """Return the variables of the inventory's host that is this appliance."""
