@@ -4,6 +4,7 @@ without the package for etcd does not become a voter."""
 
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from netns.machines.lab import Lab
@@ -12,7 +13,7 @@ from netns.scenario import Report
 from netns.scenarios.ansible_mesh import WEBHOOK, erase, expect_stop, shell
 from netns.scenarios.packages import apt
 from netns.steps import etcdcluster, mesh, replacing
-from netns.steps.laptop import CONFIGURATION, USER, Laptop, Played
+from netns.steps.laptop import CONFIGURATION, PLAY_SECONDS, USER, Laptop, Played
 
 A, B, C, D = names(4)
 
@@ -20,7 +21,7 @@ NAME = "ansible_rehearsal"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
-NAT = {B: Nat.MASQUERADE, C: Nat.MASQUERADE}
+NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
 LONG = True
 
 VOTERS = (A, B, C)
@@ -95,7 +96,7 @@ def edit_by_hand(laptop: Laptop) -> None:
     kept = (spec["backup"]["copies"], spec["node"]["site"])
     report.expect(kept == (copies, "attic"), "the settings that were written by hand stay")
     report.expect("keeps backup.copies, node.site" in shown, "the playbook names them")
-    report.expect(spec["monitor"]["heartbeat"] is None, "the URL has left with the inventory's")
+    report.expect("heartbeat" not in spec["monitor"], "the URL that left the inventory is gone")
 
 
 def ini_hint(laptop: Laptop) -> None:
@@ -146,6 +147,16 @@ def no_overlay(laptop: Laptop) -> None:
         laptop.play(playbook, "--limit", D)
         has_overlay = lab.exec(D, ["dpkg", "-s", "keel-overlay-etcd"], check=False).returncode == 0
         report.expect(not has_overlay, f"d has no etcd after the playbook {playbook}")
-    laptop.play("mesh", "--limit", D, keel_etcd=True)
+    with ThreadPoolExecutor(1) as pool:
+        playing = pool.submit(laptop.play, "mesh", "--limit", D, keel_etcd=True)
+
+        def has_ended() -> bool:
+            """The signer's own timer would take up to five minutes."""
+            for name in VOTERS:
+                lab.exec(name, ["keel", "mesh", "etcd", "tend"], check=False)
+            return playing.done()
+
+        lab.wait(has_ended, PLAY_SECONDS, "the playbook to end")
+        playing.result()
     etcdcluster.wait_for_voters(lab, (*VOTERS, D))
     report.note("keel_etcd makes d a voter")
