@@ -1,4 +1,7 @@
-"""`netns/ansiblelint` checks the Ansible collection with Debian 13's ansible-lint."""
+"""`netns/ansiblelint` checks the Ansible collection with Debian 13's ansible-lint.
+
+It also checks that Debian 12's ansible-core parses every playbook far enough to be refused.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,14 @@ cd /tmp/collection
 ansible-galaxy collection install .
 ansible-lint --offline --strict --nocolor
 """
+REFUSALS = """
+ansible-galaxy collection install /run/collection
+export PYTHONPATH=/opt/bookworm/usr/lib/python3/dist-packages
+for name in $(basename --suffix .yml /run/collection/playbooks/*.yml); do
+    python3 -m ansible playbook "keel.cluster.$name" >/tmp/output 2>&1 || true
+    grep -q 'this is 2.14.*pipx install' /tmp/output || { cat /tmp/output; exit 1; }
+done
+"""
 
 
 def main() -> int:
@@ -26,6 +37,7 @@ def main() -> int:
     binds = {CHECKOUT / "ansible": "/run/collection"}
     try:
         run_in_layers(image.roots("linter"), SCRIPT, what="ansible-lint", binds=binds)
+        run_in_layers(image.roots("oldansible"), REFUSALS, what="ansible-core 2.14", binds=binds)
     except (image.NoMirror, SandboxFailed) as error:
         sys.stderr.write(f"netns/ansiblelint: error: {error}\n")
         return 1

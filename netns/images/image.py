@@ -201,10 +201,23 @@ OLDER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/last.list
     """,
 )
+OLD_ANSIBLE = Recipe(
+    name="oldansible",
+    parent=LAPTOP,
+    packages=(),
+    setup="""
+        sed -n '1s/ trixie / bookworm /p' /etc/apt/sources.list > /tmp/last.list
+        last='-o Dir::Etc::SourceList=/tmp/last.list -o Dir::Etc::SourceParts=/none'
+        apt-get $last -o Acquire::Check-Valid-Until=false update -q
+        (cd /tmp; apt-get $last download -q 'ansible-core=2.14.*')
+        dpkg-deb --extract /tmp/ansible-core_*.deb /opt/bookworm
+        rm -rf /var/lib/apt/lists/* /tmp/last.list
+    """,
+)
 _ALL = (
     *(BOOKWORM, TESTING, PLAIN),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
-    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, ENGINES),
+    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, ENGINES, OLD_ANSIBLE),
 )
 RECIPES = {one.name: one for one in _ALL}
 

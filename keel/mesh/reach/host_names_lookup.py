@@ -47,7 +47,7 @@ def resolve(host: Host, spec: Spec) -> Done[tuple[Resolved, ...]]:
     by_member = host_names.by_member(host, spec, node)
     names = sorted({name for of_member in by_member.values() for name in of_member})
     host.begin(*((True, "resolve", name, f"look up {name}") for name in names))
-    answers = _look_up_all(host, names, node.prefix)
+    answers = look_up_all(host, names, node.prefix)
     with store.locked_node(host):  # This refuses if the node has left the mesh meanwhile.
         before = resolved_names.load(host)
         after = _merged(before, answers)
@@ -72,7 +72,7 @@ def resolve_own(host: Host, spec: Spec, prefix: IPv6Network) -> None:
     """Look up this node's names now, because a token or a join needs current addresses."""
     if host.dry_run or not spec.network.wireguard.host_names:
         return
-    answers = _look_up_all(host, spec.network.wireguard.host_names, prefix)
+    answers = look_up_all(host, spec.network.wireguard.host_names, prefix)
     with store.locked(host):
         before = resolved_names.load(host)
         after = {**before, **_merged(before, answers)}
@@ -93,7 +93,7 @@ def _merged(before: Mapping[str, Lookup], answers: Mapping[str, Lookup]) -> dict
     return merged
 
 
-def _look_up_all(host: Host, names: Collection[str], prefix: IPv6Network) -> dict[str, Lookup]:
+def look_up_all(host: Host, names: Collection[str], prefix: IPv6Network) -> dict[str, Lookup]:
     answers: dict[str, Lookup] = {}
     pending = list(names)
     while pending:
