@@ -1,5 +1,5 @@
-"""The README's two playbooks take three bare servers to a committed row. One server has a dead
-source of packages, and on another a program holds the lock on apt's lists."""
+"""The README's two playbooks take three bare servers to a database with a backup and green checks.
+One server has a dead source of packages, and on another a program holds the lock on apt's lists."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,6 +8,7 @@ from netns.network.topology import Family, names
 from netns.scenario import Report
 from netns.steps import postgresql
 from netns.steps.laptop import LOG, PLAY_SECONDS, Laptop
+from netns.steps.postgresql_backup import PROGRAM, SftpStore
 
 A, B, C = EVERYONE = names(3)
 
@@ -22,9 +23,10 @@ STUCK_APT = ["apt-get", "update", "-o", "APT::Update::Pre-Invoke::=sleep infinit
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=["patroni", "database"])
+    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
+    store = SftpStore(lab, C)
     hosts = {name: laptop.host(name, public=True) for name in EVERYONE}
-    laptop.write_inventory(hosts, keel_packages=laptop.copy_packages())
+    laptop.write_inventory(hosts, keel_packages=laptop.copy_packages(), **store.variables())
     set_up_mesh(laptop)
     set_up_database(laptop)
 
@@ -47,5 +49,17 @@ def set_up_mesh(laptop: Laptop) -> None:
 def set_up_database(laptop: Laptop) -> None:
     lab, report = laptop.lab, laptop.report
     laptop.play("postgresql")
-    postgresql.sql(lab, A, "create table first (x text); insert into first values ('kept')")
-    report.expect(postgresql.sql(lab, B, "select x from first") == "kept", "a row is committed")
+    postgresql.sql(lab, A, "create table first (host text)")
+    for name in EVERYONE:
+        postgresql.sql(
+            lab, name, f"insert into first values ('{name}')", target=postgresql.LOCAL_PORT
+        )
+    rows = postgresql.sql(lab, B, "select host from first order by host").split()
+    report.expect(rows == list(EVERYONE), "every host commits through its local port")
+    backups = lab.exec(A, [PROGRAM, "list"]).stdout.strip()
+    report.expect(" MB " in backups, f"the repository has a backup: {backups}")
+    for name in EVERYONE:
+        checks = lab.exec(
+            name, ["keel", "mesh", "checks", "--wait", "3m"], timeout=PLAY_SECONDS
+        ).stdout
+        report.expect("postgresql-backup" in checks, f"all checks on {name} are ok:\n{checks}")

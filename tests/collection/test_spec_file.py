@@ -62,6 +62,8 @@ def test_the_inventory_changes_and_removes_its_own_settings(first, later):
         ("node", "site", "no"),
         ("monitor", "channels", "[{type: mail, to: ops@example.org}]"),
         ("network", "tcp_bound", "off"),
+        ("network", "ipv4_range", "10.77.0.0/16"),
+        ("network", "bridges", "[docker0]"),
     ],
 )
 def test_a_setting_that_was_written_by_hand_stays_in_every_run(section, key, value):
