@@ -1,0 +1,192 @@
+"""Judges the database's hosts, for keel's checks and for the playbooks. Changes nothing.
+
+    primary NAME...    exactly one of these hosts is the primary
+    standbys NAME...   all the others stream from it
+    works              this host is the primary, or a standby that could take over
+    spare              commits would continue without this host
+
+Prints one line, and exits like a Monitoring Plugin.
+
+Invariants:
+(H1) The checks get their hosts from the inventory, because Patroni's list forgets a dead host.
+     They do not need etcd, because commits continue without it.
+(H2) A standby counts only if it responds now, and the primary sends to it now. Patroni's list
+     shows a dead host as streaming until its key expires.
+(H3) For the playbooks, etcd must also list a standby in the quorum. Patroni promotes no other.
+"""
+
+import json
+import subprocess
+import sys
+from collections.abc import Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any
+
+OK, WARNING, CRITICAL, UNKNOWN = range(4)
+CONFIG = "/etc/patroni/config.yml"
+PATRONICTL = f"patronictl -c {CONFIG}"
+API_PORT = 8008
+API_SECONDS = 8
+ETCD_SECONDS = 30
+MB = 2**20
+MAX_LAG = 64 * MB
+
+Status = Mapping[str, Any]
+"""A host's reply to GET /patroni. It is empty if the host does not respond."""
+Cluster = Mapping[str, Status]
+
+
+class Problem(Exception):
+    """What is wrong, and the command that helps."""
+
+    def __init__(self, state: int, text: str, hint: str) -> None:
+        super().__init__(f"{text}. Hint: {hint}")
+        self.state = state
+
+
+def find_primary(cluster: Cluster) -> str:
+    """Return the name of the only primary. Raises Problem."""
+    found = [
+        name
+        for name, status in cluster.items()
+        if (status.get("role"), status.get("state")) == ("primary", "running")
+    ]
+    if len(found) == 1:
+        return found[0]
+    silent = ", ".join(name for name, status in cluster.items() if not status)
+    if silent and not found:
+        raise Problem(
+            CRITICAL,
+            f"No primary responds, and Patroni is silent on {silent}",
+            "run `systemctl start patroni` and `journalctl -u patroni` there",
+        )
+    text = f"{' and '.join(found)} each run as a primary" if found else "There is no primary"
+    raise Problem(CRITICAL, text, f"run `{PATRONICTL} list` and `journalctl -u patroni`")
+
+
+def standby_problem(name: str, status: Status, primary: Status) -> Problem | None:
+    """Return why this host is no working standby (H2)."""
+    if not status:
+        hint = f"run `systemctl restart patroni` on {name}"
+        return Problem(WARNING, f"Patroni does not respond on {name}", hint)
+    states = {row["application_name"]: row["state"] for row in primary.get("replication", [])}
+    journal = f"run `journalctl -u patroni` on {name}"
+    if status.get("state") == "creating replica" or states.get(name) == "catchup":
+        return Problem(WARNING, f"{name} is catching up", f"wait, or {journal}")
+    if states.get(name) != "streaming" or status.get("replication_state") != "streaming":
+        hint = f"{journal}. If its data is broken, run `{PATRONICTL} reinit --force keel {name}`"
+        return Problem(WARNING, f"{name} does not stream", hint)
+    if status["xlog"]["paused"]:
+        hint = f"run `systemctl restart patroni` on {name}"
+        return Problem(WARNING, f"{name} has paused the replay of the log", hint)
+    lag = primary["xlog"]["location"] - status["xlog"]["replayed_location"]
+    if lag > MAX_LAG:
+        return Problem(WARNING, f"{name} is {lag // MB} MB behind", f"wait, or {journal}")
+    return None
+
+
+def standby_problems(cluster: Cluster) -> dict[str, Problem]:
+    primary = find_primary(cluster)
+    return {
+        name: problem
+        for name, status in cluster.items()
+        if name != primary and (problem := standby_problem(name, status, cluster[primary]))
+    }
+
+
+def check_primary(cluster: Cluster) -> str:
+    primary = find_primary(cluster)
+    if cluster[primary].get("pause"):
+        text = "Patroni is paused, so no standby would take over"
+        raise Problem(WARNING, text, f"run `{PATRONICTL} resume`")
+    return f"{primary} is the primary"
+
+
+def check_standbys(cluster: Cluster) -> str:
+    problems = list(standby_problems(cluster).values())
+    if problems:
+        raise problems[0]  # A check's line has room for one hint.
+    return f"{len(cluster) - 1} standbys stream from {find_primary(cluster)}"
+
+
+def working_hosts(cluster: Cluster, quorum: Collection[str]) -> set[str]:
+    """Return the primary, and the standbys that confirm commits and could take over (H3)."""
+    check_primary(cluster)
+    primary = find_primary(cluster)
+    rows = cluster[primary].get("replication", [])
+    confirming = {row["application_name"] for row in rows if row["sync_state"] == "quorum"}
+    return {primary} | (confirming.intersection(quorum) - standby_problems(cluster).keys())
+
+
+def check_works(cluster: Cluster, quorum: Collection[str], name: str) -> str:
+    if name in working_hosts(cluster, quorum):
+        return f"{name} works"
+    outside = Problem(WARNING, f"{name} is not in Patroni's quorum", f"run `{PATRONICTL} list`")
+    raise standby_problems({name: {}, **cluster}).get(name, outside)
+
+
+def check_spare(cluster: Cluster, quorum: Collection[str], name: str) -> str:
+    others = working_hosts(cluster, quorum) - {name}
+    if len(others) < 2:
+        raise Problem(
+            WARNING,
+            f"The database cannot spare {name}, because commits need two working hosts, "
+            f"and {f'only {min(others)}' if others else 'none'} would be left",
+            f"run `{PATRONICTL} list`, and `journalctl -u patroni` on each host that is missing "
+            "or not streaming",
+        )
+    return f"The database can spare {name}"
+
+
+def ask(address: str, port: int = API_PORT) -> Status:
+    try:
+        with closing(HTTPConnection(address, port, timeout=API_SECONDS)) as connection:
+            connection.request("GET", "/patroni")
+            status = json.loads(connection.getresponse().read(MB))
+    except (OSError, HTTPException, ValueError):
+        return {}
+    return status if isinstance(status, dict) else {}
+
+
+def ask_all(addresses: Mapping[str, str]) -> Cluster:
+    with ThreadPoolExecutor(max_workers=16) as pool:
+        return dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
+
+
+def listed_members() -> Any:
+    argv = [*PATRONICTL.split(), "list", "--format", "json"]
+    try:
+        done = subprocess.run(argv, capture_output=True, check=True, timeout=ETCD_SECONDS)
+    except subprocess.SubprocessError as error:
+        raise Problem(UNKNOWN, "Patroni cannot read etcd", "run `keel mesh status`") from error
+    return json.loads(done.stdout or "[]")
+
+
+def judge(question: str, *names: str) -> str:
+    if names:
+        check = {"primary": check_primary, "standbys": check_standbys}[question]
+        return check(ask_all({name: f"{name}.keel" for name in names}))  # H1
+    # The checks run every minute, and start faster without this library.
+    import yaml  # type: ignore[import-untyped]
+
+    members = listed_members()
+    cluster = ask_all({one["Member"]: one["Host"] for one in members})
+    quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]
+    own_name = yaml.safe_load(Path(CONFIG).read_text())["name"]
+    return {"works": check_works, "spare": check_spare}[question](cluster, quorum, own_name)
+
+
+def main() -> int:
+    try:
+        state, text = OK, judge(*sys.argv[1:])
+    except Problem as problem:
+        state, text = problem.state, str(problem)
+    sys.stdout.write(f"{text}\n")
+    return state
+
+
+if __name__ == "__main__":
+    sys.exit(main())
