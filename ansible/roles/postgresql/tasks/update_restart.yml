@@ -1,0 +1,43 @@
+---
+- name: Require a spare host for the restart
+  vars: {postgresql_question: spare}
+  ansible.builtin.import_tasks: await.yml
+
+- name: Leave the role of the primary
+  when: postgresql_pending.is_primary
+  block:
+    # With a named candidate, the other standbys would sleep for two seconds before they follow
+    # the new primary, and commits wait for a standby.
+    - name: Hand over to a standby
+      ansible.builtin.command:
+        argv: "{{ postgresql_patronictl + ['switchover', '--force', '--leader', postgresql_pending.name] }}"
+      register: postgresql_switchover
+      changed_when: true
+      failed_when: false
+
+    # patronictl exits with 0 even if Patroni refuses.
+    - name: Require a new primary
+      ansible.builtin.fail:
+        msg: >-
+          Patroni has not confirmed the switchover.
+          {{ (postgresql_switchover.stdout_lines[-1:] + postgresql_switchover.stderr_lines[-1:]) | join(' ') }}
+          Hint: run `journalctl -u patroni` on this host. Then run the playbook again.
+      when: "'Successfully switched over' not in postgresql_switchover.stdout"
+
+    - name: Wait for the former primary
+      vars: {postgresql_question: works, postgresql_restarted: true}
+      ansible.builtin.import_tasks: await.yml
+
+    - name: Wait for the other standbys
+      vars: {postgresql_question: spare}
+      ansible.builtin.import_tasks: await.yml
+
+- name: Restart Patroni and PostgreSQL
+  ansible.builtin.systemd_service:
+    name: patroni
+    state: restarted
+    daemon_reload: true
+
+- name: Wait for this host
+  vars: {postgresql_question: works, postgresql_restarted: true}
+  ansible.builtin.import_tasks: await.yml
