@@ -14,6 +14,9 @@
 - name: Bring up the database
   ansible.builtin.import_tasks: cluster.yml
 
+- name: Watch the database
+  ansible.builtin.import_tasks: watch.yml
+
 - name: Create the users and databases
   ansible.builtin.import_tasks: objects.yml
   run_once: true # noqa: run-once[task]
