@@ -93,7 +93,8 @@ def test_a_comment_and_an_edit_of_keel_cause_no_change():
 
 def test_the_port_outlasts_the_inventory():
     text = combined({"network": {"wireguard": {"port": 4500}}})["text"]
-    assert read(combined({}, text)["text"])["network"]["wireguard"]["port"] == 4500
+    assert read(text)["network"]["wireguard"]["port"] == 4500
+    assert combined({}, text)["text"] == text
 
 
 @pytest.mark.parametrize(("is_member", "mode"), [(True, "cloud"), (False, "cloud_advanced")])

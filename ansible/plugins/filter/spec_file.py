@@ -5,7 +5,7 @@ value counts as written by hand, also in a file of release 0.4.0, which has no s
 
 Invariants:
 (F1) A value that was written by hand stays, or is reported in `replaced` or in `conflicts`.
-(F2) A recorded value goes when it leaves the inventory, unless the setting is in LASTING.
+(F2) A recorded value goes when it leaves the inventory. The settings of LASTING are not recorded.
 (F3) Values are written as JSON, and kept values come from keel's own parser. Ansible has YAML 1.1
      and keel has YAML 1.2, which disagree on texts such as 0891234.
 """
@@ -50,7 +50,7 @@ def spec_file(
         values[MODE] = "cloud_advanced"
     values |= wanted
     settings = _tree(values)
-    new_records = {_record(*one) for one in wanted.items()}
+    new_records = {_record(one, wanted[one]) for one in wanted if one not in LASTING}
     if (values, new_records) != (stated, records):  # An unchanged file keeps its comments.
         text = "\n".join((*HEADER, *_lines(settings), "", *sorted(new_records), ""))
     lost = {
