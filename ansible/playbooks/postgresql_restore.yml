@@ -36,7 +36,7 @@
             name: keel.cluster.postgresql
 
 - name: Give the local port to the new cluster's clients
-  hosts: "{{ groups.postgresql_clients | default([]) | difference(groups.postgresql | default(groups.keel)) | sort }}"
+  hosts: "{{ 'postgresql_clients:!postgresql' if ['postgresql', 'postgresql_clients'] is subset(groups) else '!all' }}"
   gather_facts: false
   become: true
   tasks:

@@ -26,7 +26,7 @@
 
     - name: Say what can be restored
       ansible.builtin.debug:
-        msg: "{{ postgresql_backup_restored.stdout_lines | default([]) + postgresql_backup_summary.stdout_lines }}"
+        msg: "{{ postgresql_backup_restored.stdout_lines | default([]) + [postgresql_backup_summary.stdout] }}"
       run_once: true
 
   rescue:

@@ -9,6 +9,7 @@ Invariants:
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import functools
 import time
@@ -142,6 +143,16 @@ def complete_archive(backup: Backup, segment: str) -> None:
     if not policy.descends(timeline, history, backup):
         GAP.touch()
         return
+    # Over SFTP, a listing costs a round trip for each file. The former primary's last segments are
+    # the likely gap, so they are sent at once. The listing covers whatever fails here.
+    inherited = [
+        name
+        for name in policy.needed_files(backup, segment, history)
+        if name[:8] != segment[:8] and (WAL / name).exists()
+    ]
+    with contextlib.suppress(Failure):
+        while inherited and send(inherited.pop()):
+            GAP.touch()
     # The queue is read first, so that a file that leaves it meanwhile is found in the archive.
     waiting = host.waiting_files()
     archived = functools.lru_cache(maxsize=1)(host.archived)
@@ -150,8 +161,15 @@ def complete_archive(backup: Backup, segment: str) -> None:
             continue
         GAP.touch()
         if (WAL / name).exists():
-            host.pgbackrest("archive-push", "--no-archive-async", WAL / name)
-            host.say(f"Archived {name}, which the former primary had left.")
+            send(name)
+
+
+def send(name: str) -> bool:
+    """Archive a file of this host's log, and return whether the archive lacked that file."""
+    if "already exists" in host.pgbackrest("archive-push", "--no-archive-async", WAL / name):
+        return False
+    host.say(f"Archived {name}, which the former primary had left.")
+    return True
 
 
 def flush() -> None:
