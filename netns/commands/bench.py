@@ -26,6 +26,7 @@ from netns.benches import (
     bootstrap,
     cuts,
     database,
+    database_upkeep,
     failover,
     footprint,
     idle,
@@ -71,6 +72,7 @@ class Part(StrEnum):
     FAILOVER = "failover"
     POSTGRESQL = "postgresql"
     POSTGRESQL_FAST = "postgresql-fast"
+    POSTGRESQL_UPKEEP = "postgresql-upkeep"
     ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
@@ -100,6 +102,8 @@ parts:
              pause in commits, lost commits and demotions when a site of the database dies
   postgresql-fast
              the same over the link of `failover`, and at its short timeout
+  postgresql-upkeep
+             pause in an update, commits lost with all machines, and the cost of port and archiving
   alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
@@ -223,7 +227,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
         yield rebooted(asked)
     if Part.FAILOVER in asked.parts:
         yield from failed_over(asked)
-    yield from sites_killed(asked)
+    yield from databases(asked)
     yield from footprints(asked)
     if Part.ALERT in asked.parts:
         yield from alerted(asked)
@@ -360,13 +364,16 @@ def failed_over(asked: Wanted) -> list[Row]:
         return failover.measure(lab, THREE, asked.rounds, asked.idle, out)
 
 
-def sites_killed(asked: Wanted) -> Iterator[Row]:
-    """Run the parts that kill the sites of a database, which the playbook has set up."""
+def databases(asked: Wanted) -> Iterator[Row]:
+    """Run the parts about the database that the playbook has set up."""
     for part, setting in ((Part.POSTGRESQL, database.SLOW), (Part.POSTGRESQL_FAST, database.FAST)):
         if part in asked.parts:
             with BenchLab(f"{_instance()}-postgresql") as lab:
                 database.set_up(lab, THREE, setting)
                 yield from database.measure(lab, THREE, setting, asked.database_rounds, out)
+    if Part.POSTGRESQL_UPKEEP in asked.parts:
+        with BenchLab(f"{_instance()}-postgresql") as lab:
+            yield from database_upkeep.measure(lab, asked.rounds, out)
 
 
 def alerted(asked: Wanted) -> list[Row]:

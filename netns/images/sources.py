@@ -104,10 +104,10 @@ def require_commit(commit: str, checkout: Path = CHECKOUT) -> None:
         raise NoHistory(f"{needs}, which this clone lacks; `git fetch --unshallow` fetches it")
 
 
-def unpack_commit(target: Path, commit: str, checkout: Path = CHECKOUT) -> None:
-    """Write the commit's sources into a directory. Raises NoHistory."""
+def unpack_commit(target: Path, commit: str, checkout: Path = CHECKOUT, *, only: str = "") -> None:
+    """Write the commit's sources, or `only` one of its paths, to `target`. Raises NoHistory."""
     require_commit(commit, checkout)
-    left_out = [f":(exclude){name}" for name in NO_SOURCES]
-    argv = [*GIT, "archive", commit, "--", ".", *left_out]
+    paths = [only] if only else [".", *(f":(exclude){name}" for name in NO_SOURCES)]
+    argv = [*GIT, "archive", commit, "--", *paths]
     archive = subprocess.run(argv, cwd=checkout, check=True, stdout=subprocess.PIPE).stdout
     subprocess.run(["tar", "--extract", f"--directory={target}"], input=archive, check=True)

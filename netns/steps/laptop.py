@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from netns.images import build, image
+from netns.images import build, image, sources
 from netns.images.sources import CHECKOUT
 from netns.machines.appliance import Machine, within
 from netns.machines.lab import BOOT_SECONDS, Lab
@@ -94,8 +94,15 @@ class Laptop:
         )
         if self.machine.leader() is None:
             self._boot()
+        self.install_collection()
+
+    def install_collection(self, release: sources.Release | None = None) -> None:
+        """Install the collection of the checkout, or of an earlier release."""
         shutil.rmtree(self.path("/root/ansible"), ignore_errors=True)
-        shutil.copytree(CHECKOUT / "ansible", self.path("/root/ansible"))
+        if release:
+            sources.unpack_commit(self.path("/root"), release.commit, only="ansible")
+        else:
+            shutil.copytree(CHECKOUT / "ansible", self.path("/root/ansible"))
         self.exec(["ansible-galaxy", "collection", "install", "--force", "/root/ansible"])
 
     def path(self, path: str) -> Path:

@@ -193,9 +193,10 @@ class Writer:
 
     def lost(self, through: Name) -> list[int]:
         """Return the acknowledged commits that the primary lacks."""
+        acknowledged = list(self.acknowledged)  # The client may commit more during the query.
         query = f"select number from commits where writer = '{self.label}'"
         stored = set(map(int, sql(self.lab, through, query, target=self.target).split()))
-        return [number for number, _ in self.acknowledged if number not in stored]
+        return [number for number, _ in acknowledged if number not in stored]
 
 
 def start_writers(lab: Lab, names: Sequence[Name], *, target: str = "") -> list[Writer]:

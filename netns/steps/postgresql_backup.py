@@ -137,6 +137,14 @@ def write_log(lab: Lab, name: Name, segments: int) -> None:
     postgresql.sql(lab, name, "select pg_current_xact_id(); select pg_switch_wal();\n" * segments)
 
 
+def wait_until_archived(lab: Lab, name: Name) -> float:
+    """Wait until the primary has archived the commits so far by itself. Return the seconds."""
+    segment = postgresql.sql(lab, name, "select pg_walfile_name(pg_current_wal_lsn() - 1)")
+    query = f"select left(last_archived_wal, 24) >= '{segment}' and last_archived_wal !~ 'history'"
+    query += " from pg_stat_archiver"
+    return lab.wait(lambda: postgresql.sql(lab, name, query) == "t", PATIENCE_SECONDS, "archiving")
+
+
 def lose_machines(laptop: Laptop, names: Sequence[Name]) -> None:
     """Cut the power of these appliances, and boot them with new disks, as a provider would."""
     lab = laptop.lab

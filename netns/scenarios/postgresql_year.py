@@ -1,0 +1,178 @@
+"""The first year of a database that the previous release has set up: the new playbook, a failover,
+a dropped table, a broken standby, an update, a replaced host, and the loss of all machines.
+
+An application on b commits rows throughout. It loses none, except those that were not yet archived
+when all machines were lost.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from netns.images import sources
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
+from netns.scenario import Report
+from netns.steps import (
+    alerts,
+    postgresql,
+    postgresql_backup as backup,
+    postgresql_maintenance as maintenance,
+    repository,
+)
+from netns.steps.laptop import Laptop
+from netns.steps.postgresql import Writer
+
+NAME = "postgresql_year"
+LINK = "5ms,0ms,0%"
+MEMBERS = 4
+IMAGE = sources.PREVIOUS.image
+LONG = True
+
+A, B, C, STORE = names(4)
+HOSTS = (A, B, C)
+ORDERS = 100
+ALERT_SECONDS = 300 + PATIENCE_SECONDS
+"""A check must fail for five minutes before keel sends its alert."""
+
+
+@dataclass(frozen=True, slots=True)
+class Story:
+    lab: Lab
+    report: Report
+    laptop: Laptop
+    store: backup.SftpStore
+    writer: Writer
+
+
+def run(lab: Lab, report: Report) -> None:
+    laptop = Laptop(lab, report)
+    previous_release(laptop)
+    (writer,) = postgresql.start_writers(lab, [B])
+    story = Story(lab, report, laptop, backup.SftpStore(lab, STORE), writer)
+    for step in (new_playbook, failover, dropped_table, broken_standby, update, replaced_host):
+        step(story)
+        writer.wait_for_commit()
+        lost = writer.lost(B)
+        report.expect(not lost, f"{step.__name__}: {len(writer.acknowledged)} commits, lost {lost}")
+    all_machines_lost(story)
+
+
+def write_inventory(laptop: Laptop, **variables: str) -> None:
+    hosts = {name: laptop.host(name, public=True) for name in HOSTS}
+    laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
+
+
+def previous_release(laptop: Laptop) -> None:
+    lab = laptop.lab
+    laptop.install_collection(sources.PREVIOUS)
+    laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
+    write_inventory(laptop)
+    laptop.play("mesh")
+    laptop.play("postgresql")
+    mode = postgresql.sql(lab, B, "show archive_mode")
+    laptop.report.expect(mode == "off", "the database of the previous release archives nothing")
+    postgresql.create_table(lab, B)
+    postgresql.sql(lab, B, "create database app")
+
+
+def new_playbook(story: Story) -> None:
+    """The new collection first meets the old keel, as it does if the laptop is upgraded first."""
+    lab, laptop = story.lab, story.laptop
+    laptop.install_collection()
+    write_inventory(laptop, **story.store.variables())
+    before = maintenance.processes(lab, HOSTS)
+    output = laptop.play("postgresql").output
+    story.report.expect(maintenance.processes(lab, HOSTS) == before, "no server has restarted")
+    story.report.expect("postgresql_update" in output, "the run names the playbook for the restart")
+    laptop.play("upgrade")
+    laptop.play("postgresql_update")
+    primary = postgresql.wait_for_primary(lab, HOSTS)
+    story.report.note(backup.wait_for_check(lab, primary, "backup", backup.OK))
+
+
+def failover(story: Story) -> None:
+    """The orders are in no backup, and the primary dies before it has archived them."""
+    lab = story.lab
+    postgresql.switch_over(lab, HOSTS, C)
+    backup.create_orders(lab, B, ORDERS)
+    lab.cut(C)
+    lab.kill(C)
+    postgresql.wait_for_primary(lab, [A, B])
+    story.writer.wait_for_commit()
+    lab.heal(C)
+    lab.start(C)
+    postgresql.wait_for_primary(lab, HOSTS)
+
+
+def dropped_table(story: Story) -> None:
+    before = backup.now(story.lab, B)
+    backup.in_app(story.lab, B, "drop table orders")
+    backup.bring_orders_back(story.lab, backup.restore_copy(story.laptop, before))
+    expect_orders(story)
+
+
+def broken_standby(story: Story) -> None:
+    lab = story.lab
+    alerts.add_channel(lab, B)
+    maintenance.break_standby(lab, C)
+
+    def sent() -> list[str]:
+        return [one.text for one in alerts.delivered(lab, B) if "c does not stream" in one.text]
+
+    lab.wait(lambda: bool(sent()), ALERT_SECONDS, "the alert about c")
+    story.report.note(f"b has sent the alert: {sent()[0]}")
+    maintenance.type_hint(lab, B, sent()[0], "reinit")
+    maintenance.expect_check(lab, story.report, B, "standbys", "ok")
+
+
+def update(story: Story) -> None:
+    maintenance.offer_updates(story.lab, HOSTS)
+    before = maintenance.processes(story.lab, HOSTS)
+    story.laptop.play("postgresql_update")
+    kept = maintenance.processes(story.lab, HOSTS) & before
+    story.report.expect(not kept, "PostgreSQL and Patroni have restarted on every host")
+    for name in HOSTS:
+        maintenance.expect_check(story.lab, story.report, name, "update", "ok")
+
+
+def replaced_host(story: Story) -> None:
+    """a is the signer and the primary. The new a becomes the primary too, so it has to archive."""
+    postgresql.switch_over(story.lab, HOSTS, A)
+    exchange_machines(story, A)
+    story.laptop.play("replace", keel_replace=A)
+    story.laptop.play("postgresql")
+    postgresql.switch_over(story.lab, HOSTS, A)
+
+
+def all_machines_lost(story: Story) -> None:
+    lab, report, writer = story.lab, story.report, story.writer
+    last_archived, _ = writer.acknowledged[-1]
+    backup.wait_until_archived(lab, B)
+    writer.wait_for_commit()
+    exchange_machines(story, *HOSTS)
+    writer.stop()
+    story.laptop.play("mesh")
+    backup.restore_cluster(story.laptop)
+    lost = writer.lost(B)
+    report.expect(
+        all(number > last_archived for number in lost),
+        f"of {len(writer.acknowledged)} commits, only unarchived ones are lost: {lost}",
+    )
+    expect_orders(story)
+    primary = postgresql.wait_for_primary(lab, HOSTS)
+    lab.exec(primary, [backup.PROGRAM, "test"])
+    report.note(backup.wait_for_check(lab, primary, "restore-test", backup.OK))
+
+
+def exchange_machines(story: Story, *lost: Name) -> None:
+    """A new disk of this lab has the previous release, and a new machine would get this one."""
+    backup.lose_machines(story.laptop, lost)
+    for name in lost:
+        repository.install(story.lab, name, "keel", "keel-overlay-etcd")
+
+
+def expect_orders(story: Story) -> None:
+    rows = int(backup.in_app(story.lab, B, "select count(*) from orders"))
+    story.report.expect(rows == ORDERS, f"the live database has {rows} of {ORDERS} orders")
