@@ -148,7 +148,7 @@ def complete_archive(backup: Backup, segment: str) -> None:
     inherited = [
         name
         for name in policy.needed_files(backup, segment, history)
-        if name[:8] != segment[:8] and (WAL / name).exists()
+        if name[:8] != segment[:8] and not name.endswith(".history") and (WAL / name).exists()
     ]
     with contextlib.suppress(Failure):
         while inherited and send(inherited.pop()):

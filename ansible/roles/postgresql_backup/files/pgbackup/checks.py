@@ -33,8 +33,10 @@ def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
             f"The archive has had a gap since the last backup, seen at {shown(gap)}. No restore "
             "can pass a gap. The primary makes a new backup when the repository works."
         )
-    if segment and segment[:8] != known.compared_timeline and known.error:
-        return CRITICAL, f"The former primary may have left a gap in the archive. {known.error}"
+    if segment and segment[:8] != known.compared_timeline:
+        if known.error:
+            return CRITICAL, f"The former primary may have left a gap. {known.error}"
+        return OK, "This primary has not yet compared the archive with its log."
     return OK, "This host knows of no gap since the last backup."
 
 
