@@ -1,32 +1,29 @@
 ---
-- name: Install the program and its units
-  ansible.builtin.copy:
-    src: "{{ item.src }}"
-    dest: "{{ item.dest }}/"
-    mode: "{{ item.mode }}"
-    directory_mode: "0755"
-  loop:
-    - {src: pgbackrest-push, dest: "{{ postgresql_backup_library }}", mode: "0755"}
-    - {src: keel-postgresql-backup, dest: /usr/local/sbin, mode: "0755"}
-    - {src: units/, dest: /etc/systemd/system, mode: "0644"}
-  loop_control:
-    label: "{{ item.src }}"
-  register: postgresql_backup_files
+# One command for all files is much faster than a comparison by `copy` for each file.
+- name: Read the checksums of the program and its units
+  ansible.builtin.command:
+    argv: "{{ ['sha1sum'] + postgresql_backup_paths }}"
+  register: postgresql_backup_checksums
+  check_mode: false
+  changed_when: false
+  failed_when: false # A new host has none of the files.
 
-- name: Install the program's modules
+- name: Install the program and its units
+  vars:
+    postgresql_backup_source: "{{ 'pgbackup/' if item.endswith('.py') else '' }}{{ item | basename }}"
+    postgresql_backup_checksum: "{{ lookup('file', postgresql_backup_source, rstrip=false) | hash('sha1') }}"
   ansible.builtin.copy:
-    src: "{{ item }}"
-    dest: "{{ postgresql_backup_library }}/pgbackup/"
-    mode: "0644"
+    src: "{{ postgresql_backup_source }}"
+    dest: "{{ item | dirname }}/"
+    mode: "{{ '0644' if '.' in item | basename else '0755' }}"
     directory_mode: "0755"
-  loop: "{{ query('ansible.builtin.fileglob', role_path ~ '/files/pgbackup/*.py') }}"
-  loop_control:
-    label: "{{ item | basename }}"
-  register: postgresql_backup_modules
+  loop: "{{ postgresql_backup_paths }}"
+  when: postgresql_backup_checksum not in postgresql_backup_checksums.stdout
+  register: postgresql_backup_files
 
 # No host changes its repository until all hosts have reached the new one.
 - name: Try and write the configuration
-  when: not (ansible_check_mode and postgresql_backup_modules is changed)
+  when: not (ansible_check_mode and postgresql_backup_files is changed)
   block:
     - name: Try the repository
       ansible.builtin.command:

@@ -5,6 +5,21 @@ postgresql_backup_config: /etc/keel-postgresql-backup/pgbackrest.conf
 postgresql_backup_data: /var/lib/postgresql/17/keel
 postgresql_backup_copy: /var/lib/postgresql/17/copy
 postgresql_backup_timers: [postgresql-backup.timer, postgresql-restore-test.timer]
+postgresql_backup_paths:
+  - "{{ postgresql_backup_program }}"
+  - "{{ postgresql_backup_library }}/pgbackrest-push"
+  - "{{ postgresql_backup_library }}/pgbackup/__init__.py"
+  - "{{ postgresql_backup_library }}/pgbackup/backups.py"
+  - "{{ postgresql_backup_library }}/pgbackup/checks.py"
+  - "{{ postgresql_backup_library }}/pgbackup/cli.py"
+  - "{{ postgresql_backup_library }}/pgbackup/host.py"
+  - "{{ postgresql_backup_library }}/pgbackup/policy.py"
+  - "{{ postgresql_backup_library }}/pgbackup/restore.py"
+  - "{{ postgresql_backup_library }}/pgbackup/settings.py"
+  - /etc/systemd/system/postgresql-backup.service
+  - /etc/systemd/system/postgresql-backup.timer
+  - /etc/systemd/system/postgresql-restore-test.service
+  - /etc/systemd/system/postgresql-restore-test.timer
 postgresql_backup_wanted: "{{ postgresql_backup_repository not in ['', 'none', none] }}"
 postgresql_backup_restoring: "{{ postgresql_restoring | default(false) }}"
 # The limit for a backup or a restore that a playbook waits for.
