@@ -1,5 +1,6 @@
 """The machine's network interfaces, routes and ports. Nothing here changes any of them."""
 
+from collections.abc import Mapping
 from ipaddress import (
     IPv4Address,
     IPv4Interface,
@@ -24,6 +25,7 @@ class Link(Struct, frozen=True, kw_only=True):
     mtu: int
     addresses: tuple[IPv4Interface | IPv6Interface, ...]
     routes: tuple[IPv4Network | IPv6Network, ...]
+    ports: Mapping[str, str] = {}  # The kind of each interface in a bridge, "" for a network card.
 
 
 class Rule(Struct, frozen=True, kw_only=True):

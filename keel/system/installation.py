@@ -50,7 +50,11 @@ class LocalInstallation:
         self, paths: Paths, *, files: Files, units: Units, proc: Processes, console: Console
     ) -> None:
         self._packaged = paths.packaged
-        self._drop_ins = (paths.etcd_drop_in, paths.channel_drop_in.parent)
+        self._drop_ins = (
+            paths.etcd_drop_in,
+            paths.channel_drop_in.parent,
+            paths.etcd_ipv4_drop_in.parent,
+        )
         self._settings = paths.spec.parent
         self._local = paths.root / LOCAL
         self._files = files

@@ -34,10 +34,10 @@ class NetlinkLinks:
 
     def link(self, name: str) -> Link | None:
         with IPRoute() as kernel:
-            named = [link for link in kernel.get_links() if link.get_attr("IFLA_IFNAME") == name]
-            if not named:
+            links = {link.get_attr("IFLA_IFNAME"): link for link in kernel.get_links()}
+            if name not in links:
                 return None
-            (link,) = named
+            link = links[name]
             index = link["index"]
             addresses = [one for one in kernel.get_addr() if one["index"] == index]
             routes = [
@@ -48,11 +48,16 @@ class NetlinkLinks:
             ]
         return Link(
             name=name,
-            kind=link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") or "",
+            kind=_kind(link),
             up=bool(link["flags"] & IFF_UP),
             mtu=link.get_attr("IFLA_MTU"),
             addresses=tuple(ip_interface(_address(address)) for address in addresses),
             routes=tuple(dict.fromkeys(ip_network(destination(route)) for route in routes)),
+            ports={
+                port: _kind(message)
+                for port, message in links.items()
+                if message.get_attr("IFLA_MASTER") == index
+            },
         )
 
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
@@ -94,6 +99,10 @@ class NetlinkLinks:
             for line in table.read_text().splitlines()[1:]
         ]
         return frozenset(int(line.split()[1].rpartition(":")[2], 16) for line in lines)
+
+
+def _kind(link: Any) -> str:
+    return link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") or ""
 
 
 def _address(message: Any) -> str:

@@ -96,7 +96,7 @@ def join(
             before = store.load(host)
             others = join_plan.check(host, before, token, discard=discard)
             host.wireguard.check_support(spec.network.wireguard.interface)
-            access_checks.refuse_unsuitable(host, spec)
+            access_checks.refuse_unsuitable(host, spec, inviter=token.endpoints)
             host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd))
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)

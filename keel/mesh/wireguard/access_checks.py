@@ -1,31 +1,40 @@
 """Refuses a `network.ipv4_range` or `network.bridges` that does not suit this machine's network."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network
 
 from keel.errors import Refused
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
 from keel.spec.model import Spec
+from keel.types import Endpoint
 
 SHORTEST_PREFIX = 8
 """A wider route is a default route, or a part of one, such as the 0.0.0.0/1 of a VPN."""
 
+LOCAL_KINDS = ("veth", "netkit", "tun", "dummy")
+"""The kinds of interface that the bridges of containers and virtual machines contain."""
 
-def refuse_unsuitable(host: Host, spec: Spec) -> None:
-    """Check the values that are not in force yet, so that an old value blocks no other change."""
+
+def refuse_unsuitable(host: Host, spec: Spec, *, inviter: Sequence[Endpoint] = ()) -> None:
+    """Check the values that are not in force yet, so that an old value blocks no other change.
+
+    A node that joins knows no member yet, but has the endpoints of the `inviter` from its token.
+    """
     wanted = spec.network
     applied = net_settings.load(host)
     current = (net_settings.with_settings(spec, applied) if applied else Spec()).network
     if wanted.ipv4_range and wanted.ipv4_range != current.ipv4_range:
-        _refuse_overlap(host, wanted.ipv4_range, wanted.wireguard.interface)
+        _refuse_overlap(host, wanted.ipv4_range, wanted.wireguard.interface, inviter)
     for name in wanted.bridges:
         if name not in current.bridges:
             _refuse_lan(host, name)
 
 
-def _refuse_overlap(host: Host, network: IPv4Network, interface: str) -> None:
-    if overlap := next(_overlaps(host, network, interface), None):
+def _refuse_overlap(
+    host: Host, network: IPv4Network, interface: str, inviter: Sequence[Endpoint]
+) -> None:
+    if overlap := next(_overlaps(host, network, interface, inviter), None):
         raise Refused(
             "ipv4-overlap",
             f"network.ipv4_range: {network} overlaps {overlap}",
@@ -34,15 +43,18 @@ def _refuse_overlap(host: Host, network: IPv4Network, interface: str) -> None:
         )
 
 
-def _overlaps(host: Host, network: IPv4Network, interface: str) -> Iterator[str]:
+def _overlaps(
+    host: Host, network: IPv4Network, interface: str, inviter: Sequence[Endpoint]
+) -> Iterator[str]:
     for route, device in host.links().ipv4_routes():
         if device != interface and route.prefixlen >= SHORTEST_PREFIX and route.overlaps(network):
             yield f"this machine's route to {route}" + (f" on {device}" if device else "")
     node = store.load(host)
-    for member in store.others(node) if node else ():
-        for endpoint in member.endpoints:
+    members = {member.display: member.endpoints for member in store.others(node)} if node else {}
+    for owner, endpoints in {**members, "the inviter": inviter}.items():
+        for endpoint in endpoints:
             if endpoint.host in network:
-                yield f"the endpoint {endpoint} of {member.display}"
+                yield f"the endpoint {endpoint} of {owner}"
 
 
 def _refuse_lan(host: Host, name: str) -> None:
@@ -54,6 +66,8 @@ def _refuse_lan(host: Host, name: str) -> None:
         fault = "is not a bridge"
     elif any(route.prefixlen == 0 for route in link.routes):
         fault = "has this machine's default route"
+    elif uplinks := [port for port, kind in link.ports.items() if kind not in LOCAL_KINDS]:
+        fault = f"contains the interface {uplinks[0]}"
     else:
         return
     raise Refused(

@@ -69,8 +69,9 @@ def rules(world, name):
     return [call.stdin for call in calls if b"table inet keel {" in call.stdin][-1].decode()
 
 
-def add_link(world, on, name, kind, route):
-    link = Link(name=name, kind=kind, up=True, mtu=1500, addresses=(), routes=(IPv4Network(route),))
+def add_link(world, on, name, kind, route, **ports):
+    routes = (IPv4Network(route),)
+    link = Link(name=name, kind=kind, up=True, mtu=1500, addresses=(), routes=routes, ports=ports)
     world.host(on).links().links[name] = link
 
 
@@ -173,6 +174,16 @@ def test_a_range_with_the_endpoint_of_a_member_is_refused(world):
     assert refusal(world, "c") == "ipv4-overlap"
 
 
+def test_a_join_is_refused_if_the_range_has_the_endpoint_of_the_inviter(world):
+    edit(world, "b", "port: 51820", "port: 51820, endpoints: ['10.78.0.9:51820']")
+    run(world, "b", "spec apply")
+    node = world.node("d", mode="cloud")
+    write(world, "d", OTHER)
+    with pytest.raises(Refused, match=r"overlaps the endpoint 10\.78\.0\.9:51820 of the inviter"):
+        world.join("d", world.invite("b"))
+    assert not node.paths.mesh.exists()
+
+
 def test_a_new_node_checks_its_range_first_and_has_its_address_after_the_join(world):
     node = world.node("d", mode="cloud")
     write(world, "d")
@@ -199,6 +210,16 @@ def test_the_lan_is_refused_as_a_bridge(world, kind, route):
     add_link(world, "a", "lan0", kind, route)
     write(world, "a", bridges="lan0")
     assert refusal(world, "a") == "bridge-lan"
+
+
+@pytest.mark.parametrize("kind", ["", "bond", "vlan", "vxlan"])
+def test_a_bridge_is_refused_while_a_port_leads_to_other_machines(world, kind):
+    add_link(world, "a", "br1", "bridge", "192.168.1.0/24", veth0="veth", lan0=kind)
+    write(world, "a", bridges="br1")
+    assert refusal(world, "a") == "bridge-lan"
+    add_link(world, "a", "br1", "bridge", "192.168.1.0/24", veth0="veth", tap0="tun")
+    run(world, "a", "spec apply")
+    assert '"br1"' in rules(world, "a")
 
 
 def test_bridges_are_undone_on_a_kernel_without_nat(world):
