@@ -10,7 +10,8 @@
     - keel.cluster.postgresql
 
 - name: Give the local port to the database's clients
-  hosts: "{{ groups.postgresql_clients | default([]) | difference(groups.postgresql | default(groups.keel)) | sort }}"
+  # Without the group postgresql, every member runs the database, and has the port already.
+  hosts: "{{ 'postgresql_clients:!postgresql' if ['postgresql', 'postgresql_clients'] is subset(groups) else '!all' }}"
   gather_facts: false
   become: true
   tasks:

@@ -68,3 +68,12 @@ def test_only_hosts_of_the_database_count_for_a_shared_site():
 )
 def test_a_standby_is_stranded_only_if_it_may_lack_commits(keys, has_data, stranded):
     assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data) == stranded
+
+
+@pytest.mark.parametrize(
+    ("taken", "configured", "port"),
+    [(["22"], None, 5000), (["5000", "5001"], None, 5002), ([], 5001, 5001)],
+)
+def test_a_host_takes_the_first_free_port_and_keeps_it(taken, configured, port):
+    host = {"other_listeners": dict.fromkeys(taken, "registry"), "configured_port": configured}
+    assert FILTERS["postgresql_default_port"](host) == port

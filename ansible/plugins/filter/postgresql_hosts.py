@@ -9,11 +9,19 @@ import json
 from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv4Interface, IPv4Network
+from itertools import count
 from typing import Any
 
 Document = Mapping[str, Any]
 
 PATRONI_PREFIX = "/service/keel/"
+USUAL_PORT = 5000
+
+
+def default_port(host: Document) -> int:
+    """Return the first free port. A host then keeps that port, because applications rely on it."""
+    free = (port for port in count(USUAL_PORT) if str(port) not in host["other_listeners"])
+    return int(host["configured_port"] or next(free))
 
 
 def servers(status: Document, names: Sequence[str]) -> dict[str, str]:
@@ -75,6 +83,7 @@ def stranded_standbys(listing: str, has_data: Mapping[str, bool]) -> list[str]:
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
         return {
+            "postgresql_default_port": default_port,
             "postgresql_open_bridges": open_bridges,
             "postgresql_servers": servers,
             "postgresql_shared_sites": shared_sites,

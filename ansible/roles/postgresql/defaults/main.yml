@@ -4,8 +4,8 @@ postgresql_hosts: "{{ groups.postgresql | default(groups.keel) }}"
 # How long the playbook waits for the standbys. A new standby first copies the whole database.
 postgresql_wait_minutes: 10
 
-# The port on each host that leads to the primary.
-postgresql_local_port: 5000
+# The port on each host that leads to the primary: 5000, unless another program had it first.
+postgresql_local_port: "{{ postgresql_host | keel.cluster.postgresql_default_port }}"
 # The container bridges that reach this port, each with the host's address on it.
 postgresql_local_bridges:
   docker0: 172.17.0.1/16

@@ -1,6 +1,6 @@
 """Prints what the role must know about this host, as JSON. Changes nothing.
 
-Arguments: DATA_DIRECTORY LOCAL_PORT.
+Arguments: DATA_DIRECTORY PORT_CONFIGURATION.
 """
 
 import contextlib
@@ -28,16 +28,23 @@ def memory() -> int:
     return total
 
 
-def other_listeners(port: str) -> list[str]:
-    """Return the programs that listen on the port, except those of the database."""
-    programs = set()
-    for name, pid in re.findall(r'\("(.*?)",pid=(\d+)', output("ss", "-Hltnp", f"sport = :{port}")):
+def other_listeners() -> dict[str, str]:
+    """Return the program that listens on each TCP port, except those of the database."""
+    programs = {}
+    for port, name, pid in re.findall(r':(\d+) .*?\("(.*?)",pid=(\d+)', output("ss", "-Hltnp")):
         with contextlib.suppress(FileNotFoundError):
             unit = Path(f"/proc/{pid}/cgroup").read_text()
             # Patroni uses only the mesh's address, so the local port may be 5432 too.
             if not re.search(r"/(postgresql-port|patroni)\.service", unit):
-                programs.add(name)
-    return sorted(programs)
+                programs[port] = name
+    return programs
+
+
+def configured_port(configuration: Path) -> int | None:
+    """Return the local port that an earlier run has set up."""
+    text = configuration.read_text() if configuration.exists() else ""
+    found = re.search(r"bind 127\.0\.0\.1:(\d+)", text)
+    return int(found[1]) if found else None
 
 
 def main() -> None:
@@ -48,7 +55,8 @@ def main() -> None:
         "disk_mb": shutil.disk_usage(existing).total // MB,
         "has_data": (data / "global/pg_control").exists(),
         "has_ufw": UFW.exists() and "ENABLED=yes" in UFW.read_text().splitlines(),
-        "other_listeners": other_listeners(sys.argv[2]),
+        "other_listeners": other_listeners(),
+        "configured_port": configured_port(Path(sys.argv[2])),
         "routes": json.loads(output("ip", "-json", "-4", "route", "show", "table", "all")),
     }
     json.dump(host, sys.stdout)

@@ -124,10 +124,16 @@
   ansible.builtin.import_tasks: settings.yml
   run_once: true # noqa: run-once[task]
 
+- name: Give Patroni time to read the rules
+  ansible.builtin.wait_for:
+    timeout: "{{ 2 * postgresql_loop_wait }}"
+  when: postgresql_written is changed and 'keel' not in postgresql_current
+
 # A restart would stop the primary. Patroni dies of a reload that arrives during its start.
 - name: Reload Patroni
-  ansible.builtin.script: >-
-    load-files patroni {{ 'reload' if postgresql_service.status.ActiveState == 'active' else 'start' }}
-    {{ postgresql_config }} {{ postgresql_defaults_file }}
+  ansible.builtin.script:
+    cmd: >-
+      load-files patroni {{ 'reload' if postgresql_service.status.ActiveState == 'active' else 'start' }}
+      {{ postgresql_config }} {{ postgresql_defaults_file }}
   register: postgresql_reload
   changed_when: "'changed' in postgresql_reload.stdout"

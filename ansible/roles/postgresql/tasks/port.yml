@@ -43,3 +43,10 @@
       The local port is closed to {{ postgresql_closed | join(', ') }}, because another interface uses those addresses.
       Hint: compare `ip route` with postgresql_local_bridges, and correct that variable.
   when: postgresql_closed | length > 0
+
+- name: Report that the usual port is taken
+  ansible.builtin.debug:
+    msg: >-
+      Warning: {{ postgresql_host.other_listeners['5000'] }} listens on port 5000,
+      so this host's local port is {{ postgresql_local_port }}. Hint: postgresql_local_port chooses another port.
+  when: "'5000' in postgresql_host.other_listeners and postgresql_host.configured_port is none"

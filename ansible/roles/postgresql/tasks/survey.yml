@@ -15,6 +15,7 @@
   ansible.builtin.set_fact:
     postgresql_own_election_ms: "{{ postgresql_parsed.etcd.election_ms | default(5000) | int }}"
     postgresql_interface: "{{ postgresql_parsed.network.wireguard.interface | default('keel0') }}"
+    postgresql_own_port: "{{ postgresql_local_port | int }}"
     postgresql_shared_variables:
       - "{{ postgresql_parameters }}"
       - "{{ postgresql_databases }}"
