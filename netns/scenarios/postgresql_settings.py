@@ -1,0 +1,183 @@
+"""The inventory's users, databases and settings take effect, and no log shows a password.
+
+With the playbook's own settings, a dead client loses its locks, and a broken standby does not fill
+the primary's disk.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import names
+from netns.scenario import Report
+from netns.steps import etcdoptions, postgresql
+from netns.steps.laptop import LOG, Laptop
+from netns.steps.postgresql import AS_POSTGRES, PATRONICTL, Session
+
+NAME = "postgresql_settings"
+LINK = "5ms,0ms,0%"
+JOINED = True
+LONG = True
+
+A, B, C = EVERYONE = names(3)
+USER = 'o\'Neil "%s"; --'
+DATABASE = "Shop; drop $HOME {}"
+MARK = "kx7Qw"
+"""A part of each password that no quoting changes."""
+PASSWORD = f"{MARK}'\\ $$ {{{{ 1 }}}} %s \N{LATIN SMALL LIGATURE FI}"
+VAULT = ("--vault-password-file", "/root/vault")
+OBJECTS: dict[str, Any] = {
+    "postgresql_users": [{"name": USER, "password": "{{ vault_password }}"}],
+    "postgresql_databases": [{"name": DATABASE, "owner": USER}],
+}
+
+
+def run(lab: Lab, report: Report) -> None:
+    laptop = Laptop(lab, report)
+    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
+    refusals(report, laptop)
+    first_run(lab, report, laptop)
+    changes(lab, report, laptop)
+    access_rule(lab, report)
+    broken_standby(lab, report)
+    dead_client(lab, report)
+    dead_host(report, laptop)
+
+
+def write_inventory(laptop: Laptop, **variables: Any) -> None:
+    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE}, **variables)
+
+
+def with_password(laptop: Laptop, password: str) -> list[str]:
+    """Put the password into Ansible's vault, and return the options of a verbose run with it."""
+    laptop.path("/root/vault").write_text("lab")
+    argv = ["ansible-vault", "encrypt_string", *VAULT, "--name", "vault_password", password]
+    laptop.path("/root/vault.yml").write_text(laptop.exec(argv))
+    return [*VAULT, "-e", "@/root/vault.yml", "-vvv", "--diff"]
+
+
+def sql(lab: Lab, statement: str) -> str:
+    return postgresql.sql(lab, A, statement)
+
+
+def can_write(lab: Lab, password: str) -> bool:
+    argv = ["setsid", "--wait", "psql", "-W", "-h", "localhost", "-p", "5000", "-U", USER, DATABASE]
+    argv += ["-c", "create table probe (); drop table probe"]
+    return lab.exec(B, argv, input=f"{password}\n", check=False).returncode == 0
+
+
+def refusals(report: Report, laptop: Laptop) -> None:
+    write_inventory(laptop)
+    laptop.path("/root/empty.ini").write_text("[postgresql]\n")
+    inventories = ("-i", "/root/inventory.yml", "-i", "/root/empty.ini")
+    played = laptop.play("postgresql", *inventories, check=False)
+    report.expect(played.status != 0 and "is empty" in played.output, "an empty group is refused")
+    for parameters, reason in (
+        ({"synchronous_commit": False}, "synchronous_commit must stay on"),
+        ({"work_mem": "8 apples"}, "invalid value for parameter"),
+    ):
+        played = laptop.play("postgresql", check=False, postgresql_parameters=parameters)
+        report.expect(played.status != 0 and reason in played.output, f"{parameters} is refused")
+
+
+def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
+    parameters = {"log_statement": "ddl", "max_connections": 50, "jit": False}
+    write_inventory(laptop, **OBJECTS, postgresql_parameters=parameters)
+    options = with_password(laptop, PASSWORD)
+    output = laptop.play("postgresql", *options).output
+    is_quiet = "PostgreSQL needs a restart" not in output and "share a site" not in output
+    report.expect(is_quiet, "a new database needs no restart, and no site is shared")
+    report.expect(can_write(lab, PASSWORD), "the user writes to its database")
+    *values, buffers = sql(lab, "show max_connections; show jit; show shared_buffers").split()
+    report.expect(values == ["50", "off"], "the inventory's settings are in effect")
+    report.expect(buffers != "128MB", f"shared_buffers follows the memory: {buffers}")
+    report.expect(not laptop.play("postgresql", *options).changed, "another run changes nothing")
+
+
+def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
+    for name in (B, C):
+        spec = lab.exec(name, ["cat", etcdoptions.SPEC]).stdout
+        site = "node:\n  site: home\n"
+        spec = spec.replace("node:\n", site) if "node:\n" in spec else spec + site
+        lab.put(name, etcdoptions.SPEC, spec, mode=0o640)
+        etcdoptions.apply(lab, name)
+    lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--pg", "synchronous_commit=local"])
+    parameters = {"log_statement": "ddl", "max_connections": 60}
+    write_inventory(laptop, **OBJECTS, postgresql_parameters=parameters)
+    output = laptop.play("postgresql", *with_password(laptop, MARK)).output
+    report.expect(can_write(lab, MARK) and not can_write(lab, PASSWORD), "the password is new")
+    report.expect(sql(lab, "show jit") == "on", "a setting that has left the inventory is reset")
+    hint = "edit-config --pg synchronous_commit=null"
+    for text in ("needs a restart for max_connections", "b and c share a site", hint):
+        report.expect(text in output, f"the run says: {text}")
+    lab.exec(A, [*PATRONICTL, *hint.split(), "--force"])
+    lab.wait(lambda: sql(lab, "show synchronous_commit") == "on", PATIENCE_SECONDS, "the hint")
+
+    journals = "".join(map(lab.journal, EVERYONE))
+    report.expect("create table probe" in journals, "the server logs statements")
+    is_shown = MARK in journals + laptop.path(LOG).read_text() or "SCRAM-SHA-256$" in journals
+    report.expect(not is_shown, "no log has a password or its hash")
+
+
+def access_rule(lab: Lab, report: Report) -> None:
+    rules = postgresql.api(lab, A, "config")["postgresql"]["pg_hba"]
+    narrowed = [rule for rule in rules if not rule.startswith("host all all")]
+    change = f"postgresql.pg_hba={json.dumps(narrowed)}"
+    lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--set", change])
+    lab.wait(lambda: not can_write(lab, MARK), PATIENCE_SECONDS, "the user to be refused")
+    report.expect(sql(lab, "select 1") == "1", "pg_hba from edit-config refuses only that user")
+
+
+def broken_standby(lab: Lab, report: Report) -> None:
+    """c receives nothing while its Patroni runs. A lower limit stands for a small disk."""
+    postgresql.switch_over(lab, EVERYONE, A)
+    limit = sql(lab, "show max_slot_wal_keep_size")
+    report.expect(limit != "-1", f"a slot keeps at most {limit}")
+    lower = ["--pg", "max_slot_wal_keep_size=16MB", "--pg", "wal_keep_size=16MB"]
+    lab.exec(A, [*PATRONICTL, "edit-config", "--force", *lower])
+    query = "select pid from pg_stat_wal_receiver"
+    receiver = lab.exec(C, [*AS_POSTGRES, "psql", "-Atc", query]).stdout.strip()
+    lab.exec(C, ["kill", "-STOP", receiver])
+    slot = "select wal_status from pg_replication_slots where slot_name = 'c'"
+
+    def is_given_up() -> bool:
+        sql(lab, "create table filler (); drop table filler; select pg_switch_wal();" * 8)
+        return sql(lab, f"checkpoint; {slot}") == "lost"
+
+    lab.wait(is_given_up, PATIENCE_SECONDS, "the primary to give up the log for c")
+    lab.exec(C, ["kill", "-CONT", receiver])
+    lab.exec(A, ["sh", "-ec", postgresql.script_with("reinit")])
+    lab.wait(lambda: sql(lab, slot) != "lost", PATIENCE_SECONDS, "c to stream again")
+
+    def has_new_slot() -> bool:
+        lab.exec(A, ["sh", "-c", postgresql.script_with("pg_drop_replication_slot")], check=False)
+        return sql(lab, f"{slot} and active") == "reserved"
+
+    lab.wait(has_new_slot, PATIENCE_SECONDS, "a working slot for c")
+    report.expect(postgresql.wait_for_primary(lab, EVERYONE) == A, "the manual's commands repair c")
+
+
+def dead_client(lab: Lab, report: Report) -> None:
+    """c dies with two open transactions. One is idle, and the other's reply is still due."""
+    sql(lab, "create table locked as select generate_series(1, 2) as id")
+    sessions = [Session(lab, C), Session(lab, C)]
+    for row, session in enumerate(sessions, start=1):
+        session.ask(f"begin; select id from locked where id = {row} for update")
+    free = "select count(*) from (select from locked for update skip locked) as free"
+    report.expect(sql(lab, free) == "0", "an application on c has locked two rows")
+    sessions[1].ask("select 1; select pg_sleep(5)")
+    lab.cut(C)
+    lab.kill(C)
+    seconds = lab.wait(lambda: sql(lab, free) == "2", PATIENCE_SECONDS, "the locks to go")
+    report.note(f"the locks were released {seconds:.0f} s after the death of c")
+    for session in sessions:
+        session.close()
+
+
+def dead_host(report: Report, laptop: Laptop) -> None:
+    played = laptop.play("postgresql", *with_password(laptop, MARK), check=False)
+    is_complete = "host=a.keel,b.keel,c.keel " in played.output and not played.changed
+    report.expect(is_complete, "a run without c keeps c in the ports, and the operator's pg_hba")
