@@ -8,15 +8,16 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql_backup/files"))
 
-from pgbackup import checks, policy, settings
+from pgbackup import checks, policy, restore, settings
 from pgbackup.backups import Known, has_work
-from pgbackup.checks import CRITICAL, OK, WARNING
+from pgbackup.checks import CRITICAL, OK, UNKNOWN, WARNING
 from pgbackup.host import DAY, HOUR, Backup, Failure
 
 NOW = 1_800_000_000
 FAILOVER = "no recovery target specified"
 RESTORE = "before 2027-01-15 07:00:00+00"
 SECOND_TIMELINE = "000000020000000100000002"
+PUSH = "/usr/local/lib/keel-postgresql-backup/pgbackrest-push %p 4096"
 VARIABLES = {
     "repository": "sftp://me@[2001:db8::1]:23/srv/keel/",
     "passphrase": "a #=;'\"\\$b\n",
@@ -158,6 +159,7 @@ def test_an_s3_url_names_the_endpoint_the_bucket_and_the_path():
         ("host_keys", "SHA256:abc"),
         ("keep_days", 0),
         ("queue_mb", "4GB"),
+        ("options", {"archive-push-queue-max": "1GB"}),
         ("options", {"a": "hidden\nb"}),
     ],
 )
@@ -165,3 +167,46 @@ def test_a_refusal_names_the_variable_and_not_its_value(name, value):
     with pytest.raises(Failure, match=f"postgresql_backup_{name}") as refusal:
         rendered(**{name: value})
     assert "hidden" not in str(refusal.value)
+
+
+def test_a_restore_deletes_only_the_remains_of_a_copy(tmp_path):
+    restore.require_own(tmp_path / "missing")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "log").touch()
+    restore.require_own(tmp_path)
+    (tmp_path / "PG_VERSION").touch()
+    with pytest.raises(Failure, match="no restore has put there"):
+        restore.require_own(tmp_path)
+
+
+def test_a_restore_reports_the_log_that_it_has_not_reached():
+    assert not policy.ends_early(2, "000000030000000100000002", SECOND_TIMELINE)
+    assert policy.ends_early(2, "000000030000000100000001", SECOND_TIMELINE)
+    assert policy.ends_early(1, "000000030000000100000009", SECOND_TIMELINE)
+
+
+def test_a_backup_from_the_future_fails_its_check():
+    assert checks.judge_age(Known(newest_start=NOW + DAY), NOW)[0] == CRITICAL
+
+
+def test_a_new_primary_denies_a_gap_only_after_the_comparison():
+    for compared, state in (("00000001", UNKNOWN), ("00000002", OK)):
+        known = Known(newest_start=NOW, compared_timeline=compared)
+        assert checks.judge_gap(known, SECOND_TIMELINE, 0)[0] == state
+
+
+def test_an_empty_queue_counts_only_with_the_repository_s_command():
+    assert checks.judge_queue(PUSH, {}, "", NOW)[0] == OK
+    assert checks.judge_queue("/bin/true", {}, "", NOW)[0] == CRITICAL
+
+
+def test_a_timeline_that_was_used_twice_needs_a_new_path():
+    error = "WAL file 'x' already exists in the repo1 archive with a different checksum."
+    state, text = checks.judge_queue(PUSH, {SECOND_TIMELINE: NOW}, error, NOW)
+    assert state == CRITICAL
+    assert "new path" in text
+
+
+def test_only_a_directory_needs_a_mount():
+    assert settings.local_path(rendered(repository="/mnt/a=b")["pgbackrest.conf"]) == "/mnt/a=b"
+    assert settings.local_path(rendered()["pgbackrest.conf"]) == ""

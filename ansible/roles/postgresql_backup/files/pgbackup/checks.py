@@ -13,6 +13,9 @@ from .host import CONFIG, DAY, ETC, FAILED, GAP, HOUR, PROGRAM, shown
 OK, WARNING, CRITICAL, UNKNOWN = range(4)
 Result = tuple[int, str]
 MAKE_ONE = f"Hint: run `{PROGRAM} backup` on the primary."
+NEW_PATH = (
+    "put a new path into postgresql_backup_repository, and run the playbook keel.cluster.postgresql"
+)
 
 
 def judge_age(known: Known, now: float) -> Result:
@@ -20,6 +23,8 @@ def judge_age(known: Known, now: float) -> Result:
     if not known.newest_start:
         return CRITICAL, f"This host knows of no backup. {advice}"
     fact = f"The newest backup is from {shown(known.newest_start)}."
+    if known.newest_start > now + HOUR:  # No backup is due until then.
+        return CRITICAL, f"{fact} That is in the future. Hint: if the clock is right, {NEW_PATH}."
     if now - known.newest_start > 3 * DAY:
         return CRITICAL, f"{fact} {advice}"
     if now - known.newest_start > 36 * HOUR or known.error:
@@ -36,7 +41,10 @@ def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
     if segment and segment[:8] != known.compared_timeline:
         if known.error:
             return CRITICAL, f"The former primary may have left a gap. {known.error}"
-        return OK, "This primary has not yet compared the archive with its log."
+        return UNKNOWN, (
+            "This primary has not yet compared the archive with its log. "
+            "Hint: wait, or run `systemctl status postgresql-backup.timer`."
+        )
     return OK, "This host knows of no gap since the last backup."
 
 
@@ -57,13 +65,28 @@ def archiving(now: float) -> Result:
         return OK, "Only the primary archives its log."
     if not archives():
         return CRITICAL, NEEDS_RESTART
-    waiting = host.waiting_files()
+    error = ""
+    with contextlib.suppress(FileNotFoundError):
+        error = host.first_error(FAILED.read_text(errors="replace"))
+    return judge_queue(host.sql("show archive_command"), host.waiting_files(), error, now)
+
+
+def judge_queue(command: str, waiting: Mapping[str, float], error: str, now: float) -> Result:
+    # Any other command empties the queue too, as the default /bin/true does.
+    if "/pgbackrest-push " not in command:
+        return CRITICAL, (
+            "archive_command does not send the log to the repository. "
+            "Hint: undo any ALTER SYSTEM for it, and run the playbook keel.cluster.postgresql."
+        )
     if not waiting:
         return OK, "The log is archived."
     seconds = max(0, now - min(waiting.values()))
     fact = f"{len(waiting)} MB of log have waited for up to {seconds:.0f} s."
-    with contextlib.suppress(FileNotFoundError):
-        error = host.first_error(FAILED.read_text(errors="replace"))
+    if "with a different checksum" in error:  # No retry cures this error.
+        return CRITICAL, (
+            f"Archiving fails, because another server has used this timeline. Hint: {NEW_PATH}."
+        )
+    if error:
         return CRITICAL, f"Archiving fails. {fact} {error}"
     return (WARNING, f"Archiving is slow. {fact}") if seconds > 60 else (OK, fact)
 

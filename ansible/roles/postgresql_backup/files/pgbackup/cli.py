@@ -29,7 +29,7 @@ def parser() -> argparse.ArgumentParser:
     add("check").add_argument("name", choices=checks.CHECKS)
     add("restore").add_argument("time")
     recover = add("recover")
-    recover.add_argument("name", choices=("copy", "test"))
+    recover.add_argument("name", choices=("copy", restore.TEST))
     recover.add_argument("time")
     for name in ("begin", "summary", "flush", "adopt"):
         add(name)
@@ -43,6 +43,8 @@ def configure(arguments: argparse.Namespace) -> None:
 
 def begin(_: argparse.Namespace) -> None:
     if host.primary_segment():
+        # An unchanged configuration is not tried again, and its mount may have gone since.
+        settings.require_mounted(settings.local_path(CONFIG.read_text()))
         backups.initialize()
         backups.tend(at_once=True)
 
@@ -74,13 +76,14 @@ def restore_for_test(arguments: argparse.Namespace) -> None:
         return
     say("Restoring the newest backup for a test.")
     try:
-        text = restore.start("test", "latest")
+        try:
+            text = restore.start(restore.TEST, "latest")
+        finally:
+            restore.discard(restore.TEST)
         state = checks.CRITICAL if restore.ENDS_AT_GAP in text else checks.OK
     except Failure as failure:
         text = " ".join(str(failure).split())
         state = checks.WARNING if text.startswith(restore.NO_ROOM) else checks.CRITICAL
-    finally:
-        restore.discard("test")
     host.become_postgres()
     host.store("test.json", {"time": time.time(), "state": state, "text": text})
     if state != checks.OK:

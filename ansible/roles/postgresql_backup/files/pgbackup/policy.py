@@ -111,3 +111,11 @@ def choose_timeline(
         return descends(timeline, history, backup) and not (target and went_back)
 
     return max(filter(fits, histories), default=backup.timeline)
+
+
+def ends_early(timeline: int, reached: str, last: str) -> bool:
+    """Return whether the archive's last segment lies beyond the end of a restore.
+
+    The restore has followed `timeline`. The segment `reached` has the copy's own, new timeline.
+    """
+    return f"{timeline:08X}{reached[8:]}" < last

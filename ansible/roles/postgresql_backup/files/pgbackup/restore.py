@@ -5,6 +5,8 @@ A copy lives as long as its transient unit. However that unit ends, systemd dele
 Invariants:
 * A copy never archives, has no TCP port, and runs no subscriptions and no background workers.
 * A copy can write only to its own directory, even if the log names the path of a tablespace.
+* A directory is deleted only if it has nothing but a copy's files. Debian keeps the operator's
+  other clusters in the same place.
 * The cluster's data directory is filled by one rename, which fails unless the directory is empty.
 """
 
@@ -24,6 +26,9 @@ from pathlib import Path
 from . import host, policy
 from .host import ARCHIVE, BIN, CONFIG, DATA, GAP, MB, PROGRAM, Backup, Failure
 
+TEST = "keel-test"
+"""The name of the test's copy. The operator may well have a cluster with the name `test`."""
+OWN_FILES = {"data", "tablespaces", "spool", "lock", "log", ".s.PGSQL.5432", ".s.PGSQL.5432.lock"}
 NO_ROOM = "The disk has no room"
 ENDS_AT_GAP = "Later commits are missing, because the archive has a gap there."
 ISOLATED = {
@@ -85,7 +90,16 @@ def start(name: str, target: str) -> str:
 def discard(name: str) -> None:
     argv = ["systemctl", "stop", f"postgresql-{name}"]
     subprocess.run(argv, capture_output=True, check=False)  # The unit may not exist.
+    require_own(DATA.with_name(name))
     host.run("rm", "-rf", DATA.with_name(name), seconds=None)  # A power cut leaves the files.
+
+
+def require_own(directory: Path) -> None:
+    if directory.exists() and not {path.name for path in directory.iterdir()} <= OWN_FILES:
+        raise Failure(
+            f"{directory} has files that no restore has put there. Hint: move that directory away. "
+            "If `pg_lsclusters` lists it, use `pg_renamecluster`."
+        )
 
 
 def recover(name: str, target: datetime | None) -> str:
@@ -120,8 +134,7 @@ def recover(name: str, target: datetime | None) -> str:
     commit = last_commit(messages(directory)) or "the end of that backup"
     report = f"Restored the backup {backup.label}, with the commits up to {commit}."
     reached = host.sql("select pg_walfile_name(pg_current_wal_insert_lsn())", directory)
-    last = catalog.last_segment
-    if not target and int(last[:8], 16) == timeline and reached[8:] < last[8:]:
+    if not target and policy.ends_early(timeline, reached, catalog.last_segment):
         return f"{report} {ENDS_AT_GAP}"
     return report
 
@@ -139,7 +152,7 @@ def histories_after(backup: Backup) -> dict[int, list[policy.Fork]]:
 
 def require_room(directory: Path, backup: Backup) -> None:
     # Nobody watches a test, so it leaves more room for the cluster.
-    is_test = directory.name == "test"
+    is_test = directory.name == TEST
     needed = backup.size * (2 if is_test else 1) + 1024 * MB
     free = shutil.disk_usage(directory).free
     if free < needed:

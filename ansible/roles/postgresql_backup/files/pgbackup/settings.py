@@ -136,10 +136,22 @@ def render(variables: Variables, directory: Path) -> dict[Path, str]:
     extra = variables["options"]
     if not isinstance(extra, dict) or not all(f"{k}{v}".isprintable() for k, v in extra.items()):
         raise Failure("postgresql_backup_options must map pgBackRest's options to single lines.")
+    if extra.keys() & {"archive-push-queue-max", "archive-queue-max"}:
+        raise Failure(
+            "postgresql_backup_options limits the queue, so pgBackRest would drop log, and no "
+            "check would report that gap. Hint: set postgresql_backup_queue_mb instead."
+        )
     lines = [f"{name}={value}" for name, value in (options | extra).items()]
     files["test_days"] = number(variables, "test_days", 0)
     files[CONFIG.name] = "\n".join(["[global]", *lines, "", "[keel]", f"pg1-path={DATA}", ""])
     return {directory / name: content for name, content in files.items()}
+
+
+def local_path(config: str) -> str:
+    """Return the repository's directory in pgBackRest's file, or an empty text for a server."""
+    options = dict(re.findall(r"^([\w-]+)=(.*)", config, re.MULTILINE))
+    is_local = options.get("repo1-type", "posix") in ("posix", "cifs")
+    return options["repo1-path"] if is_local else ""
 
 
 def require_mounted(location: str) -> None:
