@@ -71,18 +71,17 @@
     credentials_run: systemctl try-reload-or-restart patroni
 
 - name: Let the user postgres connect to the other hosts
-  ansible.builtin.blockinfile:
-    path: /var/lib/postgresql/.pgpass
-    block: |
+  ansible.builtin.command:
+    argv: [runuser, -u, postgres, --, sh, -c, "{{ lookup('file', 'write-pgpass') }}", sh, /var/lib/postgresql/.pgpass]
+    stdin: |-
       {% for name in postgresql_status.json.overview | map(attribute='name') | sort %}
       {{ name }}.keel:5432:*:postgres:{{ postgresql_passwords.superuser }}
       {% endfor %}
       localhost:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
       127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
-    create: true
-    owner: postgres
-    group: postgres
-    mode: "0600"
+    expand_argument_vars: false
+  register: postgresql_pgpass
+  changed_when: postgresql_pgpass.stdout == 'changed'
   no_log: true
 
 - name: Write the host's defaults for PostgreSQL

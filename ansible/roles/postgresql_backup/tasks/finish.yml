@@ -7,6 +7,13 @@
   when: not postgresql_backup_wanted
   run_once: true
 
+- name: Name the hosts that may lack the new settings
+  ansible.builtin.debug:
+    msg: >-
+      Warning: this run has left out {{ postgresql_left_out | join(', ') }}. A primary there may archive to
+      another repository, or to none. Hint: run the playbook without --limit, when all hosts respond.
+  when: postgresql_left_out | length > 0 and postgresql_backup_tried.stdout | default('') == 'changed'
+
 - name: Start the backups
   when: postgresql_backup_wanted and not ansible_check_mode
   block:

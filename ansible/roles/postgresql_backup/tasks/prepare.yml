@@ -14,6 +14,14 @@
           Hint: set postgresql_backup_repository again. To end the backups, set it to none.
         quiet: true
 
+    - name: Require a repository on all hosts or on none
+      ansible.builtin.assert:
+        that: postgresql_backup_wanted or postgresql_backup_repositories | length == 0
+        fail_msg: >-
+          Only other hosts have a repository, so the backups would end when this host becomes the primary.
+          Hint: set postgresql_backup_repository for the whole group.
+        quiet: true
+
     - name: Configure the repository
       ansible.builtin.include_tasks: configure.yml
       when: postgresql_backup_wanted or postgresql_backup_configured

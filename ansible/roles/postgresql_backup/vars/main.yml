@@ -21,6 +21,9 @@ postgresql_backup_paths:
   - /etc/systemd/system/postgresql-restore-test.service
   - /etc/systemd/system/postgresql-restore-test.timer
 postgresql_backup_wanted: "{{ postgresql_backup_repository not in ['', 'none', none] }}"
+postgresql_backup_repositories: >-
+  {{ postgresql_hosts | map('extract', hostvars) | map(attribute='postgresql_backup_repository', default='')
+     | reject('in', ['', 'none', none]) }}
 postgresql_backup_restoring: "{{ postgresql_restoring | default(false) }}"
 # The limit for a backup or a restore that a playbook waits for.
 postgresql_backup_seconds: 172800
