@@ -75,9 +75,10 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/roles/postgresql/files
-	$(VENV)/bin/mypy ansible/roles/postgresql_backup/files/pgbackup
+	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules \
+		$(addprefix ansible/roles/postgresql_backup/files/,pgbackup keel-postgresql-backup)
 	$(VENV)/bin/lint-imports --no-cache
-	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs)
+	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible)
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: commands

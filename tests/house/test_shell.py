@@ -1,4 +1,4 @@
-"""The shell scripts in the packages pass shellcheck."""
+"""The shell scripts in the packages and in the Ansible collection pass shellcheck."""
 
 import shutil
 import subprocess
@@ -17,6 +17,11 @@ SCRIPTS = sorted(
     for path in (REPOSITORY / "debian").glob("*")
     if path.suffix in (".postinst", ".prerm", ".postrm")
 )
+COLLECTION_SCRIPTS = sorted(
+    path
+    for path in REPOSITORY.glob("ansible/**/files/*")
+    if path.is_file() and path.read_text().startswith("#!/bin/sh")
+)
 
 
 def check(path):
@@ -28,6 +33,10 @@ def check(path):
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.name)
 def test_a_maintainer_script_passes_shellcheck(path):
     assert check(path) == ""
+
+
+def test_the_collection_s_scripts_pass_shellcheck():
+    assert "".join(map(check, COLLECTION_SCRIPTS)) == ""
 
 
 def test_the_bash_completion_passes_shellcheck(tmp_path):
