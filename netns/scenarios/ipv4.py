@@ -20,6 +20,14 @@ FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
 CHANNEL_PORT, PEER_PORT = 4780, 2380
+ACROSS_A_RELOAD = rf"""
+exec 3<> /dev/tcp/b.keel/{PORT} 4<> /dev/tcp/c.keel/{PORT}
+systemctl reload keel-mesh.service
+for socket in 3 4; do
+    printf 'POST / HTTP/1.0\r\nContent-Length: 0\r\n\r\n' >&$socket
+    timeout 30 cat <&$socket
+done
+"""
 FOOTPRINT = """
 nft --stateless list table inet keel; nft --stateless list table netdev keel
 ip -4 route show dev keel0; ip -4 -o address show dev keel0; wg show keel0 allowed-ips | wc -w
@@ -32,7 +40,8 @@ def run(lab: Lab, report: Report) -> None:
     paths.expect_path(report, B, C, A)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     before = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
-    bridges.connect_container(lab, report, C, EVERYONE)
+    container = bridges.connect_container(lab, report, C, EVERYONE)
+    open_connections(lab, report, container)
     between_members(lab, report)
     unlisted_bridge(lab, report)
     ipv6_bridge(lab, report)
@@ -42,6 +51,12 @@ def run(lab: Lab, report: Report) -> None:
     after = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
     report.expect(after == before, "without the settings, the network of c is as it was before")
     bridges.expect_writes(lab, report, Place(B), "c.keel")
+
+
+def open_connections(lab: Lab, report: Report, container: Place) -> None:
+    """Every sync replaces the table that translates the container's address."""
+    answers = lab.exec(C, container.command("bash", "-ec", ACROSS_A_RELOAD)).stdout
+    report.expect(answers.count("200 OK") == 2, "open connections outlast a reload of the rules")
 
 
 def between_members(lab: Lab, report: Report) -> None:
