@@ -300,6 +300,8 @@ def _replaced(host: Host, result: Replaced, order: Order, token_notes: Sequence[
             "a new machine does not inherit the settings for alerts and copies. Add them to its"
             " /etc/keel/spec.yaml"
         )
+        if ipv4_range := State(host).spec.network.ipv4_range:
+            notes.append(f"to keep the IPv4 address, also set network.ipv4_range to {ipv4_range}")
     notes += _hints(State(host), result)
     if joined:
         return _report(result, f"Replaced {joined}.", notes)
