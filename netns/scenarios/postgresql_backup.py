@@ -28,7 +28,8 @@ def run(lab: Lab, report: Report) -> None:
     laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
     write_inventory(laptop, store)
     laptop.play("mesh")
-    for step in (set_up, dropped_table, damaged_backup, gap, all_machines_lost, back_in_time):
+    faults = (dropped_table, interrupted_restore, damaged_backup, gap, all_machines_lost)
+    for step in (set_up, *faults, back_in_time):
         step(lab, report, laptop, store)
 
 
@@ -80,6 +81,20 @@ def dropped_table(lab: Lab, report: Report, laptop: Laptop, store: SftpStore) ->
     expect_orders(lab, report, host)
     lab.exec(host, ["test", "!", "-e", f"{COPY}/data"])
     lab.start(former)
+
+
+def interrupted_restore(lab: Lab, report: Report, _: Laptop, __: SftpStore) -> None:
+    restore = [PROGRAM, "restore", "latest"]
+
+    def has_files() -> bool:
+        return lab.exec(B, ["test", "-e", f"{COPY}/data"], check=False).returncode == 0
+
+    with lab.popen(B, restore):
+        lab.wait(has_files, PATIENCE_SECONDS, "the restore to begin")
+        lab.exec(B, ["systemctl", "kill", "--signal", "KILL", "postgresql-copy"])
+    report.expect("Restored" in lab.exec(B, restore).stdout, "a killed restore can run again")
+    backup.type_manual(lab, B, "stop postgresql-copy")
+    report.expect(not has_files(), "the copy is deleted with its unit")
 
 
 def damaged_backup(lab: Lab, report: Report, _: Laptop, store: SftpStore) -> None:
