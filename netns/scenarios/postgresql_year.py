@@ -59,7 +59,7 @@ def run(lab: Lab, report: Report) -> None:
     all_machines_lost(story)
 
 
-def write_inventory(laptop: Laptop, **variables: str) -> None:
+def write_inventory(laptop: Laptop, **variables: object) -> None:
     hosts = {name: laptop.host(name, public=True) for name in HOSTS}
     laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
 
@@ -81,7 +81,7 @@ def new_playbook(story: Story) -> None:
     """The new collection first meets the old keel, as it does if the laptop is upgraded first."""
     lab, laptop = story.lab, story.laptop
     laptop.install_collection()
-    write_inventory(laptop, **story.store.variables())
+    write_inventory(laptop, keel_packages=laptop.copy_packages(), **story.store.variables())
     before = maintenance.processes(lab, HOSTS)
     output = laptop.play("postgresql").output
     story.report.expect(maintenance.processes(lab, HOSTS) == before, "no server has restarted")
