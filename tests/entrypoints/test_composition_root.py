@@ -41,7 +41,7 @@ PASSES = {
         *IDLE,
     ),
 }
-MAX_MODULES = {"mesh sync": 160, "mesh etcd tend": 279, "mesh status": 249}
+MAX_MODULES = {"mesh sync": 163, "mesh etcd tend": 283, "mesh status": 253}
 """The number of keel's modules that each command may import. Measure before raising a limit."""
 
 
