@@ -45,6 +45,7 @@ def test_a_valid_inventory_has_no_mistake():
         ("users", USER, "must be a list"),
         ("users", [{**USER, "superuser": True}], "exactly the fields"),
         ("users", [{**USER, "password": 1234}], "needs quotes"),
+        ("users", [{**USER, "password": USER["password"] + "\n"}], "ends in a newline"),
         ("users", [{**USER, "name": "replicator"}], "reserved"),
         ("users", [{**USER, "name": "ä" * 32}], "63 bytes"),
         ("users", [USER, USER], "entry 2 repeats"),

@@ -105,6 +105,8 @@ def _list_mistakes(
             isinstance(text, str) and text and "\0" not in text for text in entry.values()
         ):
             yield f"{where} must have text in both fields. A number needs quotes."
+        elif any(text.endswith(("\n", "\r")) for text in entry.values()):
+            yield f"{where} has a value that ends in a newline. Use `printf %s` instead of `echo`."
         elif len(entry["name"].encode()) > NAME_BYTES:
             yield f"{where} has a name of more than {NAME_BYTES} bytes."
         elif reserved.fullmatch(entry["name"]):
