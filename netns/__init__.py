@@ -17,4 +17,5 @@ What runs in the lab:
     steps/       what scenarios and benchmarks share
     inside/      programs that are copied to an appliance and run there
     etcd/        tests with real etcd, without appliances
+    database/    tests with real PostgreSQL and pgBackRest, without appliances
 """

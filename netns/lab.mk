@@ -25,6 +25,10 @@ lab-test: lab-deps venv ## test the lab itself on this machine's kernel
 etcd-test: image-deps venv ## test keel's settings, certificates and client with real etcd
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
+.PHONY: database-test
+database-test: image-deps venv ## test backups and slots with real PostgreSQL, pgBackRest and an S3 server
+	$(PY) -m pytest netns/database
+
 .PHONY: image-test
 image-test: image-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
 	netns/imagetest
@@ -63,7 +67,7 @@ check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `mak
 
 check-rest-lab:
 	$(MAKE) --output-sync=target \
-		images-rest lint-certificates lint-alerts lint-ansible lab-test page-test sequences
+		images-rest lint-certificates lint-alerts lint-ansible lab-test database-test page-test sequences
 	netns/check --rest
 
 .PHONY: check-all

@@ -14,6 +14,7 @@ Each layer is named by a hash of its recipe.
     monitoring  on appliance: Apprise and the Monitoring Plugins; installed from the layer's `repo/`
     patroni     on appliance: Debian's Patroni and PostgreSQL
     database    on patroni: the other packages that the playbook `postgresql` installs
+    s3          on database: Moto, as an S3 server for backups
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
@@ -150,6 +151,7 @@ DATABASE = Recipe(
     parent=PATRONI,
     packages=("pgbackrest", "haproxy", "monitoring-plugins-basic"),
 )
+S3 = Recipe(name="s3", parent=DATABASE, packages=("python3-moto", "python3-flask-cors"))
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
 MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sudo"))
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
@@ -217,7 +219,7 @@ OLD_ANSIBLE = Recipe(
 _ALL = (
     *(BOOKWORM, TESTING, PLAIN),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
-    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, ENGINES, OLD_ANSIBLE),
+    *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
 )
 RECIPES = {one.name: one for one in _ALL}
 

@@ -99,6 +99,17 @@ def test_a_time_without_a_zone_or_in_the_future_is_refused(text):
         policy.parse_time(text, NOW)
 
 
+def test_a_time_that_utc_cannot_express_is_refused():
+    with pytest.raises(Failure, match="check the year"):
+        policy.parse_time("0001-01-01T00:00+02:00", NOW)
+
+
+def test_a_failed_restore_has_one_hint():
+    text = restore.with_hint("pgbackrest failed.", "copy", backup())
+    assert "If the backup 1F is damaged, give a time before" in text
+    assert restore.with_hint(text, restore.TEST, backup()) == text
+
+
 def test_a_full_backup_is_made_once_a_week():
     assert policy.next_type([], NOW) == "full"
     assert policy.next_type([backup(NOW - 6 * DAY)], NOW) == "diff"

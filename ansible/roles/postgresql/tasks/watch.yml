@@ -25,4 +25,4 @@
     src: checks/{{ item }}.j2
     dest: /etc/keel/checks.d/postgresql-{{ item }}
     mode: "0755"
-  loop: [primary, commits, standbys, disk, update]
+  loop: [primary, commits, standbys, slots, disk, update]

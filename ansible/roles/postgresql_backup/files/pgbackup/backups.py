@@ -54,7 +54,7 @@ def initialize() -> None:
         host.say("Created the repository.")
 
 
-def tend(*, at_once: bool, force: bool = False) -> None:
+def tend(*, at_once: bool, force: bool = False, full: bool = False) -> None:
     """Run a pass. With `force`, make a backup even if none is due. Raises Failure."""
     with (STATE / "pass.lock").open("w") as lock:
         try:
@@ -75,7 +75,7 @@ def tend(*, at_once: bool, force: bool = False) -> None:
         if not at_once and not has_work(known, segment, host.modified(GAP), time.time()):
             return
         try:
-            work(known, segment, force=force)
+            work(known, segment, force=force, full=full)
             known.error = ""
         except Failure as failure:
             known.error = str(failure)
@@ -107,7 +107,7 @@ def read(known: Known) -> list[Backup]:
     return found.backups
 
 
-def work(known: Known, segment: str | None, *, force: bool) -> None:
+def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
     backups = read(known)
     if not segment or not archives():
         return
@@ -118,9 +118,11 @@ def work(known: Known, segment: str | None, *, force: bool) -> None:
     if not force and not policy.is_due(known.newest_start, host.modified(GAP), time.time()):
         return
     host.say("Making a backup.")
+    if force and (error := host.archive_error()):
+        host.say(f"The backup waits up to 15 minutes for archiving, which has failed: {error}")
     FAILED.unlink(missing_ok=True)  # The repository responds, so the archiver need not pause.
     time.sleep(1)  # The time of a backup's start is rounded down, and must lie after the gap.
-    kind = policy.next_type(backups, time.time())
+    kind = "full" if full else policy.next_type(backups, time.time())
     try:
         # A backup waits for its log, which may be at the end of a long queue.
         host.pgbackrest("backup", f"--type={kind}", "--archive-timeout=900", seconds=None)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from . import host
 from .backups import NEEDS_RESTART, Known, archives
-from .host import CONFIG, DAY, ETC, FAILED, GAP, HOUR, PROGRAM, shown
+from .host import CONFIG, DAY, ETC, GAP, HOUR, PROGRAM, shown
 
 OK, WARNING, CRITICAL, UNKNOWN = range(4)
 Result = tuple[int, str]
@@ -65,9 +64,7 @@ def archiving(now: float) -> Result:
         return OK, "Only the primary archives its log."
     if not archives():
         return CRITICAL, NEEDS_RESTART
-    error = ""
-    with contextlib.suppress(FileNotFoundError):
-        error = host.first_error(FAILED.read_text(errors="replace"))
+    error = host.archive_error()
     return judge_queue(host.sql("show archive_command"), host.waiting_files(), error, now)
 
 

@@ -19,11 +19,10 @@ def parser() -> argparse.ArgumentParser:
     top = argparse.ArgumentParser(prog=PROGRAM, description=__doc__)
     add = top.add_subparsers(dest="command", metavar="COMMAND", required=True).add_parser
     add("list", help="list the backups")
-    for name, text in (
-        ("backup", "make a backup, on the primary"),
-        ("test", "restore the newest backup for a test"),
-    ):
-        add(name, help=text).add_argument("--if-due", action="store_true", help="as the timer does")
+    backup = add("backup", help="make a backup, on the primary")
+    backup.add_argument("--full", action="store_true", help="rely on no earlier backup")
+    for command in (backup, add("test", help="restore the newest backup for a test")):
+        command.add_argument("--if-due", action="store_true", help="as the timer does")
     # The other commands are for the playbooks, the units and the checks.
     add("configure").add_argument("--dry-run", action="store_true")
     add("check").add_argument("name", choices=checks.CHECKS)
@@ -62,7 +61,7 @@ def list_backups(_: argparse.Namespace) -> None:
 
 
 def backup(arguments: argparse.Namespace) -> None:
-    backups.tend(at_once=not arguments.if_due, force=not arguments.if_due)
+    backups.tend(at_once=not arguments.if_due, force=not arguments.if_due, full=arguments.full)
 
 
 def recover(arguments: argparse.Namespace) -> None:
@@ -132,4 +131,6 @@ def main() -> str | None:
         COMMANDS[arguments.command](arguments)
     except (Failure, OSError) as failure:
         return str(failure)
+    except KeyboardInterrupt:
+        return "Interrupted. Hint: run the command again."
     return None

@@ -28,6 +28,11 @@ ARCHIVE = "archive/keel/17-1"
 HOUR = 3600
 DAY = 24 * HOUR
 MB = 1024**2
+PREAMBLE = re.compile(
+    r"unable to find a valid repository:|raised from local-\d+ protocol:"
+    r"|archive-push command encountered error\(s\):"
+)
+"""What pgBackRest prints before the cause of an error."""
 
 
 class Failure(Exception):
@@ -85,9 +90,13 @@ def run(*argv: str | Path, stdin: str = "", seconds: float | None = 90) -> str:
 
 def first_error(output: str) -> str:
     """Return one line, because the following lines may quote requests or statements."""
-    output = output.replace("unable to find a valid repository:", "")  # The cause follows.
+    output = PREAMBLE.sub("", output)
     lines = re.split(r"ERROR: (?:\[\d+\]:)?", output, maxsplit=1)[-1].strip().splitlines()
-    return lines[0][:500].rstrip(".:") + "." if lines else "no message."
+    if not lines:
+        return "no message."
+    # keel shows 300 characters of a check, and the cause stands after the file's long name.
+    line = re.sub(r"-[0-9a-f]{40}[\w.]*", "", lines[0])
+    return line[:500].rstrip(".:") + "."
 
 
 def pgbackrest(*arguments: str | Path, config: Path = CONFIG, seconds: float | None = 90) -> str:
@@ -113,6 +122,14 @@ def waiting_files() -> dict[str, float]:
         if since := modified(path):
             found[path.stem] = since
     return found
+
+
+def archive_error() -> str:
+    """Return why the last attempt to archive has failed, or an empty text."""
+    try:
+        return first_error(FAILED.read_text(errors="replace"))
+    except FileNotFoundError:
+        return ""
 
 
 def catalog(config: Path = CONFIG) -> Catalog:
@@ -147,7 +164,8 @@ def catalog(config: Path = CONFIG) -> Catalog:
 def archived(directory: str = "") -> set[str]:
     """Return the names in a directory of the archive, without the checksums."""
     listing = pgbackrest("repo-ls", Path(ARCHIVE, directory), seconds=HOUR)
-    return {name.partition("-")[0] for name in listing.split()}
+    # A full repository, or the death of a primary, leaves unfinished uploads.
+    return {name.partition("-")[0] for name in listing.split() if not name.endswith(".tmp")}
 
 
 def become_postgres() -> None:

@@ -83,6 +83,8 @@ def parse_time(text: str, now: float) -> datetime | None:
         )
     if target.timestamp() > now:
         raise Failure(f"{text} is in the future. Hint: check the zone. It is now {shown(now)}.")
+    if target.timestamp() < 0:  # The year 1 may have no date in UTC.
+        raise Failure(f"No backup is as old as {text}. Hint: check the year.")
     return target.astimezone(UTC)
 
 

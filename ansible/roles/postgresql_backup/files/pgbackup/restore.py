@@ -119,24 +119,44 @@ def recover(name: str, target: datetime | None) -> str:
     fetch = f"pgbackrest --config={CONFIG} --stanza=keel {' '.join(paths)} archive-get %f %p"
     fetch += " || exit $(($? > 1 ? 255 : 1))"
     until = ["--type=time", f"--target={target}", "--target-action=promote"] if target else []
-    host.pgbackrest(
-        "restore",
-        f"--set={backup.label}",
-        *until,
-        f"--target-timeline={'current' if timeline == backup.timeline else timeline}",
-        "--archive-mode=off",
-        f"--tablespace-map-all={directory}/tablespaces",
-        f"--recovery-option=restore_command={fetch}",
-        *paths,
-        seconds=None,
-    )
-    replay(directory)
+    try:
+        host.pgbackrest(
+            "restore",
+            f"--set={backup.label}",
+            *until,
+            f"--target-timeline={'current' if timeline == backup.timeline else timeline}",
+            "--archive-mode=off",
+            f"--tablespace-map-all={directory}/tablespaces",
+            f"--recovery-option=restore_command={fetch}",
+            *paths,
+            seconds=None,
+        )
+        replay(directory)
+    except Failure as failure:
+        require_reserve(directory)  # After a short write, pgBackRest names no cause.
+        raise Failure(with_hint(str(failure), name, backup)) from None
     commit = last_commit(messages(directory)) or "the end of that backup"
     report = f"Restored the backup {backup.label}, with the commits up to {commit}."
     reached = host.sql("select pg_walfile_name(pg_current_wal_insert_lsn())", directory)
     if not target and policy.ends_early(timeline, reached, catalog.last_segment):
         return f"{report} {ENDS_AT_GAP}"
     return report
+
+
+def with_hint(error: str, name: str, backup: Backup) -> str:
+    if "Hint:" in error:
+        return error
+    if name == TEST:
+        # A differential backup would rely on the same damaged files. The error is last, because
+        # keel cuts a check's line.
+        return (
+            f"The restore failed. Hint: if the repository works, run `{PROGRAM} backup --full` "
+            f"on the primary, and then `{PROGRAM} test` here. {error}"
+        )
+    return (
+        f"{error} Hint: run the restore again. If the backup {backup.label} is damaged, "
+        f"give a time before that backup in `{PROGRAM} list`."
+    )
 
 
 def histories_after(backup: Backup) -> dict[int, list[policy.Fork]]:
@@ -165,6 +185,11 @@ def require_room(directory: Path, backup: Backup) -> None:
         )
 
 
+def require_reserve(directory: Path) -> None:
+    if shutil.disk_usage(directory).free < 512 * MB:
+        raise Failure(f"{NO_ROOM} for the rest of the copy. Hint: make room.")
+
+
 def replay(directory: Path) -> None:
     """Start the copy's server, and wait until it accepts connections. Raises Failure."""
     data = directory / "data"
@@ -181,8 +206,7 @@ def replay(directory: Path) -> None:
         with contextlib.suppress(FileNotFoundError):
             if "ready" in (data / "postmaster.pid").read_text().split():
                 return
-        if shutil.disk_usage(directory).free < 512 * MB:
-            raise Failure(f"{NO_ROOM} for the changes since the backup. Hint: make room.")
+        require_reserve(directory)
         time.sleep(0.5)
     raise Failure(explain(messages(directory)))
 
