@@ -78,7 +78,13 @@ class ActionModule(ActionBase):
         dead = DEAD_SOURCE.findall(done.stdout)
         for name in (one for one in upgraded if not one.endswith(".deb")):  # P3
             offers = self._require("apt-cache", "madison", "--", name)
-            if " | " not in offers or any(f"| {source}/" in offers for source in dead):
+            # keel's pin forbids a package of that name from any other source.
+            is_forbidden = "Candidate: (none)" in self._require("apt-cache", "policy", "--", name)
+            if (
+                is_forbidden
+                or " | " not in offers
+                or any(f"| {source}/" in offers for source in dead)
+            ):
                 raise AnsibleActionFail(
                     f"apt cannot read the source of {name}. Correct the error that "
                     f"`apt-get update` shows on {self._host_name}, and run the playbook again.\n"
