@@ -187,6 +187,6 @@ def summary(backups: list[Backup]) -> str:
         advice = f"Hint: run `{PROGRAM} backup` on the primary." if archives() else NEEDS_RESTART
         return f"The database has no backup yet. {advice}"
     return (
-        f"The newest backup is from {host.shown(backups[-1].start)}. "
+        f"The newest backup began at {host.shown(backups[-1].start)}. "
         f"A restore can go back to {host.shown(backups[0].stop + 1)}."
     )
