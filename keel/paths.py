@@ -137,7 +137,9 @@ class Paths:
         self.etcd_drop_in = root / "etc/systemd/system/etcd.service.d/50-keel.conf"
         self.etcd_condition = root / "usr/lib/systemd/system/etcd.service.d/10-keel.conf"
         """The drop-in for etcd.service that keel-overlay-etcd ships. An upgrade may change it."""
-        self.etcd_ipv4_drop_in = root / "etc/systemd/system/keel-etcd-ipv4.socket.d/50-address.conf"
+        self.etcd_proxy_drop_in = (
+            root / "etc/systemd/system/keel-etcd-proxy.socket.d/50-address.conf"
+        )
         self.channel_drop_in = root / "etc/systemd/system/keel-channel.socket.d/50-address.conf"
 
         # State that lasts until the next boot.

@@ -15,8 +15,8 @@ ALERT_UNIT = "keel-mesh-alert.service"
 CHECKS_UNIT = "keel-mesh-checks.service"
 RESOLVE_UNIT = "keel-mesh-resolve.service"
 BACKUP_UNIT = "keel-mesh-backup.service"
-ETCD_IPV4_SOCKET = "keel-etcd-ipv4.socket"
-ETCD_IPV4_UNIT = "keel-etcd-ipv4.service"
+ETCD_PROXY_SOCKET = "keel-etcd-proxy.socket"
+ETCD_PROXY_UNIT = "keel-etcd-proxy.service"
 ETCD_UNIT = "etcd.service"  # Debian's unit, with a drop-in from keel
 
 TIMERS = (SYNC_TIMER, TEND_TIMER)

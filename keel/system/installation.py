@@ -34,7 +34,7 @@ PROGRAMS = {
     "channel": 'guarded("keel.entrypoints.channel")',
     "passes": 'guarded("keel.entrypoints.worker")',
     "etcd-guard": 'guarded("keel.entrypoints.etcdguard")',
-    "etcd-ipv4": 'guarded("keel.entrypoints.etcd_ipv4")',
+    "etcd-proxy": 'guarded("keel.entrypoints.etcd_proxy")',
 }
 LOCAL_PATHS = {
     "/usr/bin/keel": f"/{LOCAL / LIBEXEC}/keel",
@@ -53,7 +53,7 @@ class LocalInstallation:
         self._drop_ins = (
             paths.etcd_drop_in,
             paths.channel_drop_in.parent,
-            paths.etcd_ipv4_drop_in.parent,
+            paths.etcd_proxy_drop_in.parent,
         )
         self._settings = paths.spec.parent
         self._local = paths.root / LOCAL

@@ -127,7 +127,7 @@ def test_with_the_package_present_the_local_files_are_removed(machine):
 def test_clear_removes_all_installed_files(machine):
     machine.installation.complete(etcd=True)
     paths = Paths(machine.root)
-    for drop_in in (paths.etcd_drop_in, paths.channel_drop_in, paths.etcd_ipv4_drop_in):
+    for drop_in in (paths.etcd_drop_in, paths.channel_drop_in, paths.etcd_proxy_drop_in):
         drop_in.parent.mkdir(parents=True)
         drop_in.write_text("by a pass")
     machine.installation.clear()

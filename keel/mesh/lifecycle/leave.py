@@ -30,7 +30,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.node import etcd_ipv4, hosts_file, set_aside, store, units
+from keel.mesh.node import etcd_proxy, hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status
 from keel.mesh.wireguard import commit_confirm, tunnel
@@ -112,7 +112,7 @@ def _take_down(host: Host, spec: Spec, node: Node, *, keep_alerts: bool) -> None
             host.overlay.lay({})
         host.files.remove(host.paths.installed_credentials)
         units.stop_units(host)
-        etcd_ipv4.close(host)
+        etcd_proxy.close(host)
         host.wireguard.drop_interface(spec.network.wireguard.interface)
         tunnel.remove_firewall(host)
         host.machine.unbound_tcp()

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
-from keel.mesh.node import etcd_ipv4, store
+from keel.mesh.node import etcd_proxy, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import CLIENT_PORT
-from keel.unit_names import ETCD_IPV4_SOCKET
+from keel.unit_names import ETCD_PROXY_SOCKET
 
 FREE_THE_PORT = (
     f"run `ss -ltnp` to see whether another program uses TCP port {CLIENT_PORT} on 0.0.0.0. Give"
@@ -31,5 +31,7 @@ def warnings(host: Host, node: Node) -> Iterator[StatusWarning]:
         if is_wanted and names_differ:
             names = join_names([member.display for member in members])
             yield warn("ipv4-twice", subject=str(address), detail=names)
-    if etcd_ipv4.has_failed(host):
-        yield warn("unit-idle", subject=ETCD_IPV4_SOCKET, detail="has failed", remedy=FREE_THE_PORT)
+    if etcd_proxy.has_failed(host):
+        yield warn(
+            "unit-idle", subject=ETCD_PROXY_SOCKET, detail="has failed", remedy=FREE_THE_PORT
+        )

@@ -37,7 +37,7 @@ from keel.mesh.membership.records import (
     SIGNING,
     VOTE,
 )
-from keel.mesh.node import etcd_ipv4, net_settings, pending_change, self_record, store, units
+from keel.mesh.node import etcd_proxy, net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
@@ -82,9 +82,9 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
         host.machine.bound_tcp()
     units.install_channel_address(host, node.address)
     if ipv4 and self_record.is_capable(host, spec):
-        etcd_ipv4.listen(host, ipv4.ip)
+        etcd_proxy.listen(host, ipv4.ip)
     else:
-        etcd_ipv4.close(host)
+        etcd_proxy.close(host)
     return device
 
 

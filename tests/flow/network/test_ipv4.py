@@ -11,7 +11,7 @@ from keel.mesh.membership.ipv4_addresses import address_of
 from keel.outcome import Incomplete
 from keel.ports import Completed
 from keel.ports.links import Link
-from keel.unit_names import ETCD_IPV4_SOCKET
+from keel.unit_names import ETCD_PROXY_SOCKET
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.doctor import doctor_kit
@@ -289,7 +289,7 @@ def test_the_address_of_two_members_of_one_name_belongs_to_neither(world):
 
 def test_the_socket_for_etcd_follows_the_address_and_ends_with_a_leave(world):
     node = world.net.nodes["b"]
-    socket = node.units.unit(ETCD_IPV4_SOCKET)
+    socket = node.units.unit(ETCD_PROXY_SOCKET)
     assert not socket.active
     world.make_capable("b")
     world.sync("b")
@@ -297,18 +297,18 @@ def test_the_socket_for_etcd_follows_the_address_and_ends_with_a_leave(world):
     assert (socket.active, socket.starts) == (True, 1)
     configure(world, "b", OTHER)
     assert (socket.active, socket.starts) == (True, 2)
-    assert f"={own(world, 'b')}:2379\n" in node.paths.etcd_ipv4_drop_in.read_text()
+    assert f"={own(world, 'b')}:2379\n" in node.paths.etcd_proxy_drop_in.read_text()
     world.leave("b")
     assert not socket.active
-    assert not node.paths.etcd_ipv4_drop_in.exists()
+    assert not node.paths.etcd_proxy_drop_in.exists()
 
 
 def test_a_socket_that_cannot_listen_is_reported_and_retried(world):
     units = world.net.nodes["b"].units
-    units.on_start[ETCD_IPV4_SOCKET] = lambda: False
+    units.on_start[ETCD_PROXY_SOCKET] = lambda: False
     world.make_capable("b")
     world.sync("b")
     assert "unit-idle" in codes(world, "b")
-    del units.on_start[ETCD_IPV4_SOCKET]
+    del units.on_start[ETCD_PROXY_SOCKET]
     world.sync("b")
     assert "unit-idle" not in codes(world, "b")

@@ -1,4 +1,4 @@
-"""The process of keel-etcd-ipv4.service, which passes etcd's IPv4 clients to [::1]."""
+"""The process of keel-etcd-proxy.service, which passes etcd's IPv4 clients to [::1]."""
 
 import asyncio
 import socket

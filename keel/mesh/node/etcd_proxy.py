@@ -13,12 +13,12 @@ from ipaddress import IPv4Address
 from keel.errors import ProcFailed
 from keel.ports import Host
 from keel.ports.etcd import CLIENT_PORT
-from keel.unit_names import ETCD_IPV4_SOCKET, ETCD_IPV4_UNIT
+from keel.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
 
 
 def listen(host: Host, address: IPv4Address) -> None:
     """The socket is never enabled, because `keel mesh up` and every sync call this function."""
-    path = host.paths.etcd_ipv4_drop_in
+    path = host.paths.etcd_proxy_drop_in
     text = (
         "# Written by keel; follows the IPv4 address in the mesh.\n"
         f"[Socket]\nListenStream=\nListenStream={address}:{CLIENT_PORT}\n"
@@ -27,24 +27,24 @@ def listen(host: Host, address: IPv4Address) -> None:
         close(host)
         host.files.make_dir(path.parent, mode=0o755)
         host.files.write(path, text, mode=0o644)
-    state = host.units.state(ETCD_IPV4_SOCKET)
+    state = host.units.state(ETCD_PROXY_SOCKET)
     if state.active == "active" or state.enabled.startswith("masked"):
         return
     if state.stale:
         host.units.reload_configuration()
     try:
-        host.units.start(ETCD_IPV4_SOCKET)
+        host.units.start(ETCD_PROXY_SOCKET)
     except ProcFailed as error:  # The mesh works without the socket, and the status warns.
-        host.console.say(f"Failed to start {ETCD_IPV4_SOCKET}: {error.summary()}")
+        host.console.say(f"Failed to start {ETCD_PROXY_SOCKET}: {error.summary()}")
 
 
 def close(host: Host) -> None:
-    if host.files.exists(host.paths.etcd_ipv4_drop_in):
-        host.units.stop(ETCD_IPV4_SOCKET)
-        host.units.stop(ETCD_IPV4_UNIT)
-        host.files.remove(host.paths.etcd_ipv4_drop_in)
+    if host.files.exists(host.paths.etcd_proxy_drop_in):
+        host.units.stop(ETCD_PROXY_SOCKET)
+        host.units.stop(ETCD_PROXY_UNIT)
+        host.files.remove(host.paths.etcd_proxy_drop_in)
 
 
 def has_failed(host: Host) -> bool:
-    is_wanted = host.files.exists(host.paths.etcd_ipv4_drop_in)
-    return is_wanted and host.units.state(ETCD_IPV4_SOCKET).active == "failed"
+    is_wanted = host.files.exists(host.paths.etcd_proxy_drop_in)
+    return is_wanted and host.units.state(ETCD_PROXY_SOCKET).active == "failed"
