@@ -1,14 +1,17 @@
-"""The process of keel-etcd-proxy.service, which passes etcd's IPv4 clients to [::1]."""
+"""The process of keel-etcd-proxy.service, which passes clients to etcd on [::1]."""
 
 import asyncio
+import os
 import socket
 
 from keel.ports.etcd import CLIENT_PORT
 from keel.system import tcp_proxy
 
-LISTENER = 3  # The descriptor of the first socket that systemd passes.
+FIRST_LISTENER = 3  # The descriptor of the first socket that systemd passes.
 
 
 def run() -> int:
-    asyncio.run(tcp_proxy.serve(socket.socket(fileno=LISTENER), CLIENT_PORT))
+    count = int(os.environ["LISTEN_FDS"])
+    listeners = [socket.socket(fileno=FIRST_LISTENER + index) for index in range(count)]
+    asyncio.run(tcp_proxy.serve(listeners, CLIENT_PORT))
     return 0

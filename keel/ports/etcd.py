@@ -13,6 +13,8 @@ from keel.record_types import public_record
 
 PEER_PORT = 2380
 CLIENT_PORT = 2379
+BRIDGE_PORT = 4782
+"""keel's proxy receives the clients from an IPv6 bridge here (keel.mesh.node.etcd_proxy)."""
 
 DataHash = tuple[int, int, int]
 """The revision, the compacted revision and the hash. keel only compares these values."""

@@ -1,4 +1,4 @@
-"""Passes each connection of a listening socket to a port on [::1].
+"""Passes each connection of some listening sockets to a port on [::1].
 
 systemd-socket-proxyd cannot turn off Nagle's algorithm towards the server, and so adds 40 ms to
 every request that a client writes in two parts.
@@ -11,16 +11,25 @@ Invariants:
 
 import asyncio
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 
 MAX_CONNECTIONS = 1024
 CHUNK_BYTES = 32 << 10
 
 
-async def serve(listener: socket.socket, port: int, limit: int = MAX_CONNECTIONS) -> None:
-    """Run until cancelled."""
-    listener.setblocking(False)
+async def serve(
+    listeners: Iterable[socket.socket], port: int, limit: int = MAX_CONNECTIONS
+) -> None:
+    """Run until cancelled. The listeners share the limit, and each reserves a place in advance."""
     free = asyncio.Semaphore(limit)
+    async with asyncio.TaskGroup() as tasks:
+        for listener in listeners:
+            tasks.create_task(_accept(listener, port, free))
+
+
+async def _accept(listener: socket.socket, port: int, free: asyncio.Semaphore) -> None:
+    listener.setblocking(False)
     async with asyncio.TaskGroup() as connections:
         while True:
             await free.acquire()

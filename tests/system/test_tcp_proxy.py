@@ -1,4 +1,4 @@
-"""The proxy for etcd's IPv4 clients, between real sockets on the loopback."""
+"""etcd's proxy, between real sockets on the loopback."""
 
 import asyncio
 import socket
@@ -17,7 +17,7 @@ def through_proxy(talk):
             return socket.create_connection(listener.getsockname(), PATIENCE_SECONDS)
 
         async with asyncio.TaskGroup() as tasks:
-            proxy = tasks.create_task(tcp_proxy.serve(listener, server.getsockname()[1], limit=1))
+            proxy = tasks.create_task(tcp_proxy.serve([listener], server.getsockname()[1], limit=1))
             await asyncio.to_thread(talk, connect, server)
             proxy.cancel()
 

@@ -33,9 +33,13 @@ insert rule inet keel relayed_input iifname "keel0" ip saddr 10.77.0.0/16 ip dad
 """
 
 
-def rules(network=None, address=None, bridges=()):
+def rules(network=None, address=None, bridges=(), *, proxy=True):
     node = {"interface": "keel0", "port": 51820, "prefix": PREFIX, "address": PREFIX[1]}
-    return render(Access(**node, ipv4_range=network, ipv4_address=address, bridges=bridges))
+    return render(
+        Access(
+            **node, ipv4_range=network, ipv4_address=address, bridges=bridges, has_etcd_proxy=proxy
+        )
+    )
 
 
 def test_a_node_without_the_settings_has_no_rules():
@@ -59,6 +63,12 @@ def test_a_bridge_without_a_range_gets_only_ipv6():
     text = rules(bridges=("docker0",))
     assert "snat ip6 to fd01::1" in text
     assert " ip " not in text
+
+
+def test_a_bridge_is_redirected_only_on_a_node_with_the_proxy():
+    rule = 'iifname "docker0" ip6 daddr fd01::1 tcp dport 2379 dnat ip6 to [fd01::1]:4782'
+    assert rule in rules(bridges=("docker0",))
+    assert "4782" not in rules(bridges=("docker0",), proxy=False)
 
 
 def test_an_invalid_name_is_not_rendered():

@@ -1,4 +1,4 @@
-"""The warnings about the members' IPv4 addresses. A node without a range has none."""
+"""The warnings about the members' IPv4 addresses, and about etcd's proxy."""
 
 from collections.abc import Iterator
 
@@ -8,16 +8,20 @@ from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import etcd_proxy, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcd import CLIENT_PORT
+from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
 from keel.unit_names import ETCD_PROXY_SOCKET
 
 FREE_THE_PORT = (
-    f"run `ss -ltnp` to see whether another program uses TCP port {CLIENT_PORT} on 0.0.0.0. Give"
-    " that program another address, then run `keel mesh sync`"
+    f"run `ss -ltnp` to see whether another program uses TCP port {CLIENT_PORT} on 0.0.0.0, or"
+    f" port {BRIDGE_PORT} on [::]. Give that program another address, then run `keel mesh sync`"
 )
 
 
 def warnings(host: Host, node: Node) -> Iterator[StatusWarning]:
+    if etcd_proxy.has_failed(host):
+        yield warn(
+            "unit-idle", subject=ETCD_PROXY_SOCKET, detail="has failed", remedy=FREE_THE_PORT
+        )
     network = node.me.ipv4_range if node.me else None
     if network is None:
         return
@@ -31,7 +35,3 @@ def warnings(host: Host, node: Node) -> Iterator[StatusWarning]:
         if is_wanted and names_differ:
             names = join_names([member.display for member in members])
             yield warn("ipv4-twice", subject=str(address), detail=names)
-    if etcd_proxy.has_failed(host):
-        yield warn(
-            "unit-idle", subject=ETCD_PROXY_SOCKET, detail="has failed", remedy=FREE_THE_PORT
-        )

@@ -1,28 +1,37 @@
-"""Offers etcd's client port at this node's IPv4 address, for containers that have no IPv6.
+"""Starts and stops the proxy for the two kinds of clients that etcd cannot serve itself.
+
+* Clients on IPv4, where etcd does not listen.
+* This node's containers on an IPv6 bridge. systemd filters a reply after nftables has restored the
+  container's address, so etcd's IPAddressDeny= would drop the reply. keel does not know a bridge's
+  subnet. keel.mesh.wireguard.access_rules therefore redirects these clients to BRIDGE_PORT.
 
 keel.system.tcp_proxy passes each connection to [::1]. TLS still ends in etcd, which therefore needs
-neither another setting nor a restart when the address comes or goes.
+neither another setting nor a restart when an address or a bridge comes or goes.
 
 Invariants:
-(X1) The socket runs only with the address in its drop-in: it stops before that file changes.
+(X1) The socket runs only with the addresses in its drop-in: it stops before that file changes.
 (X2) A node without the drop-in and without an address asks systemd nothing.
 """
 
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 
 from keel.errors import ProcFailed
 from keel.ports import Host
-from keel.ports.etcd import CLIENT_PORT
+from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
 from keel.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
 
 
-def listen(host: Host, address: IPv4Address) -> None:
-    """The socket is never enabled, because `keel mesh up` and every sync call this function."""
+def listen(host: Host, *, ipv4: IPv4Address | None, for_bridges: IPv6Address | None) -> None:
+    """Listen on the given addresses, of which there must be at least one.
+
+    The socket is never enabled, because `keel mesh up` and every sync call this function.
+    """
     path = host.paths.etcd_proxy_drop_in
-    text = (
-        "# Written by keel; follows the IPv4 address in the mesh.\n"
-        f"[Socket]\nListenStream=\nListenStream={address}:{CLIENT_PORT}\n"
-    ).encode()
+    text = b"# Written by keel; follows the addresses in the mesh.\n[Socket]\nListenStream=\n"
+    if ipv4:
+        text += f"ListenStream={ipv4}:{CLIENT_PORT}\n".encode()
+    if for_bridges:
+        text += f"ListenStream=[{for_bridges}]:{BRIDGE_PORT}\n".encode()
     if host.files.read(path) != text:
         close(host)
         host.files.make_dir(path.parent, mode=0o755)

@@ -22,7 +22,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from msgspec import Struct
 
 from keel.ports import CHANNEL_PORT
-from keel.ports.etcd import PEER_PORT
+from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT, PEER_PORT
 from keel.types import parse_interface
 
 _BEFORE_MASQUERADE = 90
@@ -37,6 +37,7 @@ class Access(Struct, frozen=True, kw_only=True):
     ipv4_range: IPv4Network | None
     ipv4_address: IPv4Address | None  # During a collision, a node has a range but no address.
     bridges: tuple[str, ...]
+    has_etcd_proxy: bool
 
     @property
     def networks(self) -> Iterator[tuple[str, IPv4Network | IPv6Network]]:
@@ -61,6 +62,7 @@ def render(access: Access) -> str:
         _chain("access_forward", "filter hook forward priority filter - 10", _forward(access)),
         _chain("access_output", "filter hook output priority filter - 10", _output(access)),
         *_translations(access),
+        _chain("bridges_to_etcd", "nat hook prerouting priority dstnat", _to_etcd_proxy(access)),
     )
     exceptions = (f"insert rule inet keel {rule}\n" for rule in _exceptions(access))
     return "".join(("table inet keel {\n", *chains, "}\n", *exceptions))
@@ -121,6 +123,14 @@ def _translations(access: Access) -> Iterator[str]:
         f"nat hook input priority {_BEFORE_MASQUERADE}",
         (f"{bridges} {ip} daddr {own} snat {ip} to {own}" for ip, own in access.addresses),
     )
+
+
+def _to_etcd_proxy(access: Access) -> Iterator[str]:
+    """This node's etcd cannot reply to a bridge (keel.mesh.node.etcd_proxy)."""
+    if access.bridges and access.has_etcd_proxy:
+        to_etcd = f"ip6 daddr {access.address} tcp dport {CLIENT_PORT}"
+        proxy = f"[{access.address}]:{BRIDGE_PORT}"
+        yield f"iifname {_names(*access.bridges)} {to_etcd} dnat ip6 to {proxy}"
 
 
 def _chain(name: str, kind: str, rules: Iterable[str]) -> str:

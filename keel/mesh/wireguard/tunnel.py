@@ -76,13 +76,15 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     relay_address = relay_addresses.own_address(number)
     ipv4 = _own_ipv4(spec, node)
     host.wireguard.set_address(wanted.interface, node.address, node.prefix, relay_address, ipv4)
-    _load_firewall(host, _access(spec, node, ipv4), number)
+    access = _access(host, spec, node, ipv4)
+    _load_firewall(host, access, number)
     _change_peers(host, node, device, wanted_peers(spec, node, invites, host.clock.now()))
     if _wants_tcp_bound(host, spec):
         host.machine.bound_tcp()
     units.install_channel_address(host, node.address)
-    if ipv4 and self_record.is_capable(host, spec):
-        etcd_proxy.listen(host, ipv4.ip)
+    if access.has_etcd_proxy:
+        for_bridges = node.address if access.bridges else None
+        etcd_proxy.listen(host, ipv4=access.ipv4_address, for_bridges=for_bridges)
     else:
         etcd_proxy.close(host)
     return device
@@ -98,7 +100,7 @@ def _own_ipv4(spec: Spec, node: Node) -> IPv4Interface | None:
     return IPv4Interface((address, network.prefixlen)) if network and address else None
 
 
-def _access(spec: Spec, node: Node, ipv4: IPv4Interface | None) -> access_rules.Access:
+def _access(host: Host, spec: Spec, node: Node, ipv4: IPv4Interface | None) -> access_rules.Access:
     return access_rules.Access(
         interface=spec.network.wireguard.interface,
         port=spec.network.wireguard.port,
@@ -107,6 +109,7 @@ def _access(spec: Spec, node: Node, ipv4: IPv4Interface | None) -> access_rules.
         ipv4_range=spec.network.ipv4_range,
         ipv4_address=ipv4.ip if ipv4 else None,
         bridges=spec.network.bridges,
+        has_etcd_proxy=bool(ipv4 or spec.network.bridges) and self_record.is_capable(host, spec),
     )
 
 

@@ -303,7 +303,24 @@ def test_the_socket_for_etcd_follows_the_address_and_ends_with_a_leave(world):
     assert not node.paths.etcd_proxy_drop_in.exists()
 
 
-def test_a_socket_that_cannot_listen_is_reported_and_retried(world):
+def test_the_socket_for_etcd_has_one_port_for_each_setting(world):
+    node = world.net.nodes["b"]
+    world.make_capable("b")
+    for network, bridges, ports in (
+        (RANGE, "", ["2379"]),
+        (RANGE, "docker0", ["2379", "4782"]),
+        ("null", "docker0", ["4782"]),
+    ):
+        configure(world, "b", network, bridges)
+        assert re.findall(r":(\d+)\n", node.paths.etcd_proxy_drop_in.read_text()) == ports
+        assert node.units.unit(ETCD_PROXY_SOCKET).active
+    configure(world, "b", "null")
+    assert not node.units.unit(ETCD_PROXY_SOCKET).active
+
+
+@pytest.mark.parametrize(("network", "bridges"), [(RANGE, ""), ("null", "docker0")])
+def test_a_socket_that_cannot_listen_is_reported_and_retried(world, network, bridges):
+    configure(world, "b", network, bridges)
     units = world.net.nodes["b"].units
     units.on_start[ETCD_PROXY_SOCKET] = lambda: False
     world.make_capable("b")
