@@ -23,7 +23,8 @@ from netns.machines.process import PATIENCE_SECONDS, output
 from netns.network.topology import Name, names
 from netns.scenario import RTT_MS, STANDARD, Report, measure_link
 from netns.scenarios.etcd_reboot import finished_transfers
-from netns.steps import bridges, etcdcluster, memory, mesh
+from netns.steps import address_filters, bridges, etcdcluster, memory, mesh
+from netns.steps.address_filters import IN_UNIT
 from netns.steps.tunnels import DIRECT, Tunnels
 
 APPLIANCE = Path("/appliance")
@@ -36,11 +37,6 @@ ATTEMPTS = 3
 INCOMPLETE = 4  # keel's exit status
 CUT_SECONDS = 60.0
 CHANNEL = "keel-channel.service"
-SEND = ["bash", "-c", 'echo > "/dev/udp/$1/9"', "send"]
-"""Sends one datagram to the address that follows."""
-DENIED = "Operation not permitted"
-IN_UNIT = ["sh", "-ec", 'echo $$ > "/sys/fs/cgroup/system.slice/$0/cgroup.procs"; exec "$@"']
-"""Followed by a running unit and a command, runs the command in the unit's control group."""
 
 
 class SlowLab(Lab):
@@ -79,15 +75,11 @@ def main() -> None:
 
 
 def allow_limits(lab: Lab) -> None:
-    """Give the appliances what systemd needs to enforce limits: cgroup controllers and bpf(2)."""
+    """Give the appliances the cgroup controllers that systemd needs to enforce limits."""
     group = CONTROL_GROUPS / group_of(lab.instance)
     group.mkdir()
     for directory in (CONTROL_GROUPS, group):
         (directory / "cgroup.subtree_control").write_text("+memory +pids")
-    settings = Path("/etc/systemd/nspawn")
-    settings.mkdir(exist_ok=True)
-    for name in EVERYONE:
-        (settings / f"{lab.instance}-{name}.nspawn").write_text("[Exec]\nSystemCallFilter=bpf\n")
 
 
 def backends(lab: Lab, report: Report) -> None:
@@ -172,16 +164,7 @@ def reboot_of_the_leader(lab: Lab, report: Report) -> None:
 
 
 def address_filter(lab: Lab, report: Report) -> None:
-    """IPAddressDeny= lets the processes of a's channel send to b only through the mesh."""
-    underlay = lab.machine(B).node.hosts
-    overlay = etcdcluster.address(lab, B)
-    lab.exec(A, ["systemctl", "start", CHANNEL])
-    for address in underlay:
-        lab.exec(A, [*SEND, address])
-    lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, overlay])
-    for address in underlay:
-        sent = lab.exec(A, [*IN_UNIT, CHANNEL, *SEND, address], check=False)
-        report.expect(DENIED in sent.stderr, f"{CHANNEL} can send to the mesh, not to {address}")
+    address_filters.expect_only_the_mesh(lab, report, A, CHANNEL, target=B)
 
 
 def memory_limit(lab: Lab, report: Report) -> None:

@@ -63,6 +63,7 @@ unshare --user --map-root-user --net sh -c 'echo $$; exec sleep infinity' | {
 
 # $1 name, $2 machine name, $3 control group. systemd-nspawn keeps running as a child of the anchor.
 # Unlike --private-network, --network-namespace-path does not imply CAP_NET_ADMIN.
+# Without bpf(2), systemd would silently ignore IPAddressDeny= and DevicePolicy= in every unit.
 BOOT = """
 set -eu
 group=/sys/fs/cgroup/$3
@@ -71,7 +72,7 @@ echo $$ > "$group/cgroup.procs"
 export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
 setsid systemd-nspawn -q -D "/run/lab/$1/root" --machine="$2" --hostname="$1" --boot \
     --register=no --keep-unit --network-namespace-path="/run/netns/$1" \
-    --capability=CAP_NET_ADMIN --bind=/dev/net/tun \
+    --capability=CAP_NET_ADMIN --bind=/dev/net/tun --system-call-filter=bpf \
     --console=pipe --link-journal=no --resolv-conf=off --timezone=off \
     </dev/null >>"/run/lab/$1/console" 2>&1 &
 """

@@ -9,7 +9,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
-from netns.steps import bridges, etcdcluster, mesh, tunnels
+from netns.steps import address_filters, bridges, etcdcluster, mesh, tunnels
 from netns.steps.bridges import PORT, PUBLISHED_PORT, RANGE, Place
 
 A, B, C = EVERYONE = names(3)
@@ -39,6 +39,7 @@ def run(lab: Lab, report: Report) -> None:
     paths = tunnels.join_through_first(lab, EVERYONE)
     paths.expect_path(report, B, C, A)
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    address_filters.expect_only_the_mesh(lab, report, C, "etcd.service", target=A)
     before = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
     container = bridges.connect_container(lab, report, C, EVERYONE)
     open_connections(lab, report, container)
@@ -47,6 +48,7 @@ def run(lab: Lab, report: Report) -> None:
     ipv6_bridge(lab, report)
     lan(lab, report)
     paths.expect_path(report, B, C, A)
+    bridge_without_ipv4(lab, report)
     bridges.configure(lab, C, None)
     after = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
     report.expect(after == before, "without the settings, the network of c is as it was before")
@@ -90,6 +92,13 @@ def ipv6_bridge(lab: Lab, report: Report) -> None:
             is_open = partial(bridges.connects, lab, Place(C), *target)
             lab.wait(is_open, PATIENCE_SECONDS, f"c itself to reach {target}")
         expect_closed(lab, report, other, private)
+
+
+def bridge_without_ipv4(lab: Lab, report: Report) -> None:
+    other = Place(C, "other0")
+    bridges.configure(lab, C, None, [other.bridge])
+    for name in (B, C):
+        bridges.expect_writes(lab, report, other, f"{name}.keel")
 
 
 def lan(lab: Lab, report: Report) -> None:

@@ -3,8 +3,8 @@
 The appliances need the image `engines`. The containers' image is made from an appliance's files,
 including psycopg2, which Patroni has brought.
 
-An appliance has no keyrings, no `bpf` for a control group's device rules, and no nested overlay
-file system, so the engines run without those. Their networks have the default settings.
+An appliance has no keyrings, no cgroup controllers, and no nested overlay file system,
+so the engines run without those. Their networks have the default settings.
 """
 
 from __future__ import annotations
