@@ -8,7 +8,7 @@ from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh
 
-NAME = "etcd_proxy"
+NAME = "proxy_variables"
 LINK = "2ms,0ms,0%"
 
 EVERYONE = names(3)
