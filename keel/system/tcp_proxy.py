@@ -1,4 +1,4 @@
-"""Passes each connection of some listening sockets to a port on [::1].
+"""Passes each connection of the listening sockets to a port on [::1].
 
 systemd-socket-proxyd cannot turn off Nagle's algorithm towards the server, and so adds 40 ms to
 every request that a client writes in two parts.

@@ -19,7 +19,7 @@ LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
-CHANNEL_PORT, PEER_PORT = 4780, 2380
+CHANNEL_PORT, PEER_PORT, BRIDGE_PORT = 4780, 2380, 4782
 ACROSS_A_RELOAD = rf"""
 exec 3<> /dev/tcp/b.keel/{PORT} 4<> /dev/tcp/c.keel/{PORT}
 systemctl reload keel-mesh.service
@@ -85,6 +85,7 @@ def ipv6_bridge(lab: Lab, report: Report) -> None:
     seen_as = bridges.address(lab, A)
     bridges.expect_reaches(lab, report, Place(A), "c.keel", seen_as, PUBLISHED_PORT + 1)
     bridges.expect_writes(lab, report, other, f"[{etcdcluster.address(lab, C)}]")
+    expect_closed(lab, report, Place(A), [(etcdcluster.address(lab, C), BRIDGE_PORT)])
     for name in (B, C):
         bridges.expect_reaches(lab, report, other, f"{name}.keel", etcdcluster.address(lab, C))
         private = [(etcdcluster.address(lab, name), port) for port in (CHANNEL_PORT, PEER_PORT)]

@@ -21,4 +21,4 @@ def expect_only_the_mesh(lab: Lab, report: Report, name: Name, unit: str, *, tar
     for address in lab.machine(target).node.hosts:
         lab.exec(name, [*SEND, address])
         sent = lab.exec(name, [*IN_UNIT, unit, *SEND, address], check=False)
-        report.expect(DENIED in sent.stderr, f"{unit} can send to the mesh, not to {address}")
+        report.expect(DENIED in sent.stderr, f"cgroup BPF keeps {unit} from sending to {address}")

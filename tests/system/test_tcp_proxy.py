@@ -65,3 +65,25 @@ def test_a_server_that_is_down_or_has_closed_frees_the_place_of_a_client_that_st
                     assert read_all(client) == b"bye"
 
     through_proxy(talk)
+
+
+def test_every_listener_is_served():
+    def talk(listeners, server):
+        for listener in listeners * 2:
+            with socket.create_connection(listener.getsockname()[:2], PATIENCE_SECONDS) as client:
+                with server.accept()[0] as connection:
+                    connection.sendall(b"hello")
+                assert read_all(client) == b"hello"
+
+    async def main(listeners, server):
+        proxy = asyncio.create_task(tcp_proxy.serve(listeners, server.getsockname()[1], limit=2))
+        await asyncio.to_thread(talk, listeners, server)
+        proxy.cancel()
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as ipv4,
+        socket.create_server(("::1", 0), family=socket.AF_INET6) as ipv6,
+        socket.create_server(("::1", 0), family=socket.AF_INET6) as server,
+    ):
+        server.settimeout(PATIENCE_SECONDS)
+        asyncio.run(main([ipv4, ipv6], server))

@@ -14,6 +14,8 @@ Invariants:
 (B5) A container has its member's address, on other members and on its own member. It reaches
      neither the channel nor etcd's peer port of any member.
 (B6) WireGuard sends nothing to the IPv4 range, so no packet circles there, and fragments are safe.
+(B7) The proxy's port for bridges is closed to the other members, so it is no way around an
+     operator's rule for etcd's client port.
 """
 
 from collections.abc import Iterable, Iterator
@@ -85,6 +87,9 @@ def _arrivals(access: Access) -> Iterator[str]:
     if access.bridges:  # (B5) These two services have no IPv4 address.
         services = f"ip6 daddr {access.prefix} tcp dport {{ {PEER_PORT}, {CHANNEL_PORT} }}"
         yield f"iifname {_names(*access.bridges)} {services} counter drop"
+    if access.bridges and access.has_etcd_proxy:  # (B7)
+        proxy = f"ip6 daddr {access.address} tcp dport {BRIDGE_PORT}"
+        yield f"iifname {_names(access.interface)} {proxy} counter drop"
 
 
 def _forward(access: Access) -> Iterator[str]:

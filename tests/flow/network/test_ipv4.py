@@ -306,6 +306,7 @@ def test_the_socket_for_etcd_follows_the_address_and_ends_with_a_leave(world):
 def test_the_socket_for_etcd_has_one_port_for_each_setting(world):
     node = world.net.nodes["b"]
     world.make_capable("b")
+    world.sync("b")
     for network, bridges, ports in (
         (RANGE, "", ["2379"]),
         (RANGE, "docker0", ["2379", "4782"]),
