@@ -20,6 +20,7 @@ FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
 CHANNEL_PORT, PEER_PORT, BRIDGE_PORT = 4780, 2380, 4782
+PROXY_SOCKET = "keel-etcd-proxy.socket"
 ACROSS_A_RELOAD = rf"""
 exec 3<> /dev/tcp/b.keel/{PORT} 4<> /dev/tcp/c.keel/{PORT}
 systemctl reload keel-mesh.service
@@ -48,6 +49,7 @@ def run(lab: Lab, report: Report) -> None:
     ipv6_bridge(lab, report)
     lan(lab, report)
     paths.expect_path(report, B, C, A)
+    unwritable_drop_in(lab, report)
     bridge_without_ipv4(lab, report)
     bridges.configure(lab, C, None)
     after = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
@@ -93,6 +95,18 @@ def ipv6_bridge(lab: Lab, report: Report) -> None:
             is_open = partial(bridges.connects, lab, Place(C), *target)
             lab.wait(is_open, PATIENCE_SECONDS, f"c itself to reach {target}")
         expect_closed(lab, report, other, private)
+
+
+def unwritable_drop_in(lab: Lab, report: Report) -> None:
+    """The proxy's socket stops for a change, and the change then fails, as on a full disk."""
+    directory = f"/etc/systemd/system/{PROXY_SOCKET}.d"
+    lab.exec(C, ["mount", "--bind", "--read-only", directory, directory])
+    bridges.edit_spec(lab, C, RANGE)
+    failed = lab.exec(C, bridges.APPLY, check=False)
+    report.expect("read-only file system" in failed.stderr, failed.stderr)
+    state = lab.exec(C, ["systemctl", "is-active", PROXY_SOCKET], check=False).stdout.strip()
+    report.expect(state == "active", f"after the rollback, {PROXY_SOCKET} is {state}")
+    lab.exec(C, ["umount", directory])
 
 
 def bridge_without_ipv4(lab: Lab, report: Report) -> None:

@@ -40,7 +40,7 @@ from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import Note, StatusWarning, warn
-from keel.mesh.node import clock_check, self_record, spec_file, store, units
+from keel.mesh.node import clock_check, etcd_proxy, self_record, spec_file, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
@@ -291,7 +291,7 @@ class _Examination:
         """On a member the status has the findings. Before a join, only a mask is a problem."""
         own = self.mesh.units if self.mesh else units.inspect_units(self.host)
         if self.mesh:
-            is_faulty = own.wrong or not own.listens
+            is_faulty = own.wrong or not own.listens or etcd_proxy.is_down(self.host)
             return Check(Topic.UNITS, SEE_BELOW if is_faulty else "keel's units are running")
         masked = [unit for unit, why in own.wrong.items() if why == units.MASKED]
         found = (

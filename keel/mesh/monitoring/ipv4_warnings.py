@@ -8,20 +8,13 @@ from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
 from keel.mesh.node import etcd_proxy, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
 from keel.unit_names import ETCD_PROXY_SOCKET
-
-FREE_THE_PORT = (
-    f"run `ss -ltnp` to see whether another program uses TCP port {CLIENT_PORT} on 0.0.0.0, or"
-    f" port {BRIDGE_PORT} on [::]. Give that program another address, then run `keel mesh sync`"
-)
 
 
 def warnings(host: Host, node: Node) -> Iterator[StatusWarning]:
-    if etcd_proxy.has_failed(host):
-        yield warn(
-            "unit-idle", subject=ETCD_PROXY_SOCKET, detail="has failed", remedy=FREE_THE_PORT
-        )
+    if etcd_proxy.is_down(host):
+        remedy = etcd_proxy.REMEDY
+        yield warn("unit-idle", subject=ETCD_PROXY_SOCKET, detail="is not listening", remedy=remedy)
     network = node.me.ipv4_range if node.me else None
     if network is None:
         return

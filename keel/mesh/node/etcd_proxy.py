@@ -20,6 +20,11 @@ from keel.ports import Host
 from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
 from keel.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
 
+REMEDY = (
+    f"if `ss -ltnp` shows another program on 0.0.0.0:{CLIENT_PORT} or [::]:{BRIDGE_PORT}, give that"
+    " program another address. Then run `keel mesh sync`"
+)
+
 
 def listen(host: Host, *, ipv4: IPv4Address | None, for_bridges: IPv6Address | None) -> None:
     """Listen on the given addresses, of which there must be at least one.
@@ -32,8 +37,10 @@ def listen(host: Host, *, ipv4: IPv4Address | None, for_bridges: IPv6Address | N
         text += f"ListenStream={ipv4}:{CLIENT_PORT}\n".encode()
     if for_bridges:
         text += f"ListenStream=[{for_bridges}]:{BRIDGE_PORT}\n".encode()
-    if host.files.read(path) != text:
-        close(host)
+    installed = host.files.read(path)
+    if installed != text:
+        if installed is not None:
+            _stop(host)  # The old file stays, so a rollback needs no space on the disk.
         host.files.make_dir(path.parent, mode=0o755)
         host.files.write(path, text, mode=0o644)
     state = host.units.state(ETCD_PROXY_SOCKET)
@@ -45,15 +52,23 @@ def listen(host: Host, *, ipv4: IPv4Address | None, for_bridges: IPv6Address | N
         host.units.start(ETCD_PROXY_SOCKET)
     except ProcFailed as error:  # The mesh works without the socket, and the status warns.
         host.console.say(f"Failed to start {ETCD_PROXY_SOCKET}: {error.summary()}")
+        host.console.say(f"To fix that: {REMEDY}.")
 
 
 def close(host: Host) -> None:
     if host.files.exists(host.paths.etcd_proxy_drop_in):
-        host.units.stop(ETCD_PROXY_SOCKET)
-        host.units.stop(ETCD_PROXY_UNIT)
+        _stop(host)
         host.files.remove(host.paths.etcd_proxy_drop_in)
 
 
-def has_failed(host: Host) -> bool:
-    is_wanted = host.files.exists(host.paths.etcd_proxy_drop_in)
-    return is_wanted and host.units.state(ETCD_PROXY_SOCKET).active == "failed"
+def is_down(host: Host) -> bool:
+    """Whether the socket should listen, but does not. A mask is the operator's decision."""
+    if not host.files.exists(host.paths.etcd_proxy_drop_in):
+        return False
+    state = host.units.state(ETCD_PROXY_SOCKET)
+    return state.active != "active" and not state.enabled.startswith("masked")
+
+
+def _stop(host: Host) -> None:
+    host.units.stop(ETCD_PROXY_SOCKET)
+    host.units.stop(ETCD_PROXY_UNIT)

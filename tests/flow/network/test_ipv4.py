@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 import pytest
 
 from keel.errors import Exit, Refused
+from keel.mesh.doctor.findings import SEE_BELOW
 from keel.mesh.membership.ipv4_addresses import address_of
 from keel.outcome import Incomplete
 from keel.ports import Completed
@@ -327,6 +328,16 @@ def test_a_socket_that_cannot_listen_is_reported_and_retried(world, network, bri
     world.make_capable("b")
     world.sync("b")
     assert "unit-idle" in codes(world, "b")
+    assert doctor_kit.detail(world, "units", "b") == SEE_BELOW
     del units.on_start[ETCD_PROXY_SOCKET]
+    world.sync("b")
+    assert "unit-idle" not in codes(world, "b")
+
+
+def test_a_stopped_socket_is_reported_and_started_again(world):
+    world.make_capable("b")
+    world.sync("b")
+    world.net.nodes["b"].units.stop(ETCD_PROXY_SOCKET)
+    assert "unit-idle" in codes(world, "b")
     world.sync("b")
     assert "unit-idle" not in codes(world, "b")
