@@ -75,6 +75,8 @@ def find_row(laptop: Laptop) -> None:
     laptop.play("postgresql")
     local = ["runuser", "-u", "postgres", "--", "psql", "-Atc", "select x from story"]
     report.expect("kept" in lab.exec(D, local).stdout, "the new a has a copy of the row")
+    # Until now, the status has rightly warned that a standby is missing.
+    replacing.expect_whole(lab, report, {A: D, B: B, C: C})
 
 
 def replace(laptop: Laptop) -> None:
@@ -85,7 +87,7 @@ def replace(laptop: Laptop) -> None:
     write_inventory(laptop, D)
     laptop.play("replace", VERBOSE, keeps_files=True, keel_replace=A)
     report.expect(etcdcluster.get(lab, D, "before") == "kept", "the new a has etcd's data")
-    replacing.expect_whole(lab, report, {A: D, B: B, C: C})
+    etcdcluster.expect_one_cluster(lab, report, (D, B, C), "replaced")
     report.expect(not laptop.play("replace", keel_replace=A).changed, "a repeat changes nothing")
 
 
