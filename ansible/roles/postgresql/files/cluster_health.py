@@ -70,7 +70,10 @@ def find_primary(cluster: Cluster) -> str:
 def standby_problem(name: str, status: Status, primary: Status) -> Problem | None:
     """Return why this host is no working standby (H2)."""
     if not status:
-        hint = f"run `systemctl restart patroni` on {name}"
+        hint = (
+            f"run `systemctl restart patroni` on {name}, or the playbook `postgresql` if {name} is"
+            " a new machine"
+        )
         return Problem(WARNING, f"Patroni does not respond on {name}", hint)
     states = {row["application_name"]: row["state"] for row in primary.get("replication", [])}
     journal = f"run `journalctl -u patroni` on {name}"
