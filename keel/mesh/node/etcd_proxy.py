@@ -21,8 +21,8 @@ from keel.ports.etcd import BRIDGE_PORT, CLIENT_PORT
 from keel.unit_names import ETCD_PROXY_SOCKET, ETCD_PROXY_UNIT
 
 REMEDY = (
-    f"if `ss -ltnp` shows another program on 0.0.0.0:{CLIENT_PORT} or [::]:{BRIDGE_PORT}, give that"
-    " program another address. Then run `keel mesh sync`"
+    f"if `ss -ltnp` shows that another program uses port {CLIENT_PORT} or {BRIDGE_PORT} on all"
+    " addresses, give that program a single address. Then run `keel mesh sync`"
 )
 
 
