@@ -12,7 +12,7 @@ The lab itself:
 
 What runs in the lab:
 
-    scenarios/   one story each, in the form that scenario.py describes
+    scenarios/   one story each, in the form that scenario.py describes; suites.py selects them
     benches/     the parts of `make bench`
     steps/       what scenarios and benchmarks share
     inside/      programs that are copied to an appliance and run there

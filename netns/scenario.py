@@ -8,8 +8,6 @@ A scenario is a module in `netns/scenarios/` that defines:
     NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
     PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
     JOINED = False                 optional; if True, the appliances already form a mesh
-    QUICK = False                  optional; if True, `make check` runs it, not `make check-rest`
-    LONG = False                   optional; if True, only `make scenarios-long` runs it
 
     def run(lab: Lab, report: Report) -> None: ...
 
@@ -27,7 +25,6 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from enum import StrEnum
 from pathlib import Path
 
 from netns.machines.lab import Lab
@@ -45,14 +42,6 @@ OUTLIERS = 0.01  # The fraction of round trips that may be out of range because 
 
 class Failed(AssertionError):
     """A scenario's expectation did not hold."""
-
-
-class Suite(StrEnum):
-    """Each scenario is in one suite."""
-
-    QUICK = "quick"  # `make check`
-    REST = "rest"  # `make check-rest`
-    LONG = "long"  # `make scenarios-long`, which CI does not run
 
 
 class Report:
@@ -85,7 +74,6 @@ class Scenario:
     family: Family
     image: str
     joined: bool
-    suite: Suite
     run: Callable[[Lab, Report], None]
     nat: Mapping[Name, Nat] = field(default_factory=dict)
     packaged_spec: bool = False
@@ -120,7 +108,6 @@ def discover() -> list[Scenario]:
 
 def load(module: str) -> Scenario:
     found = importlib.import_module(f"netns.scenarios.{module}")
-    suite = Suite.QUICK if getattr(found, "QUICK", False) else Suite.REST
     return Scenario(
         name=found.NAME,
         link=parse_quality(found.LINK),
@@ -129,7 +116,6 @@ def load(module: str) -> Scenario:
         family=Family(getattr(found, "FAMILY", Family.DUAL)),
         image=getattr(found, "IMAGE", "appliance"),
         joined=getattr(found, "JOINED", False),
-        suite=Suite.LONG if getattr(found, "LONG", False) else suite,
         run=found.run,
         nat=getattr(found, "NAT", {}),
         packaged_spec=getattr(found, "PACKAGED_SPEC", False),

@@ -4,7 +4,7 @@ Invariants:
 (C1) A scenario passes if it ran and raised nothing. A scenario is never retried. Only the
      measurement of the link before a scenario is repeated, once, if it is out of range (void).
 (C2) Every name in required.txt must be a scenario that passes, and every scenario must be in
-     required.txt. Each scenario is in exactly one suite, so the three suites together run all.
+     required.txt. Each scenario is in exactly one suite, so the suites together run all.
 (C3) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
      If the load distorts the standard link, the measurement before the scenario detects that.
 (C4) A scenario whose process dies or hangs has failed. The other scenarios continue, and the table
@@ -31,6 +31,7 @@ from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
+from netns import suites
 from netns.images import image, sources
 from netns.machines.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.machines.process import PATIENCE_SECONDS
@@ -41,15 +42,13 @@ from netns.scenario import (
     Failed,
     Report,
     Scenario,
-    Suite,
     discover,
     is_void,
     measure_link,
 )
 from netns.steps import memory, mesh
 
-REQUIRED = Path(__file__).parents[1] / "scenarios" / "required.txt"
-TARGETS = {Suite.QUICK: "check", Suite.REST: "check-rest", Suite.LONG: "scenarios-long"}
+TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
 # The Ansible scenarios take over 25 minutes if they all run at once on two cores.
@@ -75,21 +74,12 @@ class Result:
     seed: str = "-"
 
 
-def required_names(text: str) -> list[str]:
-    """Parse required.txt, which has one name per line. `#` starts a comment."""
-    lines = (line.split("#")[0].strip() for line in text.splitlines())
-    return [line for line in lines if line]
-
-
-def complete(results: Sequence[Result], required: Iterable[str]) -> list[Result]:
-    """Add a failed result for each name that is missing or not required (C2)."""
-    ran = {result.name for result in results}
-    wanted = set(required)
-    missing = [Result(name=name, seconds=0, verdict="missing") for name in sorted(wanted - ran)]
-    unknown = [
-        Result(name=name, seconds=0, verdict="not-required") for name in sorted(ran - wanted)
+def mismatches(found: set[str], required: set[str]) -> list[Result]:
+    """Return a failed result for each name that is missing or not required (C2)."""
+    return [
+        Result(name=name, seconds=0, verdict="missing" if name in required else "not-required")
+        for name in sorted(found ^ required)
     ]
-    return [*results, *missing, *unknown]
 
 
 def without_history(scenarios: Iterable[Scenario], require: Callable[[str], None]) -> list[Result]:
@@ -147,12 +137,6 @@ def snapshot_name(scenario: Scenario, run: int) -> str:
 
 def lab_name(scenario: Scenario, run: int) -> str:
     return f"check-{run}-{scenario.name.replace('_', '-')}"[:32].rstrip("-")
-
-
-def in_order(scenarios: Sequence[Scenario], required: Sequence[str]) -> list[Scenario]:
-    """Sort as in required.txt: long scenarios first, so that the run ends with short ones."""
-    places = {name: place for place, name in enumerate(required)}
-    return sorted(scenarios, key=lambda one: places.get(one.name, len(places)))
 
 
 def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
@@ -342,7 +326,9 @@ def build_images(scenarios: Iterable[Scenario]) -> None:
         list(pool.map(layers_of, bases))
 
 
-def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Namespace:
+def arguments(
+    argv: Sequence[str] | None, known: Sequence[str], listed: suites.Suites
+) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="netns/check",
         description="Run the lab's scenarios, and print a table of the results. Requires root."
@@ -351,13 +337,13 @@ def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Nam
         f" (default: {AT_ONCE}).",
     )
     parser.add_argument("names", metavar="NAME", nargs="*", help="run only these scenarios")
-    parser.set_defaults(suites=(Suite.QUICK, Suite.REST))
-    one_suite = parser.add_mutually_exclusive_group()
-    for suite, target in TARGETS.items():
+    one_part = parser.add_mutually_exclusive_group()
+    for part, target in TARGETS.items():
         text = f"run only the scenarios of `make {target}`"
-        one_suite.add_argument(
-            f"--{suite}", dest="suites", action="store_const", const=(suite,), help=text
-        )
+        one_part.add_argument(f"--{part}", action="store_true", help=text)
+    one_part.add_argument(
+        "--shard", type=int, choices=list(suites.shards(listed)), help="run only this shard"
+    )
     parser.add_argument(
         "--seed",
         type=int,
@@ -375,18 +361,34 @@ def _arguments(argv: Sequence[str] | None, known: Sequence[str]) -> argparse.Nam
     return asked
 
 
+def selection(asked: argparse.Namespace, listed: suites.Suites, shard: int) -> list[str]:
+    """Return the scenarios to run, in the order of their start. `shard` is the one that CI runs."""
+    if asked.names:
+        return list(dict.fromkeys(asked.names))
+    shards = suites.shards(listed)
+    rest = [suites.FIXED, shards[shard]]
+    chosen = [suites.QUICK, *rest]
+    if asked.quick:
+        chosen = [suites.QUICK]
+    elif asked.rest:
+        chosen = rest
+    elif asked.long:
+        chosen = [suite for suite in listed if suite not in chosen]
+    elif asked.shard:
+        chosen = [shards[asked.shard]]
+    return suites.longest_first(listed, chosen)
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the scenarios that the arguments select. Return 0 if none failed."""
-    required = required_names(REQUIRED.read_text())
-    scenarios = in_order(discover(), required)
-    asked = _arguments(argv, [one.name for one in scenarios])
+    listed = suites.read()
+    scenarios = {one.name: one for one in discover()}
+    asked = arguments(argv, list(scenarios), listed)
     if os.geteuid() != 0:
         sys.stderr.write("netns/check: error: the lab requires root\n")
         return 77
-    if asked.names:
-        chosen = [one for one in scenarios if one.name in asked.names]
-    else:
-        chosen = [one for one in scenarios if one.suite in asked.suites]
+    wanted = selection(asked, listed, suites.selected_shard())
+    chosen = [scenarios[name] for name in wanted if name in scenarios]
     left_out = without_history(chosen, sources.require_commit)
     runnable = [one for one in chosen if one.name not in {result.name for result in left_out}]
     build_images(runnable)
@@ -396,8 +398,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     begun = time.monotonic()
     results = [*run_all(runnable, at_once=at_once, seed=asked.seed), *left_out]
     if not asked.names:
-        others = {one.name for one in scenarios if one not in chosen}
-        results = complete(results, set(required) - others)
+        results += mismatches(set(scenarios), set().union(*listed.values()))
     with contextlib.suppress(BrokenPipeError):
         sys.stdout.write("\n" + table(results))
         took = time.monotonic() - begun

@@ -17,7 +17,6 @@ NAME = "accept_upgrade"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 IMAGE = "released-0.2"
-LONG = True
 
 A, B, C = names(3)
 NAT = {A: Nat.MASQUERADE, B: Nat.ONE_TO_ONE}

@@ -18,7 +18,6 @@ from netns.scenarios.accept import expect_full_packets
 from netns.steps import etcdcluster, mesh
 
 NAME = "adopt"
-LONG = True
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 PACKAGED_SPEC = True

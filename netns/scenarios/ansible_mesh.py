@@ -21,7 +21,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE, D: Nat.MASQUERADE}
-LONG = True
 
 PUBLIC = (A, B)
 SPEC = {

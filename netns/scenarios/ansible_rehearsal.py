@@ -22,7 +22,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
-LONG = True
 
 VOTERS = (A, B, C)
 HOST_NAME = "a.example.org"

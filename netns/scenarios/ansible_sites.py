@@ -16,7 +16,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 PACKAGED_SPEC = True
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -23,7 +23,6 @@ MEMBERS = 4
 IMAGE = "bare"
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
-LONG = True
 
 TOKEN = re.compile(rb"keel1\.[\w.-]{40,}")
 VERBOSE = "-vvv"  # From this level on, Ansible logs the output of each SSH command.

@@ -18,7 +18,6 @@ NAME = "ansible_upgrade"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 IMAGE = sources.PREVIOUS.image
-LONG = True
 
 A, B, C, D = names(4)
 VOTERS = (A, B, C)

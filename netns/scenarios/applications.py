@@ -23,7 +23,6 @@ from netns.steps.postgresql import move_etcd_leader
 NAME = "applications"
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")

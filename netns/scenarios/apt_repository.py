@@ -26,7 +26,6 @@ NAME = "apt_repository"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 IMAGE = sources.PREVIOUS.image
-LONG = True
 
 A, B, C, D = names(4)
 VOTERS = (A, B, C)

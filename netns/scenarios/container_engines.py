@@ -27,7 +27,6 @@ LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 IMAGE = "engines"
-LONG = True
 
 PODMAN, DOCKER, COMPOSE = CONTAINERS = (
     Container(C, "podman0", engine="podman", name="myapp"),

@@ -17,7 +17,6 @@ NAME = "containers"
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
-LONG = True
 
 TUN = "/dev/net/tun"
 REMOVE_TUN = ["sh", "-c", f"umount --lazy {TUN}; rm {TUN}"]

@@ -28,7 +28,6 @@ from netns.steps.diagnosis import (
 )
 
 NAME = "doctor"
-LONG = True
 LINK = "5ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)

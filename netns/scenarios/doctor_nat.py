@@ -21,7 +21,6 @@ LINK = "125ms,12.5ms,1%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.MASQUERADE}
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -17,7 +17,6 @@ from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_bootstrap"
 LINK = "125ms,12.5ms,1%"
-QUICK = True
 
 EVERYONE = names(3)
 A, B, C = EVERYONE

@@ -14,7 +14,6 @@ from netns.steps import etcdcluster, mesh
 NAME = "etcd_clone"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-LONG = True
 
 A, B, C, COPY = EVERYONE = names(4)
 VOTERS = (A, B, C)

@@ -17,7 +17,6 @@ from netns.steps import etcdcluster
 NAME = "etcd_diverged"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 RIGHT, WRONG = "the-right-value", "a-wrong-value.."

@@ -22,7 +22,6 @@ from netns.scenario import SHORT, STANDARD, Failed, Report
 from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_form"
-LONG = True
 LINK = "125ms,12.5ms,1%"
 
 MEMBERS = 4

@@ -14,7 +14,6 @@ from netns.steps import etcdcluster
 NAME = "etcd_neighbor"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 EVERYONE = names(3)
 A, B, C = EVERYONE

@@ -17,7 +17,6 @@ from netns.steps.writer import Writer
 NAME = "etcd_options"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = ALL = names(3)
 SHORT_TIMEOUT = "election_ms: 1500"

@@ -18,7 +18,6 @@ NAME = "etcd_reset_large"
 LINK = "5ms,0ms,0%"
 MEMBERS = 5
 JOINED = True
-LONG = True
 
 A, B, C, D, E = EVERYONE = names(5)
 WORKER = "keel-passes.service"

@@ -25,7 +25,6 @@ from netns.steps.repository import APT_SECONDS
 NAME = "etcd_revision"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 EVERYONE = names(3)
 PACKAGES = ("etcd-server", "etcd-client")

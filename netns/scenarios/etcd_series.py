@@ -17,7 +17,6 @@ from netns.steps import etcdcluster, mesh, repository
 NAME = "etcd_series"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-LONG = True
 
 EVERYONE = names(4)
 A, B, C, D = EVERYONE

@@ -15,7 +15,6 @@ from netns.steps import etcdcluster, mesh
 NAME = "etcd_textbook"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 DATA, SNAPSHOT = "/var/lib/keel-etcd/data", "/root/snapshot.db"

@@ -20,7 +20,6 @@ IMAGE = "released"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM, D: Nat.RANDOM}
-LONG = True
 
 CONTAINER = Place(C, "docker0")
 UFW_FOR_KEEL = """

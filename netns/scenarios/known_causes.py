@@ -14,7 +14,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 2
 MODE = Mode.CLOUD
 FAMILY = Family.IPV4
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

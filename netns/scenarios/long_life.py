@@ -31,7 +31,6 @@ NAME = "long_life"
 LINK = "1ms,0ms,0%"
 IMAGE = "released"
 MEMBERS = 8  # Three founders, one that joins, one replacement, and up to three more replacements.
-LONG = True
 
 FOUNDERS = names(3)
 SPARES = names(MEMBERS)[len(FOUNDERS) :]

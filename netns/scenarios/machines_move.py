@@ -19,7 +19,6 @@ NAME = "machines_move"
 LINK = "125ms,12.5ms,1%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.ONE_TO_ONE, C: Nat.MASQUERADE}
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

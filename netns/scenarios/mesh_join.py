@@ -17,7 +17,6 @@ from netns.steps import etcdcluster, mesh, underlay
 
 NAME = "mesh_join"
 LINK = "125ms,12.5ms,1%"
-QUICK = True
 
 A, B, C = EVERYONE = names(3)
 ENOUGH_PACKETS = 100

@@ -22,7 +22,6 @@ IMAGE = "released-0.2"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {C: Nat.RANDOM, D: Nat.RANDOM}
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -21,7 +21,6 @@ MEMBERS = 4
 MODE = Mode.CLOUD
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
-LONG = True
 
 HOST_NAME = "home.example.org"
 UNIT = "keel-mesh-resolve.service"

@@ -15,7 +15,6 @@ from netns.steps import etcdcluster, mesh, replacing
 NAME = "names_replace"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-LONG = True
 
 A, B, C, D = names(4)
 

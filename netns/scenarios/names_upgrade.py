@@ -17,7 +17,6 @@ from netns.steps import etcdcluster, keptstate
 NAME = "names_upgrade"
 LINK = "5ms,0ms,0%"
 IMAGE = "released-0.2"
-LONG = True
 
 A, B, C = EVERYONE = keptstate.MEMBERS
 """a is the signer."""

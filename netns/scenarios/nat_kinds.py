@@ -22,7 +22,6 @@ NAME = "nat_kinds"
 LINK = "125ms,12.5ms,1%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.MASQUERADE}
-LONG = True
 
 PATHS = {Nat.MASQUERADE: DIRECT, Nat.RANDOM: A, Nat.ONE_TO_ONE: DIRECT}
 """The path between b and c that each kind of NAT allows."""

@@ -19,7 +19,6 @@ NAME = "nat_relay"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 FAMILY = Family.IPV4
-QUICK = True
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
 SECRET = "for-c-only"

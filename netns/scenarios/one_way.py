@@ -17,7 +17,6 @@ NAME = "one_way"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 PACKAGED_SPEC = True
-LONG = True
 
 LIMIT_SECONDS = 90.0
 DROP = """

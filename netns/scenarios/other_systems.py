@@ -22,7 +22,6 @@ NAME = "other_systems"
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
-LONG = True
 
 VERSIONS = "cat /etc/debian_version; python3 --version; etcd --version | head -n 1"
 RELEASES = {A: r"12\.", B: r"13\.", C: r"\w+/sid"}

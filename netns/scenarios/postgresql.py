@@ -21,7 +21,6 @@ from netns.steps.postgresql import CONFIG, DATA, PATRONICTL, Writer, erase, scri
 NAME = "postgresql"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 OTHER_CLUSTER = "/etc/postgresql/15/main/postgresql.conf"

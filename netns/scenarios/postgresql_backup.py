@@ -15,7 +15,6 @@ from netns.steps.postgresql_backup import COPY, CRITICAL, OK, PROGRAM, SftpStore
 NAME = "postgresql_backup"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-LONG = True
 
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)

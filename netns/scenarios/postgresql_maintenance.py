@@ -20,7 +20,6 @@ from netns.steps.postgresql_maintenance import expect_check, type_hint
 NAME = "postgresql_maintenance"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 LOWER_LIMIT = 25

@@ -22,7 +22,6 @@ from netns.steps.postgresql import LOCAL_PORT, PATRONICTL, Session, Writer
 NAME = "postgresql_port"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-LONG = True
 
 A, B, C, D = EVERYONE = names(4)
 FIRST = (A, B, C)

@@ -20,7 +20,6 @@ from netns.steps.postgresql import script_with, switch_over
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")

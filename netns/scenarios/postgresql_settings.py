@@ -20,7 +20,6 @@ from netns.steps.postgresql import AS_POSTGRES, PATRONICTL, Session
 NAME = "postgresql_settings"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 USER = 'o\'Neil "%s"; --'

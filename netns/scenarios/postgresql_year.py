@@ -28,7 +28,6 @@ NAME = "postgresql_year"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
 IMAGE = sources.PREVIOUS.image
-LONG = True
 
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)

@@ -17,7 +17,6 @@ from netns.steps import rekeying
 from netns.steps.writer import Writer
 
 NAME = "rekey"
-LONG = True
 LINK = "125ms,12.5ms,1%"
 JOINED = True
 

@@ -10,7 +10,6 @@ from netns.steps import keptstate
 NAME = "rekey_0_2"
 LINK = "5ms,0ms,0%"
 IMAGE = "released-0.2"
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -13,7 +13,6 @@ from netns.steps.writer import Writer
 NAME = "rekey_mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
-LONG = True
 
 EVERYONE = keptstate.MEMBERS
 

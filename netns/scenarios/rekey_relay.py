@@ -17,7 +17,6 @@ NAME = "rekey_relay"
 LINK = "25ms,0ms,0%"
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 JOINED = True
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

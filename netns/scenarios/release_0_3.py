@@ -8,7 +8,6 @@ from netns.steps import keptstate, mesh
 
 NAME = "release_0_3"
 LINK = "5ms,0ms,0%"
-LONG = True
 
 OLD_COPY = "b/srv/copies/b-bbf5039c-3d5263a4-20261226T184817Z.age"
 

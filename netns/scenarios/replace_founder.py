@@ -15,7 +15,6 @@ from netns.steps.writer import Writer
 NAME = "replace_founder"
 LINK = "5ms,0ms,0%"
 MEMBERS = 4
-QUICK = True
 
 A, B, C, D = names(4)
 

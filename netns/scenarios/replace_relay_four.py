@@ -21,7 +21,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 5
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM, D: Nat.MASQUERADE, E: Nat.ONE_TO_ONE}
-LONG = True
 
 Document = dict[str, Any]
 

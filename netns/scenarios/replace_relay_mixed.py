@@ -15,7 +15,6 @@ MEMBERS = 4
 IMAGE = "released"
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

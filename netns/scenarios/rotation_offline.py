@@ -19,7 +19,6 @@ from netns.steps import etcdcluster, mesh
 NAME = "rotation_offline"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 EVERYONE = names(3)
 A, B, C = EVERYONE

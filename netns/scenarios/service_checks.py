@@ -25,7 +25,6 @@ NAME = "service_checks"
 LINK = "5ms,0ms,0%"
 MEMBERS = 2
 MODE = Mode.CLOUD
-LONG = True
 
 A, B = EVERYONE = names(2)
 CODE = "check-failed"

@@ -22,7 +22,6 @@ MEMBERS = 4
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE, D: Nat.MASQUERADE}
-LONG = True
 
 LOSS = "etcd stops if the site of c and d is lost"
 FILES = "/etc/keel/credentials/app"

@@ -12,7 +12,6 @@ NAME = "sites_mixed"
 MEMBERS = 4
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
-LONG = True
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -19,7 +19,6 @@ EVERYONE = names(3)
 NAME = "slow_disk"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 CODE = "etcd-disk-slow"
 WRITES = 7

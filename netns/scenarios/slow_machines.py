@@ -19,7 +19,6 @@ from netns.steps import alerts, etcdcluster, mesh
 
 NAME = "slow_machines"
 LINK = "125ms,12.5ms,0%"
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 SLOWDOWN = 50

@@ -15,7 +15,6 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
-LONG = True
 
 STOP_RELAYING = """\
 table netdev thief {

@@ -23,7 +23,6 @@ NAME = "traffic_adopted"
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 PACKAGED_SPEC = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 SPOKES = (B, C)

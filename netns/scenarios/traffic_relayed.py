@@ -22,7 +22,6 @@ NAME = "traffic_relayed"
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
-LONG = True
 
 LARGE_WRITE = f"""
 head -c 270000 /dev/zero | tr '\\0' x | ({etcdcluster.ETCDCTL})

@@ -14,7 +14,6 @@ from netns.steps import etcdcluster, hints, mesh
 NAME = "warnings_etcd"
 LINK = "5ms,0ms,0%"
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 PASSWORD = "root of etcd"

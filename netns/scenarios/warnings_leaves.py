@@ -11,7 +11,6 @@ from netns.steps import etcdcluster, hints, mesh
 
 NAME = "warnings_leaves"
 LINK = "5ms,0ms,0%"
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 AGO = "-25d"

@@ -15,7 +15,6 @@ NAME = "warnings_network"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 JOINED = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 SPEC = "/etc/keel/spec.yaml"

@@ -17,7 +17,6 @@ LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 MEMBERS = 2
 JOINED = True
-LONG = True
 
 A, B = EVERYONE = names(2)
 SPEC = "/etc/keel/spec.yaml"

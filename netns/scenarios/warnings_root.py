@@ -16,7 +16,6 @@ from netns.steps import etcdcluster, hints, mesh
 
 NAME = "warnings_root"
 LINK = "5ms,0ms,0%"
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 ROOT_LIFE = timedelta(days=3650)

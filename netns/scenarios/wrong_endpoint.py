@@ -14,7 +14,6 @@ LINK = "125ms,12.5ms,1%"
 MODE = Mode.CLOUD
 FAMILY = Family.IPV4
 PACKAGED_SPEC = True
-LONG = True
 
 A, B, C = EVERYONE = names(3)
 SPEC = "/etc/keel/spec.yaml"

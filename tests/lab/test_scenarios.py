@@ -5,19 +5,17 @@ import time
 from dataclasses import replace
 
 from netns.commands.check import (
-    REQUIRED,
     Result,
-    complete,
     exit_status,
+    mismatches,
     reason,
-    required_names,
     run_all,
     run_in_child,
     table,
     without_history,
 )
 from netns.images.sources import require_commit
-from netns.scenario import Failed, Pings, Report, Suite, discover, is_void, parse_pings
+from netns.scenario import Failed, Pings, Report, discover, is_void, parse_pings
 from tests.cases import cases
 
 ANSWERS = """\
@@ -58,17 +56,9 @@ def test_a_link_is_void_when_it_is_not_the_standard_bad_one(pings, void):
     assert is_void(pings) is void
 
 
-def test_a_required_scenario_that_did_not_run_fails():
-    results = complete([make_result("one")], ["one", "two"])
-    assert [(result.name, result.verdict) for result in results] == [
-        ("one", "passed"),
-        ("two", "missing"),
-    ]
-
-
-def test_a_scenario_that_is_not_required_fails():
-    results = complete([make_result("one"), make_result("two")], ["one"])
-    assert results[-1].verdict == "not-required"
+def test_a_scenario_that_is_missing_or_not_required_fails():
+    results = mismatches({"one", "three"}, {"one", "two"})
+    assert {one.name: one.verdict for one in results} == {"two": "missing", "three": "not-required"}
 
 
 def test_the_table_ends_with_the_count_and_why_each_failed():
@@ -150,16 +140,3 @@ def test_a_scenario_whose_process_dies_fails_and_the_others_continue():
     assert cleaned == [first.name]
     expected = f"1 passed, 1 failed\n{first.name}: its process exited with status -9\n"
     assert table(results).endswith(expected)
-
-
-def test_the_guide_lists_exactly_the_scenarios_of_make_check():
-    guide = (REQUIRED.parents[2] / "CONTRIBUTING.md").read_text()
-    table = guide.partition("\n| scenario |")[2].partition("\n\n")[0]
-    listed = {row.split("`")[1] for row in table.splitlines()[2:]}
-    assert listed == {one.name for one in discover() if one.suite is Suite.QUICK}
-
-
-def test_every_scenario_is_required_by_name():
-    names = [scenario.name for scenario in discover()]
-    assert len(names) == len(set(names))
-    assert sorted(required_names(REQUIRED.read_text())) == sorted(names)

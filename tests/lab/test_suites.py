@@ -1,0 +1,72 @@
+"""Every scenario has its turn in CI."""
+
+from netns import suites
+from netns.commands.check import arguments, selection
+from netns.scenario import discover
+from tests.cases import cases
+from tests.house.docs_kit import REPOSITORY
+
+LISTED = suites.read()
+SHARDS = suites.shards(LISTED)
+EXAMPLE = """\
+[quick]
+join
+# A comment.
+[fixed]
+reset
+kills
+restore 300  # Another comment.
+[shard 1]
+clone 100
+[shard 2]
+sites 200
+storm   600
+[outside]
+vault
+"""
+
+
+def test_every_scenario_is_in_exactly_one_suite():
+    listed = [name for suite in LISTED.values() for name in suite]
+    assert len(listed) == len(set(listed))
+    assert sorted(listed) == sorted(one.name for one in discover())
+
+
+def test_only_a_scenario_that_downloads_other_programs_is_outside_ci():
+    assert list(LISTED) == [suites.QUICK, suites.FIXED, *SHARDS.values(), suites.OUTSIDE]
+    assert set(LISTED[suites.OUTSIDE]) == {"applications"}
+
+
+def test_the_shards_are_numbered_from_one_and_one_is_selected():
+    assert list(SHARDS) == list(range(1, len(SHARDS) + 1))
+    assert suites.selected_shard() in SHARDS
+
+
+def test_the_shards_have_recorded_times_and_are_balanced():
+    assert [name for one in SHARDS.values() for name, took in LISTED[one].items() if not took] == []
+    totals = {one: sum(LISTED[one].values()) for one in SHARDS.values()}
+    assert max(totals.values()) <= 1.5 * min(totals.values()), totals
+
+
+@cases(
+    "argv, expected",
+    {
+        "as in CI": ("", "storm restore sites join reset kills"),
+        "quick": ("--quick", "join"),
+        "rest": ("--rest", "storm restore sites reset kills"),
+        "long": ("--long", "clone vault"),
+        "one shard": ("--shard 1", "clone"),
+        "names": ("unlisted join unlisted", "unlisted join"),
+    },
+)
+def test_the_arguments_select_the_scenarios_and_their_order(tmp_path, argv, expected):
+    (tmp_path / "list").write_text(EXAMPLE)
+    listed = suites.read(tmp_path / "list")
+    asked = arguments(argv.split(), ["join", "unlisted"], listed)
+    assert selection(asked, listed, shard=2) == expected.split()
+
+
+def test_the_guide_lists_exactly_the_scenarios_of_make_check():
+    guide = (REPOSITORY / "CONTRIBUTING.md").read_text()
+    table = guide.partition("\n| scenario |")[2].partition("\n\n")[0]
+    assert {row.split("`")[1] for row in table.splitlines()[2:]} == set(LISTED[suites.QUICK])
