@@ -8,11 +8,15 @@ A scenario is a module in `netns/scenarios/` that defines:
     NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
     PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
     JOINED = False                 optional; if True, the appliances already form a mesh
+    MIXED = (B, D)                 optional; adds the scenario NAME_mixed
 
     def run(lab: Lab, report: Report) -> None: ...
 
 The appliances are running when `run` is called, and are removed afterwards. A scenario fails by
 raising an exception.
+
+NAME_mixed is the same story in a mesh of two releases. Its appliances boot with the previous
+release, and those in MIXED are upgraded just before `run` is called.
 """
 
 from __future__ import annotations
@@ -24,9 +28,10 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from netns.images import sources
 from netns.machines.lab import Lab
 from netns.machines.process import SHORT_PATIENCE_SECONDS
 from netns.network.topology import Family, Mode, Name, Nat, Quality, parse_quality
@@ -77,6 +82,7 @@ class Scenario:
     run: Callable[[Lab, Report], None]
     nat: Mapping[Name, Nat] = field(default_factory=dict)
     packaged_spec: bool = False
+    upgraded: tuple[Name, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,12 +109,13 @@ def discover() -> list[Scenario]:
     """Return all scenarios, sorted by module name."""
     directory = Path(__file__).parent / "scenarios"
     modules = sorted(path.stem for path in directory.glob("[!_]*.py"))
-    return [load(module) for module in modules]
+    return [scenario for module in modules for scenario in load(module)]
 
 
-def load(module: str) -> Scenario:
+def load(module: str) -> list[Scenario]:
+    """Return the module's scenario, and its mixed variant if it has one."""
     found = importlib.import_module(f"netns.scenarios.{module}")
-    return Scenario(
+    plain = Scenario(
         name=found.NAME,
         link=parse_quality(found.LINK),
         members=getattr(found, "MEMBERS", 3),
@@ -120,6 +127,10 @@ def load(module: str) -> Scenario:
         nat=getattr(found, "NAT", {}),
         packaged_spec=getattr(found, "PACKAGED_SPEC", False),
     )
+    if upgraded := getattr(found, "MIXED", ()):
+        name = f"{plain.name}_mixed"
+        return [plain, replace(plain, name=name, image=sources.PREVIOUS.image, upgraded=upgraded)]
+    return [plain]
 
 
 def ping(lab: Lab, source: Name, target: str, count: int, *, interval: float = 0.05) -> Pings:

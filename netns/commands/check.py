@@ -46,7 +46,7 @@ from netns.scenario import (
     is_void,
     measure_link,
 )
-from netns.steps import memory, mesh
+from netns.steps import memory, mesh, releases
 
 TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
 DEFAULT_SEED = 1
@@ -152,6 +152,7 @@ def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
             seed = _bring_up(lab, scenario, run, report, first_seed)
             ran = {**lab.backends(), "seed": str(seed)}
             try:
+                releases.upgrade(lab, report, *scenario.upgraded)
                 with memory.watching(lab) as peaks:
                     scenario.run(lab, report)
                 memory.expect_within_limits(peaks, report)

@@ -134,7 +134,7 @@ def parser() -> argparse.ArgumentParser:
         choices=["appliance", "bare", "test", *sources.RELEASES],
         default="appliance",
         help="select the image (default: appliance). bare has neither keel nor etcd, test adds"
-        " pytest, released has keel's previous release, and released-0.2 has keel 0.2",
+        " pytest, released has keel's previous release, and released-N has keel N",
     )
 
     run = commands.add_parser("exec", help="run a command as root on an appliance")

@@ -1,5 +1,7 @@
 """A founder behind NAT invites a node with a public address. The join prints a command, and that
-command on the founder completes the join. The two members find each other again after a reboot."""
+command on the founder completes the join. The two members find each other again after a reboot.
+
+Then a node behind 1:1 NAT joins, and a node for which the founder is already waiting."""
 
 from __future__ import annotations
 
@@ -7,17 +9,17 @@ import subprocess
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Mode, Name, Nat, names
+from netns.network.topology import WIREGUARD_PORT, Mode, Name, Nat, names
 from netns.scenario import Failed, Report
 from netns.steps import etcdcluster, mesh
 
 NAME = "accept"
 LINK = "125ms,12.5ms,1%"
 MODE = Mode.CLOUD
-MEMBERS = 2
+MEMBERS = 4
 
-A, B = names(2)
-NAT = {A: Nat.RANDOM}
+A, B, C, D = names(4)
+NAT = {A: Nat.RANDOM, C: Nat.ONE_TO_ONE}
 FULL_PAYLOAD = 1232  # This fills a packet of 1280 bytes.
 
 
@@ -36,6 +38,28 @@ def run(lab: Lab, report: Report) -> None:
 
     lab.reboot(A)
     expect_full_packets(lab, report, B, A)
+    behind_one_to_one(lab, report)
+    accepted_in_advance(lab, report)
+
+
+def behind_one_to_one(lab: Lab, report: Report) -> None:
+    join = start_join(lab, C, mesh.invite(lab, A))
+    printed = printed_command(join)
+    private = lab.machine(C).node.private
+    report.expect(private in printed, f"c knows only its private address: {printed}")
+    lab.exec(A, ["sh", "-c", printed.replace(private, lab.address(C))])
+    expect_joined(report, join, C)
+    expect_full_packets(lab, report, C, A)
+
+
+def accepted_in_advance(lab: Lab, report: Report) -> None:
+    token = mesh.invite(lab, A)
+    endpoint = f"{lab.address(D)}:{WIREGUARD_PORT}"
+    waiting = lab.popen(A, ["keel", "mesh", "accept", mesh.invite_of(token), endpoint])
+    mesh.join(lab, D, token)
+    output, errors = waiting.communicate(timeout=mesh.JOIN_SECONDS)
+    report.expect(waiting.returncode == 0, f"a: {output or errors}")
+    expect_full_packets(lab, report, D, A)
 
 
 def start_join(lab: Lab, name: Name, token: str) -> subprocess.Popen[str]:

@@ -1,4 +1,4 @@
-"""A container on c reaches b through a relay of the previous release, which knows nothing of IPv4.
+"""A container on c reaches b through a relay of the previous release, which has no IPv4 range.
 
 b keeps its address through a reboot, a new key and its replacement. Then c gets ufw, and leaves."""
 
@@ -8,9 +8,9 @@ from netns.machines.lab import Lab
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
 from netns.scenarios.doctor import install_ufw
-from netns.scenarios.mixed import install, upgrade
 from netns.steps import bridges, etcdcluster, mesh, replacing, tunnels
 from netns.steps.bridges import PUBLISHED_PORT, RANGE, Place
+from netns.steps.releases import install, upgrade
 
 A, B, C, D = names(4)
 

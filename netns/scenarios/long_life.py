@@ -22,8 +22,7 @@ from netns.images import image
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.scenarios import mixed
-from netns.steps import etcdcluster, mesh, rekeying, replacing
+from netns.steps import etcdcluster, mesh, rekeying, releases, replacing
 from netns.steps.repository import APT_SECONDS
 from netns.steps.writer import Writer
 
@@ -123,7 +122,7 @@ def found_mesh(lab: Lab, report: Report, chance: random.Random) -> Life:
 
 def upgrade_keel(life: Life) -> None:
     for name in life.chance.sample(life.appliances, len(life.appliances)):
-        mixed.upgrade(life.lab, life.report, name)
+        releases.upgrade(life.lab, life.report, name)
 
 
 def join(life: Life) -> None:
@@ -270,7 +269,7 @@ def add_machines(life: Life, tokens: Mapping[Name, str]) -> None:
     added = {member: life.spares.pop(0) for member in tokens}
     lab.start(*added.values())
     for member, name in added.items():
-        mixed.install(lab, name)
+        releases.install(lab, name)
         configure_copies(lab, name)
         mesh.join(lab, name, tokens[member])
         life.report.note(f"{name} has joined as {member}")

@@ -1,7 +1,8 @@
 """A mesh of the previous release is upgraded member by member while a client writes. During the
 upgrade, members of both releases exchange rosters and maintain the cluster. A new node of each
-release joins through a member of the other release. No acknowledged write is lost. Afterwards the
-old recovery key is still valid, and opens a copy that the previous release encrypted."""
+release joins through a member of the other release, and the two meet through a relay. No
+acknowledged write is lost. Afterwards the old recovery key is still valid, and opens a copy that
+the previous release encrypted."""
 
 from __future__ import annotations
 
@@ -9,67 +10,43 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns.images import build
 from netns.images.image import say
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Name, names
+from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
-from netns.scenarios.packages import apt, pid
 from netns.steps import etcdcluster, keptstate, mesh
+from netns.steps.releases import upgrade
+from netns.steps.tunnels import Tunnels
 from netns.steps.writer import Writer
 
 NAME = "mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
-MEMBERS = 5
-NAT = keptstate.PREVIOUS_NAT
+MEMBERS = 6
 
-EVERYONE = names(5)
-A, B, C, D, E = EVERYONE
-"""The first three are in the mesh, and a is its signer. b and c are behind NAT."""
-INSTALLED = "dpkg-deb -I /srv/keel/keel_*.deb md5sums | cmp - /var/lib/dpkg/info/keel.md5sums"
-LASTING = ("etcd.service", "keel-wireguard@keel0.service")
+A, B, C, D, E, F = EVERYONE = names(6)
+"""The first four are in the mesh. b is its signer, and d has no etcd."""
+VOTERS = (A, B, C, E, F)
+NAT = {E: Nat.RANDOM, F: Nat.RANDOM}
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
-OLD_COPY = "b/srv/copies/b-8f266f6d-16556bb1-20261228T093649Z.age"
 
 
 def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore(lab, report)
     writer = Writer(lab, A)
-    upgrade(lab, report, C, D)
-    join_through(lab, report, D, A)
-    join_through(lab, report, E, D)
+    upgrade(lab, report, C, E)
+    join_through(lab, report, E, A)
+    join_through(lab, report, F, C)
+    Tunnels(lab, EVERYONE).expect_all_pairs(report, (E, F))
     expect_healthy(lab, report)
-    upgrade(lab, report, A)
-    upgrade(lab, report, B, E)
+    upgrade(lab, report, B)
+    upgrade(lab, report, A, D, F)
     expect_healthy(lab, report)
-    for name in EVERYONE:
+    for name in VOTERS:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
-    writer.judge(report, EVERYONE)
-    keptstate.PREVIOUS.restore_copy(lab, report, C, OLD_COPY)
-
-
-def upgrade(lab: Lab, report: Report, *which: Name) -> None:
-    """Upgrade as docs/upgrade.md describes. Neither etcd nor the tunnel may restart."""
-
-    def upgrade_one(name: Name) -> None:
-        before = {unit: pid(lab, name, unit) for unit in LASTING}
-        install(lab, name)
-        after = {unit: pid(lab, name, unit) for unit in LASTING}
-        report.expect(after == before, f"{name} was upgraded without a restart of etcd")
-
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(upgrade_one, which))
-
-
-def install(lab: Lab, name: Name) -> None:
-    """Install the checkout's packages over those of an earlier release."""
-    debs = build.packages()
-    assert debs
-    lab.put_tree(name, debs, "/srv/keel")
-    apt(lab, name, "install", *(f"/srv/keel/{deb.name}" for deb in debs.glob("*.deb")))
-    lab.exec(name, ["sh", "-euc", INSTALLED])
+    writer.judge(report, VOTERS)
+    keptstate.PREVIOUS.restore_copy(lab, report, C)
 
 
 def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:
@@ -79,9 +56,9 @@ def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:
 
 
 def expect_healthy(lab: Lab, report: Report) -> None:
-    """Wait until every member sees the same mesh, is a voter, and has no warning."""
+    """Wait until every member sees the same mesh and has no warning, and the voters serve."""
     took = lab.wait(partial(all_is_well, lab), PATIENCE_SECONDS, "all members to be healthy")
-    report.note(f"all members are voters with the same roster and no warning after {took:.0f} s")
+    report.note(f"all members have the same roster and no warning after {took:.0f} s")
 
 
 def all_is_well(lab: Lab) -> bool:
@@ -89,7 +66,8 @@ def all_is_well(lab: Lab) -> bool:
         list(pool.map(partial(run_passes, lab), EVERYONE))
         found = list(pool.map(partial(mesh.status, lab), EVERYONE))
     same = len({one["mesh"]["digest"] for one in found}) == 1
-    well = [mesh.is_whole(one, EVERYONE) and mesh.has_cluster(one) for one in found]
+    well = [mesh.is_whole(one, EVERYONE) for one in found]
+    well += [mesh.has_cluster(one) for one in found if one["self"]["name"] in VOTERS]
     return same and all(well) and not any(one["warnings"] for one in found)
 
 

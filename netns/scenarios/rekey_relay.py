@@ -17,6 +17,7 @@ NAME = "rekey_relay"
 LINK = "25ms,0ms,0%"
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 JOINED = True
+MIXED = (B,)
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -1,15 +1,19 @@
 """The founder, which is also the signer, dies while a client writes. One command replaces it.
 
 A machine with another host name joins under the old name. No write is lost, and a program on the
-survivor keeps its credentials. The dead machine and its certificates are locked out.
+survivor keeps its credentials. The dead machine and its certificates are locked out. The names a
+and a.keel lead to the new machine.
 """
 
 import json
+from functools import partial
 
 from netns.machines.lab import Lab
-from netns.network.topology import names
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import mesh, replacing
+from netns.scenarios.names import expect_certified, expect_ssh, resolved
+from netns.steps import etcdcluster, mesh, replacing
 from netns.steps.writer import Writer
 
 NAME = "replace_founder"
@@ -33,6 +37,7 @@ def run(lab: Lab, report: Report) -> None:
     tokens = replacing.replace(lab, B, [A], report.note)
     mesh.join(lab, D, tokens[A])
     report.note("d has joined as a")
+    names_follow(lab, report)
 
     machines = {A: D, B: B, C: C}
     replacing.expect_whole(lab, report, machines)
@@ -42,6 +47,19 @@ def run(lab: Lab, report: Report) -> None:
     replacing.expect_program_works(lab, report, B)
     replacing.expect_revoked(lab, report, (B, C, D), certificates)
     replacing.expect_locked_out(lab, report, [A], machines)
+
+
+def names_follow(lab: Lab, report: Report) -> None:
+    """No further command is needed."""
+    address = etcdcluster.address(lab, D)
+
+    def follows(name: Name) -> bool:
+        return resolved(lab, name, "a") == resolved(lab, name, "a.keel") == {address}
+
+    for name in (B, C, D):
+        lab.wait(partial(follows, name), PATIENCE_SECONDS, f"{name} to know the new a")
+        expect_certified(lab, report, name, "a.keel")
+    expect_ssh(lab, report, C, A, appliance=D)
 
 
 def refused_while_alive(lab: Lab, report: Report) -> None:

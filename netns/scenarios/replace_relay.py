@@ -13,6 +13,7 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
+MIXED = (B, D)
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -22,8 +22,10 @@ MEMBERS = 4
 LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE, D: Nat.MASQUERADE}
+MIXED = (D,)
 
 LOSS = "etcd stops if the site of c and d is lost"
+SPEC_WITH_SITE = "installation: {mode: cloud}\nnode: {name: d, site: home}\n"
 FILES = "/etc/keel/credentials/app"
 WRITE_AS_ROOT = 'eval "$(keel mesh etcd env)" && etcdctl put root "$1"'
 WRITE_AS_PROGRAM = (
@@ -38,6 +40,7 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, VOTERS)
     report.expect("site" not in output(lab, A, "keel mesh status"), "three sites need no advice")
     follow(lab, report, join_as_voter(lab, report))
+    name_site(lab, report)
     use_etcd(lab, report)
     lose_home(lab, report)
 
@@ -86,6 +89,18 @@ def follow(lab: Lab, report: Report, hint: str) -> None:
     lab.wait(lambda: mesh.status(lab, A)["etcd"]["voters"] == 3, PATIENCE_SECONDS, "three voters")
     for name in (A, D):
         report.expect(LOSS not in output(lab, name, "keel mesh status"), f"no advice on {name}")
+
+
+def name_site(lab: Lab, report: Report) -> None:
+    def is_known() -> bool:
+        sites = mesh.status(lab, A)["sites"]
+        return any(site["name"] == "home" and D in site["members"] for site in sites)
+
+    lab.put(D, "/etc/keel/spec.yaml", SPEC_WITH_SITE)
+    output(lab, D, "keel spec apply")
+    lab.wait(is_known, PATIENCE_SECONDS, "a to know the site of d")
+    lab.wait(lambda: not mesh.status(lab, A)["warnings"], PATIENCE_SECONDS, "a to have no warning")
+    report.expect("d joined" in output(lab, D, "keel mesh log"), "d reads the members' logs")
 
 
 def writes(lab: Lab, value: str) -> bool:

@@ -1,4 +1,4 @@
-"""The critical warnings about the etcd cluster and its signer. Each step causes the fault, finds
+"""The warnings about the etcd cluster and its signer. Each step causes the fault, finds
 the warning in status, types the commands of the hint, and sees the warning clear."""
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from netns.machines.process import PATIENCE_SECONDS, run as run_on_host
 from netns.network.topology import names
 from netns.scenario import Report
 from netns.steps import etcdcluster, hints, mesh
+from netns.steps.slow_disk import leader_slowed
 
 NAME = "warnings_etcd"
 LINK = "5ms,0ms,0%"
@@ -30,7 +31,14 @@ SILENT_SECONDS = 900
 
 def run(lab: Lab, report: Report) -> None:
     hints.run_steps(
-        lab, report, etcd_masked, users_enabled, member_removed, timers_stopped, signer_lost
+        lab,
+        report,
+        leader_slowed,
+        etcd_masked,
+        users_enabled,
+        member_removed,
+        timers_stopped,
+        signer_lost,
     )
 
 

@@ -1,5 +1,7 @@
 """The critical warnings about one node's own interface, units and files. Each step causes the
-fault, finds the warning in status, types the commands of the hint, and sees the warning clear."""
+fault, finds the warning in status, types the commands of the hint, and sees the warning clear.
+
+A join and a sync name the cause that the kernel has given: no route, or a refused connection."""
 
 from __future__ import annotations
 
@@ -8,15 +10,15 @@ from collections.abc import Iterator
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Mode, names
+from netns.network.topology import IPV4, Family, Mode, names
 from netns.scenario import Report
-from netns.steps import hints, mesh
+from netns.steps import hints, mesh, tunnels
 
 NAME = "warnings_node"
 LINK = "5ms,0ms,0%"
 MODE = Mode.CLOUD
 MEMBERS = 2
-JOINED = True
+FAMILY = Family.IPV4
 
 A, B = EVERYONE = names(2)
 SPEC = "/etc/keel/spec.yaml"
@@ -25,6 +27,7 @@ OTHER_SERVER = ["python3", "-m", "http.server", "--bind", "::", "--directory", "
 
 
 def run(lab: Lab, report: Report) -> None:
+    join_without_route(lab, report)
     hints.run_steps(
         lab,
         report,
@@ -38,6 +41,32 @@ def run(lab: Lab, report: Report) -> None:
         directory_opened,
     )
     mesh.wait_until_whole(lab, EVERYONE)
+    sync_without_answer(lab, report)
+
+
+def join_without_route(lab: Lab, report: Report) -> None:
+    mesh.create(lab, A)
+    token = mesh.invite(lab, A)
+    lab.exec(B, ["ip", "route", "flush", "dev", "wan0"])
+    tried = mesh.try_join(lab, B, token)
+    report.expect("this node has no route" in str(tried), f"join: {tried}")
+    lab.exec(B, ["ip", "route", "add", str(IPV4), "dev", "wan0"])
+    mesh.join(lab, B, token)
+    mesh.wait_until_whole(lab, EVERYONE)
+
+
+def sync_without_answer(lab: Lab, report: Report) -> None:
+    def expect_sync_to_say(*causes: str) -> None:
+        said = lab.exec(B, ["keel", "mesh", "sync"], check=False).stderr
+        report.expect(all(cause in said for cause in causes), f"sync: {said}")
+
+    lab.exec(A, ["systemctl", "stop", "keel-passes.socket", "keel-passes.service"])
+    tunnels.stop_keel(lab, A)
+    expect_sync_to_say("connection refused", "`keel mesh doctor` on a")
+    lab.exec(B, ["ip", "route", "flush", "dev", "wan0"])
+    expect_sync_to_say("no route to any member")
+    unit = lab.exec(B, ["systemctl", "start", "keel-mesh-sync.service"], check=False)
+    report.expect(unit.returncode == 0, "the sync also reads the routes inside its sandbox")
 
 
 @contextlib.contextmanager

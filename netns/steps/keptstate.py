@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import tarfile
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -14,12 +15,14 @@ from netns.network.topology import Name, Nat, names
 from netns.scenario import Failed, Report
 from netns.steps import etcdcluster, replacing
 
-MEMBERS = names(3)
-"""The members of each saved mesh."""
+VOTERS = names(3)
+"""The voters of each saved mesh."""
 RESTORE = """
 tar -xSf /srv/state.tar.gz -C / --numeric-owner --strip-components=2 "$1"
-chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
-chown etcd:etcd /var/lib/keel-etcd
+if [ -d /var/lib/keel-etcd/data ]; then
+    chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
+    chown etcd:etcd /var/lib/keel-etcd
+fi
 keel mesh up
 keel spec apply
 """
@@ -35,6 +38,9 @@ class KeptState:
 
     commit: str
     expires: datetime
+    copy: str = ""  # An encrypted copy in b's /srv/copies.
+    members: Sequence[Name] = VOTERS
+    nat: Mapping[Name, Nat] = field(default_factory=dict)  # The routers that the lab must have.
 
     @property
     def archive(self) -> Path:
@@ -48,7 +54,7 @@ class KeptState:
             return file.read()
 
     def restore(self, lab: Lab, report: Report) -> None:
-        """Restore all three members from one backup, as docs/backup.md describes."""
+        """Restore all members from one backup, as docs/backup.md describes."""
         if datetime.now(UTC) > self.expires:
             raise Failed(f"the certificates in {self.archive.name} have expired: see its README")
 
@@ -57,8 +63,8 @@ class KeptState:
             lab.exec(name, ["sh", "-euc", RESTORE, "restore", f"state-{self.commit}/{name}"])
 
         with ThreadPoolExecutor() as pool:
-            list(pool.map(unpack, MEMBERS))
-        etcdcluster.wait_for_voters(lab, MEMBERS)
+            list(pool.map(unpack, self.members))
+        etcdcluster.wait_for_voters(lab, VOTERS)
         report.note(f"restored the mesh that {self.commit} wrote; its three voters are running")
 
     def expect_keys(self, lab: Lab, report: Report, name: Name) -> None:
@@ -66,22 +72,37 @@ class KeptState:
         found = {key: etcdcluster.get(lab, name, key) for key in written}
         report.expect(found == written, f"{name} has the keys that {self.commit} wrote")
 
-    def restore_copy(self, lab: Lab, report: Report, name: Name, copy: str) -> None:
+    def restore_copy(self, lab: Lab, report: Report, name: Name) -> None:
         """The old recovery key must still be valid, and open a copy that the release encrypted."""
         key = replacing.KEY_FILE
         replacing.bring_key(lab, name, self.read("elsewhere/recovery.key").decode())
         report.note(lab.exec(name, ["keel", "mesh", "recovery-key", "--check", key]).stdout.strip())
-        lab.put(name, "/root/copy.age", self.read(copy))
+        lab.put(name, "/root/copy.age", self.read(f"b/srv/copies/{self.copy}"))
         etcdcluster.query(lab, name, "del", "greeting")
         lab.exec(name, ["keel", "mesh", "etcd", "restore", "/root/copy.age", "--key", key])
-        self.expect_keys(lab, report, MEMBERS[0])
+        self.expect_keys(lab, report, VOTERS[0])
 
 
-FIRST = KeptState("d75afd2", datetime(2027, 12, 24, 2, 18, tzinfo=UTC))
-RELEASE_0_2 = KeptState("324e4f8", datetime(2027, 12, 25, tzinfo=UTC))
-"""a is the signer, as in FIRST."""
-RELEASE_0_3 = KeptState("3da32d68", datetime(2027, 12, 25, tzinfo=UTC))
-"""b is the signer. The mesh has a recovery key, with which the first a was replaced."""
-PREVIOUS = KeptState("496b4358", datetime(2027, 12, 27, tzinfo=UTC))
-"""a is the signer and the only relay, and has replaced the first a. The lab needs PREVIOUS_NAT."""
-PREVIOUS_NAT = {Name("b"): Nat.MASQUERADE, Name("c"): Nat.RANDOM}
+OLDER = (
+    KeptState("d75afd2", datetime(2027, 12, 24, 2, 18, tzinfo=UTC)),
+    KeptState("324e4f8", datetime(2027, 12, 25, tzinfo=UTC)),
+    KeptState(
+        "3da32d68",
+        datetime(2027, 12, 25, tzinfo=UTC),
+        copy="b-bbf5039c-3d5263a4-20261226T184817Z.age",
+    ),
+    KeptState(
+        "496b4358",
+        datetime(2027, 12, 27, tzinfo=UTC),
+        copy="b-8f266f6d-16556bb1-20261228T093649Z.age",
+        nat={Name("b"): Nat.MASQUERADE, Name("c"): Nat.RANDOM},
+    ),
+)
+"""The releases before the previous one, from 0.1 on."""
+PREVIOUS = KeptState(
+    "55b13906",
+    datetime(2027, 12, 28, tzinfo=UTC),
+    copy="b-84766de0-b3c1c2e6-20261229T004040Z.age",
+    members=names(4),
+)
+"""b is the signer, and d has no etcd. The first a was stolen, and has been replaced."""

@@ -41,7 +41,7 @@ class Tunnels:
         self.lab.exec(name, ["wg", "set", "keel0", "peer", self.keys[peer], "endpoint", endpoint])
 
     def own_address(self, name: Name) -> IPv4Address | None:
-        """Return the member's address in the relay range. A member of keel 0.2 has none."""
+        """Return the member's address in the relay range, if it has one."""
         shown = self.lab.exec(name, ["ip", "-j", "-4", "address", "show", "dev", "keel0"]).stdout
         found = [one["local"] for device in json.loads(shown) for one in device["addr_info"]]
         return next((one for one in map(IPv4Address, found) if one in RELAYED), None)

@@ -15,7 +15,7 @@ from netns.commands.check import (
     without_history,
 )
 from netns.images.sources import require_commit
-from netns.scenario import Failed, Pings, Report, discover, is_void, parse_pings
+from netns.scenario import Failed, Pings, Report, discover, is_void, load, parse_pings
 from tests.cases import cases
 
 ANSWERS = """\
@@ -77,12 +77,18 @@ def test_without_the_history_the_mixed_mesh_is_left_out_and_that_fails_in_ci(tmp
     results = without_history(discover(), lambda commit: require_commit(commit, tmp_path))
     assert "mixed" in [result.name for result in results]
     assert f"0 failed, {len(results)} left out\n" in table(results)
-    assert "\nmixed: left out: the scenario needs commit 496b435 of" in table(results)
-    assert "\nmixed_relay: left out: the scenario needs commit 324e4f8 of" in table(results)
+    assert "\nmixed: left out: the scenario needs commit 55b1390 of" in table(results)
+    assert "\nsites_mixed: left out: the scenario needs commit 55b1390 of" in table(results)
     assert exit_status(results, {}) == 0
     assert exit_status(results, {"KEEL_LEAVE_NOTHING_OUT": "1"}) == 1
     assert exit_status([*results, make_result("one", "failed")], {}) == 1
     assert without_history(discover(), lambda _: None) == []
+
+
+def test_a_mixed_variant_runs_the_same_story_from_the_previous_release():
+    plain, mixed = load("sites")
+    assert (plain.name, plain.image, plain.upgraded) == ("sites", "appliance", ())
+    assert mixed == replace(plain, name="sites_mixed", image="released", upgraded=("d",))
 
 
 def test_the_reason_for_a_failure_names_the_line_and_is_truncated():

@@ -15,16 +15,11 @@ from netns.scenario import Report
 from netns.steps import etcdcluster, hints
 
 EVERYONE = names(3)
-
-NAME = "slow_disk"
-LINK = "5ms,0ms,0%"
-JOINED = True
-
 CODE = "etcd-disk-slow"
 WRITES = 7
 
 
-def run(lab: Lab, report: Report) -> None:
+def leader_slowed(lab: Lab, report: Report) -> None:
     leader = leader_of(lab, EVERYONE)
     other = next(name for name in EVERYONE if name != leader)
     write_and_sample(lab, other, leader)
