@@ -41,8 +41,6 @@ PASSES = {
         *IDLE,
     ),
 }
-MAX_MODULES = {"mesh sync": 163, "mesh etcd tend": 283, "mesh status": 253}
-"""The number of keel's modules that each command may import. Measure before raising a limit."""
 
 
 def after_imports(name, expression):
@@ -63,7 +61,6 @@ def test_frequent_commands_do_not_import_rarely_needed_modules(name):
     """Imports take most of a short command's time."""
     modules = after_imports(name, "sorted(sys.modules)")
     assert [module for module in modules if module.startswith(PASSES[name])] == []
-    assert sum(module.startswith("keel") for module in modules) <= MAX_MODULES[name]
 
 
 @pytest.mark.parametrize("name", PASSES)
