@@ -216,6 +216,7 @@ def test_nothing_is_defined_that_only_tests_use():
     """Public names count as used, because other programs import them."""
     public = Path(__file__).with_name("public-names.txt").read_text()
     defined, used = set(), set(re.findall(r"\.(\w+)(?=[(:\n])", public))
+    used |= {name for line in public.splitlines() for name in line.partition(": ")[2].split()}
     used |= {command.run.__name__ for _, command in VERBS}
     for path in MODULES:
         tree = ast.parse(path.read_text())

@@ -2,6 +2,7 @@
 
 import copy
 import dataclasses
+import dis
 import importlib
 import inspect
 import pprint
@@ -38,11 +39,34 @@ def found(dotted):
     return reduce(getattr, dotted[len(module) + 1 :].split("."), importlib.import_module(module))
 
 
+def members_of(cls: type) -> set[str]:
+    """Return the public fields, properties and methods that keel gives a class."""
+    bases = [base for base in cls.__mro__ if base.__module__.startswith("keel.")]
+    names = {name for base in bases for name in (*vars(base), *inspect.get_annotations(base))}
+    for base in bases:  # A plain class sets its fields in its constructor.
+        if inspect.isfunction(init := vars(base).get("__init__")):
+            steps = dis.get_instructions(init)
+            names |= {step.argval for step in steps if step.opname == "STORE_ATTR"}
+    return {name for name in names if not name.startswith("_")}
+
+
+def test_the_list_has_every_member_of_the_public_classes():
+    """Otherwise a member that keel no longer uses could be deleted unnoticed."""
+    listed = dict(line.split(": ") for line in NAMES if ": " in line)
+    unlisted = {
+        f"{name}: {member}"
+        for name in {re.split(r"[(:]", line)[0] for line in NAMES}
+        if inspect.isclass(found(name))
+        for member in members_of(found(name)) - set(listed.get(name, "").split())
+    }
+    assert unlisted == set()
+
+
 @pytest.mark.parametrize("line", NAMES)
 def test_a_public_name_accepts_its_listed_arguments(line):
     if ": " in line:
         name, members = line.split(": ")
-        assert all(getattr(found(name), one) is not None for one in members.split())
+        assert set(members.split()) - members_of(found(name)) == set()
         return
     name, bracket, listed = line.removesuffix(")").partition("(")
     assert found(name) is not None

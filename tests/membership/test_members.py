@@ -39,6 +39,7 @@ def test_a_members_newest_self_record_applies():
     assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
     assert (found.capability, found.roots) == (Capability.ETCD, (key("b"),))
     assert found.speaks("self")
+    assert found.exact_name == f"{found.name}~{found.key[:4]}"
 
 
 def test_two_self_records_of_one_counter_are_a_clone():

@@ -69,6 +69,11 @@ class Member(Struct, frozen=True, kw_only=True):
         return self.admission.name
 
     @property
+    def exact_name(self) -> str:
+        """The name with digits of the key, which cannot mean an earlier member of that name."""
+        return self.display if self.display != self.name else f"{self.name}~{self.key[:4]}"
+
+    @property
     def claimed(self) -> WgKey:
         return (self.self_record or self.admission).wireguard
 
