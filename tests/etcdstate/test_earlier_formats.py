@@ -2,7 +2,7 @@
 
 The meshes in tests/state lack the fields that exist only during a change, such as an open learner.
 So tests/state/records-COMMIT.json has a sample of each unsigned record. The values are made up;
-that release's codec parsed each sample and wrote it. The file of 496b4358 has only the records
+that release's codec parsed each sample and wrote it. Since 496b4358, a file has only the records
 that gained a field.
 """
 
@@ -92,7 +92,7 @@ RECORDS = {
 }
 SAMPLES = {
     (commit, name): samples
-    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358")
+    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906")
     for name, samples in json.loads((STATE / f"records-{commit}.json").read_text()).items()
 }
 OLD_CLAIMS = (FIRST_RELEASE, "doubted.json")

@@ -1,11 +1,12 @@
 """State that earlier releases wrote (tests/state).
 
-Each mesh of three members continues with its etcd cluster, and rewriting a file loses nothing.
+Each mesh continues with its etcd cluster, and rewriting a file loses nothing.
 """
 
 import copy
 import json
 import re
+import shutil
 import tarfile
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -24,7 +25,7 @@ from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
 from keel.mesh.monitoring import alert_state
-from keel.mesh.node import last_pass, net_settings, store
+from keel.mesh.node import clock_skew, last_pass, net_settings, store
 from keel.mesh.reach import hints
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
@@ -40,6 +41,7 @@ SAVED = {
     "324e4f8": datetime(2026, 12, 26, 2, 0, tzinfo=UTC),
     "3da32d68": datetime(2026, 12, 26, 18, 50, tzinfo=UTC),
     "496b4358": datetime(2026, 12, 28, 9, 45, tzinfo=UTC),
+    "55b13906": datetime(2026, 12, 29, 0, 50, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -47,11 +49,13 @@ UNUSED = {
     "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
     "3da32d68": r"/(pinned|copies/lived)$",
     "496b4358": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "55b13906": r"/((pinned|copied|copies/lived)$|(intermediate|leaf|server)/1/|roots/g1/)",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
-OWNERS = {101: "etcd", 65534: "nobody"}
-MEMBERS = "abc"
-SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b", "496b4358": "a"}
+OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
+VOTERS = "abc"
+MEMBERS = dict.fromkeys(SAVED, VOTERS) | {"55b13906": "abcd"}
+SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b", "496b4358": "a", "55b13906": "b"}
 
 
 def warned(found):
@@ -79,17 +83,19 @@ def release(request):
 
 @pytest.fixture
 def world(tmp_path, release):
-    """The three members with their saved disks, before keel has run."""
+    """The members with their saved disks, before keel has run."""
     world = World(tmp_path)
     world.net.clock.leap((SAVED[release] - START).total_seconds())
     with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
-        for number, name in enumerate(MEMBERS, 1):
+        for number, name in enumerate(MEMBERS[release], 1):
             node = world.node(name)
             node.move(IPv4Address(f"198.51.100.{number}"))
             node.files = WatchedFiles(node)
             # One spec has a directory for copies; test_copies.py writes into real ones.
             node.proc.answers["systemd-run",] = codec.dumps(DirectoryResult())
             unpack(archive, f"state-{release}/{name}/", node)
+            # The fake units do not run the operator's checks.
+            shutil.rmtree(node.paths.checks, ignore_errors=True)
     give_data(world)
     return world
 
@@ -113,7 +119,7 @@ def give_data(world):
     assert cluster_id is not None
     cluster = Cluster(cluster_id, 1, {}, formed=True, data={b"greeting": b"hello"})
     world.etcd.clusters.append(cluster)
-    for number, name in enumerate(MEMBERS, 1):
+    for number, name in enumerate(VOTERS, 1):
         node = world.net.nodes[name]
         lines = (node.paths.etcd_config / "etcd.env").read_text().splitlines()
         env = dict(line.split("=", 1) for line in lines if "=" in line)
@@ -131,7 +137,7 @@ def give_data(world):
 
 def resume(world):
     """Run the commands that follow a restore (docs/backup.md), and then each timer once."""
-    for name in MEMBERS:
+    for name in world.net.nodes:
         world.up(name)
         apply.apply(world.host(name))
     world.find_paths(seconds=60)  # Members that were behind NAT have no endpoint for each other.
@@ -146,30 +152,36 @@ def state(node):
 
 
 @pytest.mark.lives
-def test_the_saved_members_continue_as_one_cluster_without_warnings(world):
+def test_the_saved_members_continue_as_one_cluster_without_warnings(world, release):
     resume(world)
     assert not world.refused
-    assert world.agree(MEMBERS)
-    assert world.formed(MEMBERS)
+    assert world.agree(MEMBERS[release])
+    assert world.formed(VOTERS)
     assert len(world.etcd.clusters) == 1
-    for name in MEMBERS:
+    for name in VOTERS:
         found = status_json(world.host(name))
-        assert [member["state"] for member in found["members"]] == ["up", "up"]
+        assert [member["state"] for member in found["members"]] == ["up"] * (
+            len(MEMBERS[release]) - 1
+        )
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
 
-@pytest.mark.parametrize("name", MEMBERS)
+@pytest.mark.parametrize(
+    ("release", "name"), [(release, name) for release in SAVED for name in MEMBERS[release]]
+)
 def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, release, name):
     """A field that only another release knows must be kept, too."""
     node = world.net.nodes[name]
     for path in (*node.paths.mesh.rglob("*.json"), *node.paths.etcd.glob("*.json")):
         add_a_field(path)
-    add_a_field(node.paths.disk_age)
+    if name in VOTERS:
+        add_a_field(node.paths.disk_age)
     before = state(node)
     status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER[release])
     write_again(node.host)
     store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
+    store.load_anyway(node.host, clock_skew.HighestTime, node.paths.mesh / "clock.json")
     for program in files.load_credentials(node.host):
         files.make_key(node.host, node.paths.credential_key(program))
     after = state(node)
@@ -232,7 +244,7 @@ def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
     world.node("d")
     world.join("d", token)
     world.settle()
-    assert {one.display for one in world.loaded("b").view.members} == {*MEMBERS, "d"}
+    assert {one.display for one in world.loaded("b").view.members} == {*VOTERS, "d"}
 
 
 @pytest.mark.lives
@@ -241,7 +253,7 @@ def test_the_saved_certificates_are_renewed_in_time(world):
     for _ in range(3):
         world.net.clock.leap(timedelta(days=12).total_seconds())
         world.timers(rounds=2)
-    for name in MEMBERS:
+    for name in VOTERS:
         found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
         leaves = files.load_leaves(world.host(name))
@@ -254,7 +266,7 @@ def test_the_saved_cluster_continues_after_its_certificates_have_expired(world):
     resume(world)
     # On another machine, etcd waits five minutes for the clone check.
     world.timers(rounds=6)
-    for name in MEMBERS:
+    for name in VOTERS:
         found = status_json(world.host(name))
         assert (found["etcd"]["phase"], warned(found)) == ("voter", [])
 
