@@ -11,6 +11,7 @@ test runs the path finders (World.find_paths).
 """
 
 import errno
+import json
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Literal
 
 from keel.errors import PeerError
+from keel.mesh.membership import dsse
 from keel.ports import Meanwhile
 from keel.record_types import replace
 from keel.types import RELAY_NETWORK, Endpoint
@@ -103,6 +105,8 @@ class FakeNet:
         self.scratch = scratch
         self.clock = VirtualClock()
         self.nodes: dict[str, FakeNode] = {}
+        self.unanswered: set[tuple[str, str]] = set()
+        """Each entry is a node, and a kind of message that the node does not know."""
         self.losses: list[Loss] = []
         self.duplicates: set[str] = set()
         """Paths whose next request is delivered twice; the first answer counts."""
@@ -254,6 +258,9 @@ class FakeNet:
             self._record(near.name, far.name, path, "request lost")
             return _failed(address, "timeout", "no answer in time"), CONNECT_SECONDS
         self._learn(session)
+        if self.unanswered and (far.name, _kind_of(body)) in self.unanswered:
+            self._record(near.name, far.name, path, "refused")
+            return _failed(address, "status", "unknown kind"), back
         source = session.near_device.address
         assert source is not None
         try:
@@ -493,6 +500,10 @@ class FakeChannel:
             results[address] = _failed(address, "timeout", "too late") if late else result
         self._net.clock.sleep(max(0.0, longest - overlap))
         return results
+
+
+def _kind_of(request: bytes) -> str:
+    return str(json.loads(dsse.decode(request, max_bytes=len(request)).payload).get("kind"))
 
 
 def _failed(address: IPv6Address, reason: str, text: str, *, shut: bool = False) -> PeerError:

@@ -1,7 +1,7 @@
 """Ballots leave removed members out of the electorate (V5)."""
 
 from keel.mesh.membership import dsse, members, record_builder
-from keel.mesh.membership.records import BALLOT, SELF, VERSIONS, VOTE
+from keel.mesh.membership.records import BALLOT, NEW_IN_LOWEST_VERSION, SELF, VERSIONS, VOTE
 from tests.factories_mesh import at, key, nonce, pair, seal
 from tests.membership.recovery_kit import MESH, ballot, names_key, outcome
 from tests.records import replace
@@ -15,8 +15,8 @@ LEFT = [removes("f", "f", standing=[A, B, C]), removes("a", "a", standing=[X, Y]
 
 
 def announced(older=""):
-    """The self records of the four members. Those in `older` run 0.2."""
-    without = tuple(version for version in VERSIONS if version != f"{BALLOT}.v1")
+    """The self records of the four members. Those in `older` are too old."""
+    without = tuple(version for version in VERSIONS if version != f"{NEW_IN_LOWEST_VERSION}.v1")
     return [
         seal(SELF, replace(MESH.self_body(name), versions=without), name)
         if name in older
@@ -52,7 +52,7 @@ def test_three_of_four_members_are_a_majority_although_two_inviters_are_gone():
     assert tally([*raws, *votes]) == (3, 4)
 
 
-def test_while_a_voter_runs_0_2_the_votes_are_counted_as_0_2_counts_them():
+def test_while_a_voter_is_too_old_the_votes_are_counted_as_0_2_counts_them():
     raws = [*ALL, *LEFT, *announced(older="x")]
     votes = cast(raws, "bcx")
     assert kinds(votes) == {VOTE}

@@ -8,7 +8,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.doctor.firewall_check import Needs
 from keel.mesh.handlers import call_back
 from keel.mesh.handlers.call_back import CallBack
-from keel.mesh.membership.records import CALL_BACK, REACH
+from keel.mesh.membership.records import CALL_BACK
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
 from keel.mesh.reach import relay_addresses
@@ -69,8 +69,7 @@ def _cause_traffic(host: Host, mesh: MeshReport, needs: Needs) -> None:
     for port in needs.loopback_ports:
         host.wireguard.send_ping(LOCALHOST, port)
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
-    asked = [member for member in up if member.speaks(CALL_BACK)]
-    rpc.poll(host, mesh.node, asked, CallBack(), CALL_BACK, CallBack)
+    rpc.poll(host, mesh.node, up, CallBack(), CALL_BACK, CallBack)
     host.clock.sleep(REPLY_SECONDS if len(up) == len(mesh.members) else HANDSHAKE_SECONDS)
 
 
@@ -85,7 +84,7 @@ def _own_relayed_addresses(mesh: MeshReport) -> list[IPv4Address]:
     return [
         relay_addresses.through(numbers[report.member.key], own)
         for report in mesh.members
-        if _direct_source(report) and report.member.speaks(REACH)
+        if _direct_source(report)
     ]
 
 

@@ -8,7 +8,7 @@ from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
 from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.backup.copies import Copied
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import COPIES_SNAPSHOTS, RECOVERY_KEY
+from keel.mesh.membership.records import COPIES_SNAPSHOTS
 from keel.mesh.monitoring.recovery_status import RecoverySummary
 from keel.types import EtcdClusterId
 
@@ -89,9 +89,6 @@ def copies_elsewhere(others: Sequence[Member]) -> Check:
         return Check(
             Topic.COPIES, f"made by {join_names(names)}; run this command there for the age"
         )
-    if names := [member.display for member in others if not member.speaks(RECOVERY_KEY)]:
-        detail = f"keel on {join_names(names)} is too old to announce copies"
-        return Check(Topic.COPIES, detail, is_known=False)
     finding = Finding(
         code="copy-missing",
         text="no member copies etcd's snapshots to a place outside the mesh",

@@ -30,7 +30,7 @@ from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import commands, dsse, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import ALERT_LOG, RECOVERY_KEY, KeyRemoval
+from keel.mesh.membership.records import KeyRemoval
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
@@ -178,10 +178,10 @@ def _lock_out(
 
 
 def _tell(host: Host, node: Node, records: tuple[bytes, ...]) -> list[Member]:
-    """Return the members on which the removal now counts. keel 0.2 only stores the record."""
+    """Return the members on which the removal now counts. An old keel may only store it."""
     others = store.others(node)
     reached, _ = broadcast.push_records(host, node, others, records)
-    return [one for one in others if one.display in reached and one.speaks(RECOVERY_KEY)]
+    return [one for one in others if one.display in reached and not one.is_too_old]
 
 
 def _enforce(
@@ -243,6 +243,6 @@ def _next_commands(
 def _lock_out_on(other: Member, name: str, exact: str) -> Remedy:
     there = other.display
     why = f"to lock {name} out there too, if not done yet. First copy the recovery key to {there}"
-    if not other.speaks(ALERT_LOG):  # That word and --stolen are both new in 0.5.
+    if other.is_too_old:
         why += f". keel on {there} has no --stolen, so upgrade it if its status still lists {name}"
     return when(Case.RUNNING, (there,), run(removal_policy.stolen_command(exact), why, on=there))

@@ -24,6 +24,7 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.membership.records import (
     IPV4_PREFIX,
+    NEW_IN_LOWEST_VERSION,
     SITE_PREFIX,
     Admission,
     Genesis,
@@ -113,6 +114,14 @@ class Member(Struct, frozen=True, kw_only=True):
             return parse(word.removeprefix(prefix)) if word else None
         except ValueError:
             return None
+
+    @property
+    def is_too_old(self) -> bool:
+        """Whether the member's keel is known to be older than `records.LOWEST_VERSION`.
+
+        A joining member has no self record yet, and is treated like any other member.
+        """
+        return self.self_record is not None and not self.speaks(NEW_IN_LOWEST_VERSION)
 
     def speaks(self, kind: str) -> bool:
         """Return whether the member's version of keel supports this kind of record or message."""
@@ -207,6 +216,16 @@ def find(view: View, text: str) -> Member:
 
 def list_names(members: Iterable[Member]) -> str:
     return ", ".join(sorted(member.display for member in members))
+
+
+def refuse_too_old(members: Iterable[Member], rule: str, action: str) -> None:
+    """Refuse a change that a member with an older keel might ignore or misread."""
+    if names := list_names(member for member in members if member.is_too_old):
+        raise Refused(
+            rule,
+            f"cannot {action}: keel on {names} is too old",
+            f"upgrade keel on {names} and run `keel mesh sync` there. Then run this command again",
+        )
 
 
 def short_list(members: Iterable[Member]) -> str:

@@ -160,7 +160,7 @@ def electorate_size(roster: Roster, subject: SigningKey) -> int:
 def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
     """Return the removed members that a vote leaves out of its majority.
 
-    There are none while a member other than the subject runs 0.2, which would count differently.
+    There are none while a voter's keel is too old, because it might count differently.
     """
     resolution = resolve(roster)
     admitters = {entry.signer for key in resolution.live for entry in resolution.chain(key)}
@@ -168,7 +168,7 @@ def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
     if not departed:
         return ()
     voters = [member for member in members.view(roster).members if member.key != subject]
-    return tuple(sorted(departed)) if all(member.speaks(BALLOT) for member in voters) else ()
+    return () if any(member.is_too_old for member in voters) else tuple(sorted(departed))
 
 
 def _electorate(roster: Roster) -> tuple[RecordHash, ...]:

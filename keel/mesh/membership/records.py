@@ -38,8 +38,8 @@ RECOVERY_KEY = "recovery-key"
 KEY_REMOVAL = "key-removal"
 SIGNER_COPY = "signer-copy"
 
-# These are kinds of messages, not of records. Each is sent only to members that list it in
-# `versions`.
+# These are kinds of messages, not of records. Members list all of them in `versions`, because
+# keel 0.5 sends each kind only to members that list it.
 RESTART = "restart"  # asks a voter whether this node may restart its etcd
 HANDOVER = "handover"  # moves the signer's keys to another member
 CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
@@ -56,6 +56,11 @@ REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
+
+LOWEST_VERSION = "0.5"
+"""The oldest release whose members work in one mesh with this release."""
+NEW_IN_LOWEST_VERSION = ALERT_LOG
+"""A self record has no release number, so this word tells that release from the older ones."""
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
 

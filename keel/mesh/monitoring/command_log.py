@@ -100,13 +100,9 @@ class Event(TypedCommand, frozen=True, kw_only=True):
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
-    """Return the latest commands of all members, and the names of the members that sent none.
-
-    Such a member did not respond, or runs a version of keel that has no command log.
-    """
+    """Return the latest commands of all members, and the names of the members that sent none."""
     host.console.waiting("Fetching the command logs of the other members")
-    asked = [member for member in others(node) if member.speaks(TYPED)]
-    answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
+    answers = rpc.poll(host, node, others(node), Ask(), TYPED, TypedAnswer)
     logs = {node.name: read(host)}
     logs |= {member.display: answer.commands for member, answer in answers.items()}
     typed = (
@@ -120,7 +116,7 @@ def gather_alerts(
     host: Host, node: Node, *, silent: Collection[str]
 ) -> tuple[tuple[Event, ...], tuple[str, ...]]:
     """Like `gather`, for alerts. The `silent` members are not asked, to save a second timeout."""
-    asked = [m for m in others(node) if m.speaks(ALERT_LOG) and m.display not in silent]
+    asked = [m for m in others(node) if m.display not in silent]
     answers = rpc.poll(host, node, asked, Ask(), ALERT_LOG, AlertLog)
     logs = {member.display: answer for member, answer in answers.items()}
     with contextlib.suppress(StateCorrupt):  # This node is then among those that sent nothing.

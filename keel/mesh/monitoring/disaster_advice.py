@@ -158,10 +158,8 @@ def check_path(seen: Situation) -> Remedy:
 
 
 def look_there(seen: Situation) -> Remedy:
-    report = seen.reached_by_others()[0]
-    name = report.member.display
-    look = f"{name} is probably running. Run `keel mesh status` on {name}"
-    return Remedy.of(look + silent_members.cannot_relay([report]))
+    name = seen.reached_by_others()[0].member.display
+    return Remedy.of(f"{name} is probably running. Run `keel mesh status` on {name}")
 
 
 def reconnect(seen: Situation) -> Remedy:

@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from keel.mesh.invite.fallback import public
-from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import REACH
+from keel.mesh.membership.members import Member
 from keel.mesh.monitoring.etcd_status import EtcdReport
 from keel.mesh.monitoring.status import MeshReport
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
@@ -69,16 +68,10 @@ def voters_apart(mesh: MeshReport, etcd: EtcdReport) -> Iterator[StatusWarning]:
     if not pairs:
         return
     detail = ", or ".join(f"between {one.display} and {other.display}" for one, other in pairs)
-    affected = {member for pair in pairs for member in pair}
     remedy = ""
-    if outdated := [member.display for member in affected if not member.speaks(REACH)]:
-        remedy = (
-            f"upgrade keel on {join_names(outdated)}, so that another member can relay the packets."
-            " Or make the UDP port of one member of each pair reachable"
-        )
-    elif not all(mesh.topology.possible_relays(one.key, other.key) for one, other in pairs):
+    if not all(mesh.topology.possible_relays(one.key, other.key) for one, other in pairs):
         remedy = (
             "no member that can relay has a direct path to both voters. Make the UDP port of one"
-            " member reachable for all other members, and upgrade keel on that member if necessary"
+            " member reachable for all other members"
         )
     yield warn("etcd-voters-apart", detail=detail, remedy=remedy)

@@ -15,7 +15,6 @@ from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import (
     COPIES_SNAPSHOTS,
-    RECOVERY_KEY,
     SENDS_ALERTS,
     Direction,
     KeyRemoval,
@@ -56,7 +55,7 @@ def summarize(state: State) -> RecoverySummary:
             recoverable=False, why="the mesh has no recovery key", remedy=create_key_hint(node)
         )
     copy = signer_copy.newest(state)
-    why, remedy = _problem(state) or (None, None)
+    why, remedy = _problem(state) or _too_old(state.node) or (None, None)
     return RecoverySummary(
         recoverable=why is None,
         recipient=key.recipient,
@@ -78,8 +77,10 @@ def warnings(state: State, summary: RecoverySummary) -> Iterator[StatusWarning]:
     now = state.host.clock.now()
     if state.node.is_removed:
         return
-    if summary.recipient and summary.why and (_is_exposed(state) or _is_overdue(state)):
-        yield warn("recovery-outdated", detail=summary.why, remedy=summary.remedy or "")
+    is_due = summary.recipient and summary.why and (_is_exposed(state) or _is_overdue(state))
+    if is_due and (problem := _problem(state)):
+        why, remedy = problem
+        yield warn("recovery-outdated", detail=why, remedy=remedy)
     for duty, code in DUTIES.items():
         if former := _ended_with(state.node, duty, now):
             yield warn(code, detail=join_names(former))
@@ -96,15 +97,18 @@ def _is_exposed(state: State) -> bool:
     return at_once and root_copy.uncopied(state) is not None
 
 
+def _too_old(node: Node) -> tuple[str, str] | None:
+    """Like `_problem`, for the cause that has a warning of its own: `member-too-old`."""
+    if names := join_names(member.display for member in node.view.members if member.is_too_old):
+        return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
+    return None
+
+
 def _problem(state: State) -> tuple[str, str] | None:
     """Return why the recovery key would not work on this node, and the remedy."""
     node, signer, copy = state.node, signer_of(state), signer_copy.newest(state)
     if not _has_age(state):
         return "the program age is not installed", "run `apt install age`"
-    older = [m.display for m in node.view.members if m.self_record and not m.speaks(RECOVERY_KEY)]
-    if older:
-        names = join_names(older)
-        return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
     if _is_exposed(state):
         (waiting,) = root_copy.until_copied(state)
         return waiting.why, "run `keel mesh etcd tend` while at least one other member is online"
@@ -137,11 +141,8 @@ def _last_change(state: State) -> datetime:
 
 
 def _ended_with(node: Node, duty: str, now: datetime) -> list[str]:
-    """Return the recently removed members that had this duty, unless a member still has it.
-
-    A member of 0.2 does not say which duties it has, so it may have this one.
-    """
-    if any(member.speaks(duty) or not member.speaks(RECOVERY_KEY) for member in node.view.members):
+    """Return the recently removed members that had this duty, unless a member still has it."""
+    if any(member.speaks(duty) for member in node.view.members):
         return []
     return [
         node.name_of(record.ed25519)

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from keel.mesh.membership.members import join_names
-from keel.mesh.membership.records import REACH
 from keel.mesh.monitoring import path_warnings, unreachable
 from keel.mesh.monitoring.liveness import Liveness
 from keel.mesh.monitoring.status import MemberReport, MeshReport
@@ -48,7 +47,7 @@ def first_checks(mesh: MeshReport, reports: Sequence[MemberReport]) -> str:
     names = join_names(report.member.display for report in reports)
     check = f"check that {names} {'is' if len(reports) == 1 else 'are'} running and online"
     if {report.state for report in mesh.members} != {Liveness.DOWN}:
-        return f"{check}. Then run `keel mesh status` on {names}{cannot_relay(reports)}"
+        return f"{check}. Then run `keel mesh status` on {names}"
     if unreachable.members(mesh):  # One silent relay explains why no member responds.
         return f"{check}, and that this node is online"
     if mesh.cut_off:
@@ -60,16 +59,6 @@ def first_checks(mesh: MeshReport, reports: Sequence[MemberReport]) -> str:
     else:
         check += ", and that this node is online"
     return f"{check}. {path_warnings.needs(mesh)}"
-
-
-def cannot_relay(reports: Sequence[MemberReport]) -> str:
-    names = join_names(r.member.display for r in reports if not r.member.speaks(REACH))
-    if not names:
-        return ""
-    return (
-        f". The version of keel on {names} cannot use a relay, so the UDP port of {names} or of"
-        " this node must be reachable"
-    )
 
 
 def _describe_silence(report: MemberReport) -> str:

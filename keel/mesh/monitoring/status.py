@@ -274,6 +274,9 @@ def _local_warnings(
         yield warn("firewall-saved")
     if spec.unread:
         yield warn("spec-invalid", detail=spec.unread)
+    for member in store.others(node):
+        if member.is_too_old:
+            yield warn("member-too-old", subject=member.display)
     yield from _unfinished_commands(host, node, change)
     yield from ipv4_warnings.warnings(host, node)
     yield from heartbeat.warnings(host, spec)

@@ -10,6 +10,7 @@ from msgspec import Struct
 from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError
 from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.etcdstate import Failure
+from keel.mesh.membership.records import LOWEST_VERSION
 from keel.mesh.node.step_titles import title_of
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
@@ -71,6 +72,10 @@ KINDS: Mapping[str, WarningKind] = {
     "member-down": _critical("{subject} is down: {detail}"),
     "member-suspect": _warning(
         "{subject} may be down: {detail}", "run `keel mesh status` again in 30 seconds"
+    ),
+    "member-too-old": _warning(
+        f"keel on {{subject}} is older than {LOWEST_VERSION}, and may not work with this release",
+        "upgrade keel on {subject}, then run `keel mesh sync` there",
     ),
     "path-mtu": _critical(
         "{detail} drops full-size packets. Small messages arrive, but joins, membership updates and"

@@ -18,7 +18,6 @@ from ipaddress import IPv6Address, IPv6Network, ip_interface
 
 from keel.errors import LockHeld
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import REACH
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file, path_policy, peer_renewal, relay_addresses
@@ -180,7 +179,7 @@ def _candidates(
     endpoints = direct_endpoints(host, node)
     numbers = relay_addresses.numbers(node.roster)
     heard = [member for member, track in tracks.items() if track.is_direct]
-    relays = [member.key for member in heard if member.speaks(REACH)]
+    relays = [member.key for member in heard]
     for member in tracks:
         if member in heard:
             continue
@@ -198,7 +197,7 @@ def _candidates(
             member,
             Candidates(
                 direct=direct,
-                relayed=relayed if member.speaks(REACH) else (),
+                relayed=relayed,
                 seen=tuple(each for each in direct if each in known.seen.values()),
                 manual=known.manual,
             ),

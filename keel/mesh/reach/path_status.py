@@ -25,7 +25,7 @@ def ask(
 ) -> Mapping[Member, ReachAnswer]:
     """Ask the members for their paths. In a mesh of two, this node knows the only path."""
     is_needed = len(store.others(node)) > 1
-    asked = {member: AskReach() for member in members if is_needed and member.speaks(REACH)}
+    asked = {member: AskReach() for member in members if is_needed}
     replies = rpc.call_all(
         host, node, asked, REACH, ReachAnswer, timeout_seconds=timeout_seconds, meanwhile=meanwhile
     )
@@ -59,7 +59,7 @@ def topology(
     }
     own = current_paths(host, node, device)
     reports[node.key] = {key: path for key, path in own.items() if key not in down}
-    current = frozenset(member.key for member in node.view.members if member.speaks(REACH))
+    current = frozenset(m.key for m in node.view.members if m.self_record and not m.is_too_old)
     unable = {member.key for member, answer in answers.items() if not answer.can_relay}
     if host.files.exists(host.paths.cannot_relay):
         unable.add(node.key)

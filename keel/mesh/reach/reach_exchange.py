@@ -29,8 +29,7 @@ def answer(request: Request) -> ReachAnswer:
 def ask(
     host: Host, node: Node, members: Iterable[Member], *, timeout_seconds: float = rpc.PING_SECONDS
 ) -> dict[Member, ReachAnswer]:
-    """Ask the members that know the message. The result omits the members that fail."""
-    asked = [member for member in members if member.speaks(REACH)]
+    """Ask the members for their paths. The result omits the members that fail."""
     return rpc.poll(
-        host, node, asked, AskReach(), REACH, ReachAnswer, timeout_seconds=timeout_seconds
+        host, node, members, AskReach(), REACH, ReachAnswer, timeout_seconds=timeout_seconds
     )

@@ -14,8 +14,7 @@ Invariants:
      same answers compute the same result.
 (T2) If both ends report a path, the worse report counts. So a member that lies can lower the result
      at most as far as its own failure would, and cannot hide what the other end reports.
-(T3) A path that neither end reports counts as direct, but never as part of a relayed path. Members
-     of keel 0.2 report no paths, and do not relay.
+(T3) A path that neither end reports counts as direct, but never as part of a relayed path.
 (T4) The result is exact for up to nine serving voters. For more, it may be too low, never too high.
 """
 

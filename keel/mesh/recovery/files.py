@@ -75,10 +75,9 @@ def holders(
     host: Host, node: Node, ref: FileRef, members: Iterable[Member], seconds: float = ASK_SECONDS
 ) -> list[Member]:
     """Those of the members that say they have the file."""
-    asked = [member for member in members if member.speaks(RECOVERY_FILE)]
     question = AskPiece(digest=ref.digest, offset=ref.size)
     answers = rpc.poll(
-        host, node, asked, question, RECOVERY_FILE, PieceAnswer, timeout_seconds=seconds
+        host, node, members, question, RECOVERY_FILE, PieceAnswer, timeout_seconds=seconds
     )
     return [member for member, answer in answers.items() if answer.piece is not None]
 

@@ -26,7 +26,7 @@ from keel.mesh.etcdstate.signer import revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import KEY_BYTES, SigningPair, WgPair, signing_pair, wg_pair
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import Member, refuse_too_old
 from keel.mesh.membership.records import KINDS, RECOVERY_KEY, RecoveryKey
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
@@ -114,15 +114,13 @@ def create(
     return True
 
 
-def refuse_older_members(host: Host, node: Node, members: Iterable[Member]) -> None:
-    """A member with an older keel would ignore the key. An offline member is not waited for."""
-    older = [member for member in members if not member.speaks(RECOVERY_KEY)]
-    if names := list_names(broadcast.answered(broadcast.ping(host, node, older))):
-        raise Refused(
-            "recovery-too-old",
-            f"the version of keel on {names} does not support a recovery key",
-            f"upgrade keel on {names} and run `keel mesh sync` there. Then run this command again",
-        )
+def refuse_older_members(
+    host: Host, node: Node, members: Iterable[Member], action: str = "use a recovery key"
+) -> None:
+    """A member with an older keel might ignore the key. An offline member is not waited for."""
+    older = [member for member in members if member.is_too_old]
+    responding = broadcast.answered(broadcast.ping(host, node, older))
+    refuse_too_old(responding, "recovery-too-old", action)
 
 
 def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:

@@ -36,7 +36,7 @@ class Received(Struct, frozen=True):
 
 def send(host: Host, node: Node, seed: bytes) -> None:
     """Offer the encrypted seed to the other members. An offline member fetches the file later."""
-    members = [member for member in store.others(node) if member.speaks(RECOVERY_SEED)]
+    members = store.others(node)
     offer = Offer(seed=seed)
     rpc.poll(host, node, members, offer, RECOVERY_SEED, Received, timeout_seconds=files.ASK_SECONDS)
 

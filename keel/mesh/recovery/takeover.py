@@ -18,13 +18,12 @@ from keel.mesh.etcd.signer import export, record as signer_record, succession
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.members import list_names
-from keel.mesh.membership.records import RECOVERY_SEED, SigningRecord
+from keel.mesh.membership.records import SigningRecord
 from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.mesh.recovery.key import Unlocked
 from keel.ports import Host
-from keel.remedy import Remedy, run
+from keel.remedy import run
 
 
 def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
@@ -54,25 +53,6 @@ def find_copy(state: State, keys: Unlocked) -> signer_copy.Opened | None:
             signer_record.root_for_takeover(state.host, state.node, opened.state)
             return opened
     return None
-
-
-def refuse_older_members(state: State, again: str) -> None:
-    """Refuse a new root that a responding member would reject (T3).
-
-    A member that does not know the message `recovery-seed` accepts only a trust root's new root.
-    """
-    node = state.node
-    older = [peer for peer in health_probe.capable_others(node) if not peer.speaks(RECOVERY_SEED)]
-    answers = health_probe.probe(state, older)
-    untrusting = [member for member in answers if not answers[member].trusts_you]
-    if names := list_names(untrusting):
-        trust = f"keel mesh trust add --root {node.name}"
-        raise Refused(
-            "signer-not-wanted",
-            "no reachable member has a copy of the signer's keys, so a new root is needed. The"
-            f" version of keel on {names} accepts a new root only from a trust root",
-            Remedy.of(*(run(trust, on=one.display) for one in untrusting), run(again, "again")),
-        )
 
 
 def take_over_with_new_root(host: Host, keys: Unlocked) -> None:

@@ -33,7 +33,6 @@ from keel.mesh.invite.token import MAX_ENDPOINTS, encode_token, parse_token
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import REPLACEMENT
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import sync
@@ -94,13 +93,13 @@ def replace(
         except Refused:
             _release_earlier_run(host, found.node)
             raise
-        consent.release(host, found.node, found.consenting)
+        consent.release(host, found.node, found.survivors)
     return result
 
 
 def _release_earlier_run(host: Host, node: Node) -> None:
     """Any member may have consented to an interrupted run (keel.mesh.recovery.consent, N4)."""
-    consent.release(host, node, [one for one in store.others(node) if one.speaks(REPLACEMENT)])
+    consent.release(host, node, store.others(node))
 
 
 def _synchronize(host: Host, spec: Spec, node: Node) -> None:
@@ -119,9 +118,7 @@ def _agree(
     while True:
         try:
             found = _confirmed_survey(host, spec, order, confirm, begun)
-            consent.collect(
-                host, found.node, found.consenting, found.request(consent.Stage.CONSENT)
-            )
+            consent.collect(host, found.node, found.survivors, found.request(consent.Stage.CONSENT))
         except Refused as refusal:
             if refusal.rule not in PASSING or not any(one.newcomer for one in begun.targets):
                 raise

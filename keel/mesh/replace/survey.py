@@ -100,11 +100,6 @@ class Survey(Struct, frozen=True, kw_only=True):
         return [one for one in self.awaited if one.invite is None]
 
     @property
-    def consenting(self) -> list[Member]:
-        """The survivors whose version of keel can consent."""
-        return [member for member in self.survivors if member.speaks(REPLACEMENT)]
-
-    @property
     def takes_over(self) -> bool:
         return self.signer_files is not None or self.needs_new_root
 
@@ -186,8 +181,6 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
             raise
         signer = lost_signer.last_signer(State(host, node))
         raise other_ways.names_living(refusal, node, found.retry, signer) from None
-    if found.keys is not None:
-        recovery_key.refuse_older_members(host, node, found.survivors)
     unreachable = successor_first.unreachable(host, node, found.survivors)
     lost = successor_first.find(node, found.targets, found.survivors, unreachable)
     found = replace(found, unreachable=unreachable, lost_relay=lost)
@@ -281,13 +274,12 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
     """Check, here and on every survivor at the same time, that the dead members are offline."""
     node, asked = found.node, found.request(consent.Stage.CHECK)
     consent.check(host, node, node.key, asked)
-    current = [member for member in store.others(node) if member.speaks(REPLACEMENT)]
-    older = [member for member in store.others(node) if member not in current]
+    recovery_key.refuse_older_members(host, node, store.others(node), "replace a member")
     for _ in attempts(host.clock, SYNC_SECONDS, pause=PAUSE_SECONDS):
         replies = rpc.call_all(
             host,
             node,
-            dict.fromkeys(current, asked),
+            dict.fromkeys(store.others(node), asked),
             REPLACEMENT,
             consent.Agreed,
             meanwhile=lambda: consent.refuse_living(host, node, asked.dead),
@@ -301,7 +293,7 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
         reply = replies[member]
         if isinstance(reply, PeerError):
             raise consent.objection(reply)
-    return (*responding, *broadcast.answered(broadcast.ping(host, node, older)))
+    return responding
 
 
 def _offline(found: Survey) -> list[Member]:
@@ -356,7 +348,6 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         found = replace(found, signer_files=order.read_export())
     elif found.keys is not None:
         if is_behind or (opened := takeover.find_copy(state, found.keys)) is None:
-            takeover.refuse_older_members(state, found.retry.command())
             found = replace(found, needs_new_root=True)
         else:
             outdated = None if opened.is_newest else opened.record

@@ -11,7 +11,7 @@ Invariants:
      precedence over a joining node, and a joining node over an invite's temporary peer.
 (U5) A peer that WireGuard rejects does not keep the other peers from being set.
 (U6) A node whose WireGuard key belongs to another member has no peers.
-(U7) Only a member that lists `reach` may send relayed packets, and only with its own number.
+(U7) A member may send relayed packets only with its own number.
 (U8) A member may send from one address in the IPv4 range, which this node derives itself.
 """
 
@@ -29,7 +29,6 @@ from keel.mesh.membership.records import (
     BALLOT,
     CRL,
     KEY_REMOVAL,
-    REACH,
     RECOVERY_KEY,
     REMOVAL,
     RESET,
@@ -251,8 +250,7 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
     ipv4 = _ipv4_addresses(spec, node)
 
     def ipv4_networks(member: Member) -> Iterator[IPv4Network]:
-        if member.speaks(REACH):  # (U7)
-            yield from relay_addresses.allowed_networks(numbers[member.key])
+        yield from relay_addresses.allowed_networks(numbers[member.key])  # (U7)
         if member.key in ipv4:  # (U8)
             yield IPv4Network(ipv4[member.key])
 

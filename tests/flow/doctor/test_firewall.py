@@ -3,9 +3,7 @@
 import pytest
 
 from keel.mesh.membership.records import CALL_BACK
-from keel.mesh.node import store
 from keel.mesh.reach import relay_addresses
-from keel.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.doctor.doctor_kit import codes, diagnosis, first, healthy
 from tests.flow.held import codes as warning_codes
@@ -47,14 +45,11 @@ def test_the_result_is_unknown_while_a_member_sends_nothing(world):
     assert result(world) == "unknown"
 
 
-@pytest.mark.parametrize("older", ["bc", "c"])
-def test_the_result_is_unknown_while_a_member_is_too_old_to_call_back(world, older):
+@pytest.mark.parametrize("silent", ["bc", "c"])
+def test_the_result_is_unknown_while_a_member_does_not_call_back(world, silent):
     """The firewall may accept the connections of some members only."""
-    for name in older:
-        old = world.member(name, name).self_record
-        versions = tuple(each for each in old.versions if each != f"{CALL_BACK}.v1")
-        record = world.loaded(name).seal("self", replace(old, versions=versions, counter=99))
-        store.merge_into(world.host("a"), world.loaded("a"), (record,))
+    for name in silent:
+        world.net.unanswered.add((name, CALL_BACK))
     assert result(world) == "unknown"
 
 

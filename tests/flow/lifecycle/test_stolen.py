@@ -4,7 +4,7 @@ import errno
 
 import pytest
 
-from keel.mesh.membership.records import ALERT_LOG, VERSIONS, KeyRemoval
+from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, VERSIONS, KeyRemoval
 from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -65,8 +65,10 @@ def test_an_ordinary_voter_is_revoked_and_needs_no_new_root(world):
     assert not root_advice(world, "b")
 
 
-def test_an_unreached_member_of_the_previous_release_needs_an_upgrade(world):
-    versions = tuple(version for version in VERSIONS if not version.startswith(ALERT_LOG))
+def test_an_unreached_member_that_is_too_old_needs_an_upgrade(world):
+    versions = tuple(
+        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
+    )
     keep(world, "b", [says(world, "c", versions=versions)])
     world.off("c")
     assert "keel on c has no --stolen" in lock_out(world, "b", "a")["next"][0]["why"]

@@ -11,7 +11,7 @@ import pytest
 from keel.cli import render, status as cli
 from keel.entrypoints.command import main
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import VERSIONS
+from keel.mesh.membership.records import REACH
 from keel.mesh.monitoring.status import SILENT_PING_SECONDS, collect_all
 from keel.mesh.monitoring.verdict import ClusterState, Health, Verdict, overview, verdict_text
 from keel.mesh.node import store
@@ -19,7 +19,6 @@ from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
-from tests.flow.held import says
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.steady import status_text
@@ -126,11 +125,10 @@ def test_a_removed_node_says_only_that_it_was_removed(world, has_record):
     assert not any(line.startswith("recovery") for line in found)
 
 
-def test_members_of_0_2_have_the_same_rows(world):
+def test_members_that_report_no_paths_have_the_same_rows(world):
     before = lines(world)[:7]
     for name in "ac":
-        record = says(world, name, versions=tuple(one for one in VERSIONS if one != "reach.v1"))
-        store.merge_into(world.host("b"), world.loaded("b"), (record,))
+        world.net.unanswered.add((name, REACH))
     found = lines(world)
     assert found[:7] == before
     assert found[8].startswith("a and c did not report their paths.")

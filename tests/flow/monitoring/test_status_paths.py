@@ -7,16 +7,16 @@ import pytest
 
 from keel.cli import status as cli
 from keel.mesh.channel.exchange import ETCD_PATH
-from keel.mesh.membership.records import VERSIONS
+from keel.mesh.membership.records import REACH
 from keel.mesh.monitoring import notify
 from keel.mesh.monitoring.notes import limit_text
-from keel.mesh.node import store
 from keel.mesh.wireguard import firewall
 from keel.ports import Completed
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
-from tests.flow.held import codes, says, status_json, warned
+from tests.flow.etcd.rotation.rotation_kit import age
+from tests.flow.held import codes, status_json, warned
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.steady import expect
 from tests.flow.world import World
@@ -71,13 +71,6 @@ def lose(world, name):
     cli.collect_status(world.host("b"))
     world.net.nodes[name].power_off()
     world.find_paths(seconds=60)
-
-
-def as_release_0_2(world, name, *, seen_by):
-    """These members get a self record that does not list the message `reach`."""
-    record = says(world, name, versions=tuple(one for one in VERSIONS if one != "reach.v1"))
-    for other in seen_by:
-        store.merge_into(world.host(other), world.loaded(other), (record,))
 
 
 def test_two_voters_that_never_meet_leave_no_fault_tolerance(tmp_path):
@@ -156,31 +149,30 @@ def test_etcd_survives_the_loss_that_the_status_has_promised(world):
     assert down["remedy"].startswith("check that a is running and online")
 
 
-def test_a_member_of_release_0_2_is_no_relay(world):
+def test_a_member_that_is_too_old_does_not_count_as_a_relay(world):
     add_public_member(world)
-    as_release_0_2(world, "d", seen_by="a")
+    age(world, "d")
     assert tolerances(world, "a") == [(0, ["a"])]
 
 
-def test_a_voter_of_release_0_2_is_apart_by_the_report_of_the_other_end(tmp_path):
+def test_a_voter_without_a_report_is_apart_by_the_report_of_the_other_end(tmp_path):
     world = behind_nat(tmp_path, search=False)
-    as_release_0_2(world, "c", seen_by="ab")
+    world.net.unanswered.add(("c", REACH))
     (apart,) = warned(world)
-    assert apart["remedy"].startswith("upgrade keel on c, so that another member can relay")
+    assert apart["code"] == "etcd-voters-apart"
     assert tolerances(world, "a") == [(0, ["a"])]
-    assert "keel on c cannot use a relay" in warned(world, "b")[0]["remedy"]
 
 
 def test_voters_without_a_possible_relay_need_a_reachable_member(tmp_path):
     world = behind_nat(tmp_path, search=False)
-    as_release_0_2(world, "a", seen_by="a")
+    age(world, "a")
     (apart,) = (one for one in warned(world) if one["code"] == "etcd-voters-apart")
     assert apart["remedy"].startswith("no member that can relay has a direct path to both")
 
 
 def test_a_path_that_neither_end_reports_is_shown_as_an_assumption(world):
     for name in "bc":
-        as_release_0_2(world, name, seen_by="a")
+        world.net.unanswered.add((name, REACH))
     found = status_json(world.host("a"))
     assert (found["paths"][-1]["path"], found["warnings"]) == ("unknown", [])
     assert "b and c did not report their paths. keel assumes that" in text(world, "a")

@@ -4,12 +4,10 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.mesh.membership.records import REACH
 from keel.mesh.node import store
 from keel.mesh.reach import hints, relay_addresses
 from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.ports import Completed, WgBackend
-from keel.record_types import replace
 from keel.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.network.paths_kit import connected, mesh_behind_nat, path, paths, sync_all
@@ -239,21 +237,6 @@ def test_a_kernel_without_forwarding_loses_only_the_relay(tmp_path):
     assert paths(world, "b", "c") == "through d"
     assert b"table inet keel" in [call for call in a.proc.calls if call.argv[0] == "nft"][-1].stdin
     assert sum("cannot be a relay" in line for line in a.console.said) == 1
-
-
-def test_a_member_of_an_older_release_is_no_relay_and_is_not_relayed(tmp_path):
-    world = mesh_behind_nat(tmp_path, "random", "ad")
-    for name in "ac":
-        old = world.member(name, name).self_record
-        versions = tuple(each for each in old.versions if each != f"{REACH}.v1")
-        record = world.loaded(name).seal("self", replace(old, versions=versions, counter=99))
-        for other in "bd":
-            store.merge_into(world.host(other), world.loaded(other), (record,))
-    for name in "bd":
-        world.up(name)
-    world.find_paths("b", "d", seconds=60)
-    assert peer(world, "b", "a").wanted.ipv4_networks == ()
-    assert not [change for change in endpoint_changes(world, "b") if " 245." in change]
 
 
 def test_the_relay_address_follows_when_an_earlier_admission_arrives_late(tmp_path):

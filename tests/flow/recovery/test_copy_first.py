@@ -153,14 +153,12 @@ def test_replace_creates_a_new_root_if_no_member_has_the_newest_key(tmp_path, de
     run(world, "x", f"mesh recovery-key --check {key(world)}")
 
 
-def test_a_member_of_the_previous_release_must_first_trust_the_new_signer(tmp_path):
+def test_no_new_root_is_made_while_a_survivor_is_too_old_to_accept_it(tmp_path):
     world = root_not_copied(tmp_path)
     adopt_and_die(world, "b")
-    age(world, "c", "recovery-seed", told="b")
+    age(world, "c", told="b")
     status, error = document(world, "b", f"mesh replace a --key {key(world)} --yes")
-    assert (status, error["rule"]) == (3, "signer-not-wanted")
-    run(world, "c", command(error["remedy"], "mesh trust"))
-    assert replace(world, "b", "a")["took_over_signing"]
+    assert (status, error["rule"]) == (3, "recovery-too-old")
 
 
 def test_a_survivor_that_is_behind_names_the_member_that_can_take_over(tmp_path):

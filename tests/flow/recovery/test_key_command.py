@@ -7,7 +7,13 @@ import pytest
 
 from keel.errors import Exit
 from keel.mesh.etcd.backup import encryption
-from keel.mesh.membership.records import KINDS, RECOVERY_KEY, VERSIONS, RecoveryKey
+from keel.mesh.membership.records import (
+    KINDS,
+    NEW_IN_LOWEST_VERSION,
+    RECOVERY_KEY,
+    VERSIONS,
+    RecoveryKey,
+)
 from keel.mesh.recovery import key as recovery_key
 from keel.ports import Completed
 from tests.cases import cases
@@ -315,7 +321,9 @@ def test_only_the_senior_member_creates_the_first_key(plain):
 
 
 def test_an_older_member_must_be_upgraded_first(plain):
-    versions = tuple(version for version in VERSIONS if not version.startswith("recovery"))
+    versions = tuple(
+        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
+    )
     for name in "ac":
         keep(plain, name, [says(plain, "c", versions=versions)])
     line = f"{COMMAND} {key_file(plain)}"

@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.records import SIGNER_COPY, VERSIONS
+from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, SIGNER_COPY, VERSIONS
 from keel.mesh.recovery import signer_copy
 from tests.cases import cases
 from tests.factories_mesh import nonce
@@ -99,9 +99,13 @@ def test_a_copy_of_another_root_is_reported(world):
 
 
 def test_a_member_with_an_older_keel_is_reported(world):
-    versions = tuple(version for version in VERSIONS if not version.startswith("recovery"))
+    versions = tuple(
+        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
+    )
     keep(world, "a", [says(world, "c", versions=versions)])
     assert recovery(world, "a")["remedy"] == "upgrade keel on c"
+    world.net.clock.leap(3600)
+    assert "recovery-outdated" not in codes(world, "a")
 
 
 def test_an_export_that_a_new_root_made_useless_is_reported_at_once(exported):
@@ -138,14 +142,6 @@ def test_an_ended_duty_is_forgotten_after_a_month(plain):
     assert "copies-ended" not in codes(plain, "b")
     days(plain, 2)
     assert code not in codes(plain, "b")
-
-
-def test_a_member_of_0_2_may_have_the_duty(plain):
-    setting, code = DUTIES["alerts"]
-    configure(plain, "c", setting)
-    run(plain, "a", "mesh remove c")
-    keep(plain, "a", [says(plain, "b", versions=())])
-    assert code not in codes(plain, "a")
 
 
 def test_a_removed_node_warns_of_no_duty(plain):

@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.mesh.membership.records import BALLOT, KEY_REMOVAL, RECOVERY_KEY, REPLACEMENT
 from tests.fakes import age as fake_age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -26,8 +25,6 @@ from tests.flow.replace.replace_kit import (
 
 pytestmark = pytest.mark.lives
 world = given(signer_dead)
-
-NOT_IN_0_2 = (BALLOT, KEY_REMOVAL, RECOVERY_KEY, REPLACEMENT)
 
 
 @pytest.mark.parametrize(
@@ -99,22 +96,27 @@ def test_there_must_be_room_for_the_invites(tmp_path):
     assert refused(world, "b", "mesh replace c")["rule"] == "invite-too-many"
 
 
-def test_the_recovery_key_needs_this_release_on_every_survivor(world):
+def test_the_recovery_key_needs_the_lowest_version_on_every_survivor(world):
     for told in "bc":
-        age(world, "c", NOT_IN_0_2, told=told)
+        age(world, "c", told=told)
     error = refused(world, "b", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "recovery-too-old"
     assert error["remedy"].startswith("upgrade keel on c ")
 
 
-def test_a_survivor_with_0_2_is_not_asked_for_its_consent(tmp_path):
+def test_without_a_recovery_key_a_survivor_must_not_be_too_old_either(tmp_path):
     world = three_voters(tmp_path)
     die(world, "c")
-    age(world, "b", NOT_IN_0_2, told="a")
-    world.net.nodes["b"].new_life()
+    for told in "ab":
+        age(world, "b", told=told)
+    assert refused(world, "a", "mesh replace c")["rule"] == "recovery-too-old"
+
+
+def test_a_dead_member_that_is_too_old_can_be_replaced(tmp_path):
+    world = three_voters(tmp_path)
+    age(world, "c", told="a")
+    die(world, "c")
     assert list(tokens(replace(world, "a", "c", ""))) == ["c"]
-    assert member_names(world, "b") == "ab"
-    assert [one for one in world.net.nodes["b"].effects.done if "replace.json" in one] == []
 
 
 def test_a_survivor_that_has_just_booted_is_waited_for(world):

@@ -53,13 +53,11 @@ def answer(request: Request) -> ElectionAnswer:
 
 
 def ask(host: Host, node: Node, members: Collection[Member]) -> dict[Member, Timeout]:
-    """Return the timeouts that are known. keel 0.3 and older always set the default."""
-    asked = [member for member in members if member.speaks(ELECTION)]
+    """Return the timeouts that are known."""
     answers = rpc.poll(
-        host, node, asked, Ask(), ELECTION, ElectionAnswer, timeout_seconds=PROBE_SECONDS
+        host, node, members, Ask(), ELECTION, ElectionAnswer, timeout_seconds=PROBE_SECONDS
     )
-    timeouts = {member: Timeout() for member in members if member not in asked}
-    return timeouts | {member: reply.timeout for member, reply in answers.items() if reply.timeout}
+    return {member: reply.timeout for member, reply in answers.items() if reply.timeout}
 
 
 def successor_for_pause(host: Host, node: Node) -> Member | None:

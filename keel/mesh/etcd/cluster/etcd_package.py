@@ -90,9 +90,8 @@ def answer(request: Request) -> PackageAnswer:
 
 
 def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[str, Versions]:
-    """Return the versions by member name. A member with keel 0.2 or older is left out."""
-    asked = [member for member in members if member.speaks(PACKAGE)]
-    answers = rpc.poll(host, node, asked, Ask(), PACKAGE, PackageAnswer)
+    """Return the versions by member name. A member that does not respond is left out."""
+    answers = rpc.poll(host, node, members, Ask(), PACKAGE, PackageAnswer)
     return {member.display: reply.versions for member, reply in answers.items() if reply.versions}
 
 

@@ -355,7 +355,7 @@ def _read_logs(
     The value is None for a member that has no data of its own.
     """
     host.console.waiting("Comparing the members' logs")
-    requests = {member: Ask() for member in members if member.speaks(RESET)}
+    requests = {member: Ask() for member in members}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
     own = inspect_own_data(host) if _has_log(host) and not _why_foreign(host) else None
     logs: dict[Member, LogAnswer | None] = {me: own}

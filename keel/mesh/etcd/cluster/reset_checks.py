@@ -23,8 +23,7 @@ from keel.mesh.etcdstate.signer import (
 )
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
-from keel.mesh.membership.members import Member, list_names
-from keel.mesh.membership.records import RESET
+from keel.mesh.membership.members import Member, list_names, refuse_too_old
 from keel.mesh.node.store import Node
 from keel.remedy import Case, Remedy, run, when
 
@@ -63,12 +62,7 @@ def refuse_answers(
     logs: Collection[Member],
     again: Again,
 ) -> None:
-    if old := list_names(m for m in listed if m in answers and not m.speaks(RESET)):
-        raise Refused(
-            "reset-too-old",
-            f"cannot reset the cluster: keel on {old} is too old",
-            f"upgrade keel on {old}, then run this command again",
-        )
+    refuse_too_old((m for m in listed if m in answers), "reset-too-old", "reset the cluster")
     if alive := list_names(m for m in gone if m in (me, *answers)):
         raise Refused(
             "reset-not-dead",

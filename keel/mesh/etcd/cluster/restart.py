@@ -226,19 +226,16 @@ def _first_objection(
         return Waiting(what=what, waiting_for="the other voters", why=why)
     voters = {m.address: m.name for m in members if not m.learner and m.address != node.address}
     peers = [peer for peer in others(node) if peer.address in voters]
-    asked = {peer: Ask() for peer in peers if peer.speaks(RESTART)}
+    asked = {peer: Ask() for peer in peers}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
-    # keel 0.1 does not know this message, and never restarts etcd automatically. A probe suffices.
-    probes = health_probe.probe(State(host, node), [peer for peer in peers if peer not in asked])
-    reasons = {peer: None if probe.sees_leader else NOT_SERVING for peer, probe in probes.items()}
-    for member, reply in replies.items():
-        reasons[member] = reply.text if isinstance(reply, KeelError) else reply.body.why
     for address, name in voters.items():
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:
             voter = member_list.name_at(node, address) if address else name
             why = "that voter is not a reachable member of the mesh"
             return Waiting(what=what, waiting_for=voter, why=why)
-        if (reason := reasons.get(peer, "that member does not respond")) is not None:
+        reply = replies[peer]
+        reason = reply.text if isinstance(reply, KeelError) else reply.body.why
+        if reason is not None:
             return Waiting(what=what, waiting_for=peer.display, why=reason)
     return None

@@ -11,8 +11,6 @@ from keel.mesh.etcdpki.renewalpolicy import Term
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import CREDENTIALS, DOMAIN_NAME
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.types import NAME_DOMAIN
@@ -27,15 +25,13 @@ def renew(state: State) -> StepResult:
     signer = signer_member(state)
     if state.cluster.stage is not Stage.FORMED or signer is None:
         return nothing("not needed until this node runs etcd and the mesh has a signer")
-    if not signer.speaks(CREDENTIALS):
-        return nothing(f"keel on the signer {signer.display} is too old to sign this certificate")
     is_valid = False
     if state.server is not None:
         leaf = state.server[1].leaf
         root = signing_issuer(state, leaf)
         term = Term(certificate=leaf, issuer=root, address=state.node.address)
         is_valid = root is not None and not term.is_due(host.clock.now())
-        if is_valid and not _lacks_name(state.node, signer, leaf):
+        if is_valid and not _lacks_name(state.node, leaf):
             expiry = codec.format_time(leaf.not_valid_after_utc)
             return nothing(f"the certificate of etcd's client port is valid until {expiry}")
     with state.locked() as current:
@@ -44,7 +40,7 @@ def renew(state: State) -> StepResult:
         result = programs.request_certificate(host, state.node, None, key)
     except Refused as error:
         result = Waiting(what=WHAT, waiting_for=signer.display, why=error.summary())
-    if is_valid and (isinstance(result, Waiting) or _lacks_name(state.node, signer, result)):
+    if is_valid and (isinstance(result, Waiting) or _lacks_name(state.node, result)):
         # The next pass asks with the same key, so the signer issues no further certificate for it.
         name = f"{state.node.name}.{NAME_DOMAIN}"
         why = result.why if isinstance(result, Waiting) else "its list of members differs"
@@ -56,9 +52,9 @@ def renew(state: State) -> StepResult:
     return done("received a new certificate for etcd's client port")
 
 
-def _lacks_name(node: Node, signer: Member, leaf: x509.Certificate) -> bool:
+def _lacks_name(node: Node, leaf: x509.Certificate) -> bool:
     """Whether the signer could add NAME.keel to this certificate."""
     me = node.me
-    if me is None or not node.view.has_own_name(me) or not signer.speaks(DOMAIN_NAME):
+    if me is None or not node.view.has_own_name(me):
         return False
     return f"{me.name}.{NAME_DOMAIN}" not in profile.dns_names(leaf)

@@ -34,7 +34,6 @@ from keel.mesh.etcdpki.profile import BACKDATED, CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import launcher, set_aside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -181,9 +180,6 @@ def ask_signer(
     signer = signer_member(state)
     if signer is None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
-    if not signer.speaks(CREDENTIALS):
-        why = f"keel on {signer.display} is too old to sign this certificate, and must be upgraded"
-        return Waiting(what=what, waiting_for=signer.display, why=why)
     if signer.key == node.key:
         from keel.mesh.etcd.credentials import signing  # an idle status must stay cheap
 
@@ -263,9 +259,8 @@ def fetch_programs(
 ) -> Mapping[SigningKey, Mapping[str, Program]]:
     """Return the members' programs by name. Members that do not respond are left out."""
     others = [m for m in node.view.members if m.key in members and m.key != node.key]
-    able = [member for member in others if member.speaks(CREDENTIALS)]
     answers = rpc.poll(
-        host, node, able, Ask(), messages.HELD, ProgramsAnswer, timeout_seconds=PROBE_SECONDS
+        host, node, others, Ask(), messages.HELD, ProgramsAnswer, timeout_seconds=PROBE_SECONDS
     )
     by_key = {member.key: answer.programs for member, answer in answers.items()}
     if node.key in members:

@@ -33,7 +33,6 @@ from keel.mesh.etcdpki.ledger import (
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import DOMAIN_NAME
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
@@ -72,8 +71,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
     node = store.require(host)
     own_name = member.name if node.view.has_own_name(member) else ""  # (D5)
-    in_domain = member.speaks(DOMAIN_NAME)
-    hosts = [] if name else profile.server_names(node.mesh, own_name, in_domain=in_domain)
+    hosts = [] if name else profile.server_names(node.mesh, own_name, in_domain=True)
     # After a lost answer, send the same certificate again. Only the newest certificate qualifies,
     # because a rotation judges a program by that certificate.
     for line in [line for line in valid if line.name == name][-1:]:
@@ -119,7 +117,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
         request,
         address=member.address,
         name=name or own_name,
-        in_domain=in_domain,
+        in_domain=True,
         serial=host.random.bytes(etcdpki.SERIAL_BYTES),
         now=now,
     )

@@ -59,7 +59,7 @@ def _ask_signer(state: State, responding: Container[SigningKey]) -> PhaseAnswer 
     peer = signer_member(state)
     if peer is None or peer.key == state.node.key:
         return None
-    if peer.key not in responding or not peer.speaks(ROTATION_PHASE):
+    if peer.key not in responding:
         return None
     replies = rpc.poll(
         state.host,

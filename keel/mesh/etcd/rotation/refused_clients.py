@@ -56,8 +56,7 @@ class RefusedAnswer(Struct, frozen=True, kw_only=True):
 def gather(host: Host, node: Node) -> dict[str, tuple[RefusedClient, ...] | None]:
     """Return the refused clients by member name. None means that the member sent no list."""
     others = capable_others(node)
-    asked = [member for member in others if member.speaks(REFUSED_CLIENTS)]
-    replies = rpc.poll(host, node, asked, Ask(), REFUSED_CLIENTS, RefusedAnswer)
+    replies = rpc.poll(host, node, others, Ask(), REFUSED_CLIENTS, RefusedAnswer)
     answers = {member.display: replies.get(member, RefusedAnswer()) for member in others}
     answers[node.name] = read(host)
     return {name: answers[name].clients for name in sorted(answers)}

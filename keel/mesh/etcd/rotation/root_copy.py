@@ -16,7 +16,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import RECOVERY_FILE, RecoveryKey
+from keel.mesh.membership.records import RecoveryKey
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
@@ -24,8 +24,8 @@ from keel.ports import Host
 
 
 def keepers(node: Node) -> list[Member]:
-    """Return the other members that can store a copy."""
-    return [member for member in store.others(node) if member.speaks(RECOVERY_FILE)]
+    """Return the other members that can store a copy. An unfinished join must not cause a wait."""
+    return [member for member in store.others(node) if member.self_record is not None]
 
 
 def uncopied(state: State) -> int | None:

@@ -40,7 +40,7 @@ from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import Member, list_names, refuse_too_old
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
@@ -149,12 +149,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     # Version 0.1 treats a record with an RSA signature as damaged, even on a node without etcd.
     affected = node.view.members if algorithm is Algorithm.RSA4096 else listed
     others = [peer for peer in affected if peer.key != node.key]
-    if older := [peer for peer in others if not peer.speaks(ROTATION)]:
-        raise Refused(
-            "rotation-older-keel",
-            f"cannot start a rotation: the version of keel on {list_names(older)} is too old",
-            f"upgrade keel on {list_names(older)}",
-        )
+    refuse_too_old(others, "rotation-older-keel", "start a rotation")
     _refuse_unhealthy(host, node, listed)
     names = list_names(listed)
     root = f"g{root_keys.next_number(host, node)}"
@@ -408,7 +403,7 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
         waiting = Waiting(what=member.WHAT, waiting_for="etcd's member list", why=cause)
         return MemberProgress(lagging=(waiting,))
     others = [peer for peer in listed if peer.key != node.key]
-    asks = {peer: Ask() for peer in others if peer.speaks(ROTATION)}
+    asks = {peer: Ask() for peer in others}
     replies = rpc.call_all(
         host, node, asks, ROTATION, RotationAnswer, timeout_seconds=PROBE_SECONDS
     )
@@ -417,8 +412,6 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
         reply = replies.get(peer)
         if isinstance(reply, KeelError):
             return reply.text
-        if reply is None and peer.key != node.key:
-            return f"keel on {peer.display} is too old for a rotation, and must be upgraded"
         report = member.verify_progress(host, node) if reply is None else reply.body
         if report.epoch != record.epoch:
             return f"{peer.display} has not finished this phase yet"

@@ -193,9 +193,8 @@ def test_a_reset_is_refused_while_the_log_of_a_survivor_cannot_be_read(tmp_path)
 
 
 def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
-    """b has a self record of a that does not announce resets."""
     world = two_left(tmp_path)
-    age(world, "a", "reset.v1", told="b")
+    age(world, "a", told="b")
     with pytest.raises(Refused, match="keel on a is too old") as caught:
         reset(world, "c", "d", at="b")
     assert caught.value.rule == "reset-too-old"

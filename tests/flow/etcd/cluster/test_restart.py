@@ -17,7 +17,6 @@ from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.cluster.restart_kit import asks
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.growing import three_in_a_cluster
 from tests.records import replace
 
@@ -129,14 +128,9 @@ def test_etcd_is_not_stopped_if_the_guard_would_refuse_the_start(world):
     assert starts(world, "b") == before
 
 
-def test_a_voter_with_an_older_keel_must_be_serving(world):
-    """a has a self record of b that does not announce the message `restart`."""
-    age(world, "b", RESTART)
-    host, node = world.host("a"), world.loaded("a")
-    assert restart.restart(host, node) is None
-    down(world)
-    left = restart.restart(host, node)
-    assert left.why == restart.NOT_SERVING
+def test_a_voter_that_does_not_know_the_request_has_not_consented(world):
+    world.net.unanswered.add(("b", RESTART))
+    assert restart.restart(world.host("a"), world.loaded("a")).waiting_for == "b"
 
 
 def test_a_voter_that_is_not_a_peer_prevents_a_restart(world):

@@ -18,12 +18,10 @@ from keel.mesh.etcdpki.ledger import unexpired_credentials
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import store
 from keel.outcome import Result
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.growing import FOUNDERS, days, three_voters
 from tests.flow.held import crl
 from tests.raises import raises
@@ -96,13 +94,6 @@ def test_a_certificate_of_an_untrusted_root_is_not_installed_and_is_replaced(wor
     world.timers("b")
     assert signed(world, "b").leaf not in (foreign, held.leaf)
     assert shown(world, "b")[0] == certs.der(signed(world, "b").leaf)
-
-
-def test_a_signer_that_is_too_old_gets_no_request(world):
-    age(world, "a", CREDENTIALS, told="b")
-    found = client_port.renew(State(world.host("b"), world.loaded("b")))
-    assert found.result is Result.NOTHING
-    assert "keel on the signer a is too old" in found.text
 
 
 def test_without_the_certificate_etcd_serves_the_member_s_leaf(world):

@@ -20,7 +20,6 @@ from keel.mesh.etcdpki import Credential, certs, chain
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
-from keel.mesh.membership.records import CREDENTIALS
 from keel.mesh.node import store
 from keel.outcome import Result, Waiting
 from keel.ports import Completed
@@ -29,7 +28,6 @@ from keel.unit_names import ETCD_UNIT
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.etcd.signer.lost_kit import without_signer
 from tests.flow.growing import FOUNDERS, days, status_of, three_voters
 from tests.flow.held import crl, failed
@@ -267,13 +265,6 @@ def test_a_certificate_of_an_untrusted_root_is_replaced(world):
     files.save_credential(host, "patroni", replace(note, certificate=certs.der(foreign)))
     kept(world, "b")
     assert installed(world, "b").leaf != foreign
-
-
-def test_a_signer_that_is_too_old_gets_no_request(world):
-    age(world, "a", CREDENTIALS, told="b")
-    found = provide(world, "b")
-    assert isinstance(found, Waiting)
-    assert found.why == "keel on a is too old to sign this certificate, and must be upgraded"
 
 
 def test_nothing_is_requested_while_the_clock_is_wrong_or_unconfirmed(world):

@@ -1,15 +1,13 @@
-"""The name NAME.keel in the certificate of etcd's client port, also beside keel 0.2."""
+"""The name NAME.keel in the certificate of etcd's client port."""
 
 from keel.mesh.etcd.credentials import client_port
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import DOMAIN_NAME
 from keel.outcome import Result
 from tests.flow.arranged import given
-from tests.flow.etcd.rotation.rotation_kit import age
+from tests.flow.commands import typed
 from tests.flow.growing import three_voters
-from tests.flow.held import says
 from tests.flow.threats.threats_kit import admit_key, keep
 
 world = given(three_voters)
@@ -32,9 +30,9 @@ def issued(world):
     return len(files.load_ledger(world.host("a")).lines)
 
 
-def certify_as_old_release(world):
-    """The signer takes b for a member of keel 0.2, and gives it a certificate."""
-    age(world, "b", DOMAIN_NAME, told="a")
+def certify_without_the_name(world):
+    """Only the signer knows of a second member with b's name."""
+    keep(world, "a", [admit_key(world, "a", "b")])
     world.host("b").files.remove(world.host("b").paths.etcd / "server")
     assert renew(world).result is Result.DONE
 
@@ -45,34 +43,22 @@ def test_every_member_serves_its_name_in_the_domain(world):
         assert served_names(world, name) == ["localhost", name, f"{name}.{mesh}", f"{name}.keel"]
 
 
-def test_a_member_of_the_old_release_gets_exactly_the_names_that_it_accepts(world):
-    certify_as_old_release(world)
-    assert stored_names(world) == ["localhost", "b", f"b.{world.loaded('b').mesh}"]
-
-
-def test_a_signer_of_the_old_release_is_not_asked_for_the_name(world):
-    certify_as_old_release(world)
-    age(world, "a", DOMAIN_NAME, told="b")
-    assert "is valid until" in renew(world).text
-
-
-def test_an_upgraded_member_gets_the_name_as_soon_as_the_signer_knows_of_the_upgrade(world):
-    certify_as_old_release(world)
+def test_a_member_gets_the_name_as_soon_as_the_signer_can_certify_it(world):
+    certify_without_the_name(world)
     assert "has not certified b.keel yet" in renew(world).text
     count = issued(world)
     assert renew(world).result is Result.NOTHING
     assert issued(world) == count, "repeated requests must not use up the signer's limit"
 
-    counter = world.member("a", "b").self_record.counter + 1
-    for name in "ab":
-        keep(world, name, [says(world, "b", counter=counter)])
+    (namesake,) = (one for one in world.loaded("a").view.members if one.self_record is None)
+    assert typed(world, "a", f"mesh remove {namesake.display}")[0] == 0
     world.tend("b")
     assert "b.keel" in served_names(world)
     assert "is valid until" in renew(world).text
 
 
 def test_an_offline_signer_delays_only_the_name(world):
-    certify_as_old_release(world)
+    certify_without_the_name(world)
     world.net.cut("a", "b")
     assert renew(world).result is Result.NOTHING
 

@@ -5,13 +5,11 @@ import pytest
 from keel.mesh.doctor.etcd_option_checks import CHANGE_SECONDS
 from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdconf.envfile import options_of_env
-from keel.mesh.membership.records import ELECTION
 from keel.spec.model import Etcd
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.doctor.doctor_kit import diagnosis
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.growing import the_cluster, three_in_a_cluster
 from tests.flow.lifecycle.rotate_key_kit import kill, starts_push
 
@@ -210,14 +208,6 @@ def test_doctor_warns_of_timeouts_that_stay_different(world):
     assert check(world, "election") == ["ok"]
     world.off("c")
     assert check(world, "election") == ["unknown"]
-
-
-def test_a_member_of_an_earlier_release_is_not_asked_and_has_the_default(world):
-    apply(world, "abc", SHORT)
-    world.timers(seconds=CHANGE_SECONDS)
-    age(world, "b", ELECTION)
-    (finding,) = (one for one in diagnosis(world)["findings"] if one["check"] == "election")
-    assert finding["evidence"] == ["1500 ms on a, 5000 ms on b, 1500 ms on c"]
 
 
 @pytest.mark.parametrize(("round_trip", "advised"), [(0.14, None), (0.25, 2700), (0.8, 5000)])

@@ -11,7 +11,7 @@ from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
-from keel.mesh.membership.records import ROTATION, SELF, VERSIONS, SelfRecord
+from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import self_record, store
 from tests.records import replace
 
@@ -85,12 +85,12 @@ def refused(act, world):
     return caught.value.rule
 
 
-def age(world, name="b", lacks=ROTATION, *, told="a"):
-    """Make `name` look like an older release to the member `told`."""
+def age(world, name="b", *, told="a"):
+    """Make `name` look like a release that is too old to the member `told`."""
     host, node, older = world.host(told), world.loaded(told), world.loaded(name)
     raw = self_record.newest_of(node, older.key) or b""
     record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
-    versions = tuple(one for one in VERSIONS if not one.startswith(lacks))
+    versions = tuple(one for one in VERSIONS if not one.startswith(NEW_IN_LOWEST_VERSION))
     newer = replace(record, versions=versions, counter=record.counter + 1)
     with store.locked(host):
         store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))

@@ -212,12 +212,11 @@ def test_a_rotation_does_not_start_if_it_could_not_finish(world, happens, rule):
     assert refused(start, world) == rule
 
 
-def test_a_rotation_waits_for_the_upgrade_of_a_member_that_is_too_old(world):
+def test_a_rotation_waits_for_a_member_that_does_not_report_its_progress(world):
     start(world)
-    age(world)
+    world.net.unanswered.add(("b", ROTATION))
     left = signer.fetch_status(world.host("a"), world.loaded("a")).waiting
-    (why,) = [one.why for one in left if one.waiting_for == "b"]
-    assert why == "keel on b is too old for a rotation, and must be upgraded"
+    assert [one.why for one in left if one.waiting_for == "b"] == ["unknown kind"]
 
 
 def test_an_etcd_that_was_started_with_older_roots_since_is_restarted(world):

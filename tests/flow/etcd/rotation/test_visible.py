@@ -16,7 +16,7 @@ from keel.ports import Completed
 from keel.types import LOCALHOST
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.rotation.rotation_kit import age, drop_old, start, until
+from tests.flow.etcd.rotation.rotation_kit import drop_old, start, until
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes, status_json
 from tests.monitoring.textfile import exporter_on, gauges
@@ -86,7 +86,7 @@ def test_a_gauge_names_the_blocking_member_and_only_the_signer_warns(world):
 
 
 def test_without_an_answer_from_the_signer_the_record_gives_the_phase(world):
-    age(world, "a", ROTATION_PHASE, told="c")
+    world.net.unanswered.add(("a", ROTATION_PHASE))
     assert shown(world, "c") == ("switching", ["a"])
     world.off("a")
     assert shown(world, "b") == ("switching", ["a"])
@@ -156,7 +156,7 @@ def test_members_without_a_list_are_named(world):
     assert "refused clients since the switch: none found" in typed(world, "a", ROTATE)[1]
     world.net.nodes["a"].proc.answers[JOURNAL] = too_slow
     world.net.nodes["b"].proc.answers[JOURNAL] = Completed(returncode=1, stdout=b"", stderr=b"No")
-    age(world, "c", REFUSED_CLIENTS)
+    world.net.unanswered.add(("c", REFUSED_CLIENTS))
     assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b", "c"]
     assert "c sent no list" in typed(world, "a", ROTATE)[1]
 
