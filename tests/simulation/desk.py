@@ -54,9 +54,12 @@ class Desk:
         inviter, invite = self._origins[token]
         if site.is_public(inviter) or not site.is_on(inviter) or not site.is_public(machine):
             return self.type(machine, line, kill)
+        # A power cut on the inviter also ends `accept`.
+        is_inviter_cut = kill is not None and kill.is_power_cut and kill.machine == inviter
+        in_accept, in_join = (kill, None) if is_inviter_cut else (None, kill)
         joins = []
-        site.clock.after(JOIN_SECONDS, lambda: joins.append(self.type(machine, line, kill)))
-        site.type(inviter, f"mesh accept {invite} {site.endpoint_of(machine)}")
+        site.clock.after(JOIN_SECONDS, lambda: joins.append(self.type(machine, line, in_join)))
+        site.type(inviter, f"mesh accept {invite} {site.endpoint_of(machine)}", in_accept)
         site.clock.sleep(JOIN_SECONDS)  # A refused `accept` has not waited.
         return joins[0]
 
