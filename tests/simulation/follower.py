@@ -97,7 +97,12 @@ class Follower:
         return self._site.history[-1].result.status == Exit.REFUSED and not is_for_several
 
     def type(self, machine, line):
-        self._go_on(self._attempt(machine, line), self._type(machine, line), ())
+        attempt, result = self._attempt(machine, line), self._type(machine, line)
+        if result.status == Exit.REFUSED and hints.LATER.search(result.hint):
+            self._site.settle(self._safety.check)
+            result = self._type(machine, line)
+            self.attempts.append(attempt)  # A longer wait needs a repair first.
+        self._go_on(attempt, result, ())
 
     def _attempt(self, machine, line):
         successes = sum(one.result.status == Exit.DONE for one in self._site.history)

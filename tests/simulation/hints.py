@@ -21,6 +21,7 @@ COMMAND = re.compile(
     r"(?:`keel (?P<line>[^`]+)`|(?P<same>(?:this|the same) command))"
     rf"(?: again)?(?: on (?:{PLACES}))?"
 )
+LATER = re.compile(r"command again (once|when|after) ")
 OPTION = re.compile(r"`(--[^`]+)`")
 ROLES = {
     "each member": Place.MAJORITY,
