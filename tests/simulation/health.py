@@ -9,6 +9,7 @@ from tests.simulation import hints
 from tests.simulation.fault import Fault
 
 ROTATION = "a rotation is open"
+REVOCATION = "revocation-incomplete"
 
 
 @dataclass(frozen=True)
@@ -38,15 +39,25 @@ def warnings(machine, status):
 
 def troubles(site):
     """Return what is wrong. That includes a removed machine that has not left yet."""
-    found = []
+    found, advised = [], []
     for machine in site.in_mesh():
         status = site.status(machine)
+        advised += _advice(machine, status)
         found += warnings(machine, status)
         if status["rotation"]:
             found.append(Trouble(machine, ROTATION, str(status["rotation"])))
         elif not status["warnings"] and site.may_vote(machine):
             found += _unreported(machine, status)
-    return found or list(_disagreements(site))
+    return found or list(_disagreements(site)) or advised[:1]
+
+
+def _advice(machine, status):
+    """The operator follows this advice once the mesh works again."""
+    return [
+        Trouble(machine, note["code"], note["text"], note["remedy"], advice=hints.in_data(note))
+        for note in status["advice"]
+        if note["code"] == REVOCATION
+    ]
 
 
 def _unreported(machine, status):

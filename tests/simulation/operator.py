@@ -119,7 +119,8 @@ class Operator:
         site, follower, machine = self._site, self._follower, trouble.machine
         if machine not in site.in_mesh() or not follower.has_news(machine, trouble.advice):
             return
-        if trouble.advice in (w.advice for w in health.warnings(machine, site.status(machine))):
+        current = health.warnings(machine, site.status(machine))
+        if trouble.code == health.REVOCATION or trouble.advice in (w.advice for w in current):
             follower.follow(machine, trouble.advice)
 
     def _set_copies(self):

@@ -92,6 +92,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     """A member that acts as the signer, while this node cannot verify that it was replaced."""
     root_unexported: bool = False
     removed_root_holders: tuple[str, ...] = ()
+    signers_with_lost_ledger: tuple[str, ...] = ()
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()
@@ -253,6 +254,7 @@ def _collect(
         unverified_successor=_unverified_successor(state),
         root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
         removed_root_holders=recovery_status.removed_root_holders(state),
+        signers_with_lost_ledger=recovery_status.signers_with_lost_ledger(state),
         rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,

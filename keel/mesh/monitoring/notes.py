@@ -17,7 +17,7 @@ from keel.mesh.monitoring.status import MeshReport, fault_tolerance
 from keel.mesh.monitoring.verdict import EtcdState, overview
 from keel.mesh.monitoring.warning_catalog import Note, StatusWarning
 from keel.mesh.reach.tolerance import LinkKind
-from keel.remedy import Remedy
+from keel.remedy import Remedy, run
 
 LIMIT_HINT = (
     "make the UDP port of one more member reachable. See docs/nat.md, or docs/adopt.md if the"
@@ -32,6 +32,7 @@ def advice(
     if mesh.node.is_removed:
         return
     yield from _exposed_root(etcd)
+    yield from _incomplete_revocation(etcd)
     codes = {warning.code for warning in warnings}
     limited_by = fault_tolerance(mesh, etcd).limited_by
     if limited_by is not None and "etcd-voters-apart" not in codes:
@@ -57,6 +58,18 @@ def _exposed_root(etcd: EtcdReport) -> Iterator[Note]:
         text = f"the removed member {name} had the key of etcd's root certificate"
         remedy = Remedy.of(exposed_root.if_stolen(name, etcd.signer), ends)
         yield Note(code="root-key-exposed", text=text, remedy=str(remedy), next=remedy.commands)
+
+
+def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Note]:
+    names = join_names(set(etcd.signers_with_lost_ledger))
+    if not names or etcd.signer is None or etcd.rotation is not None:
+        return
+    text = (
+        f"removed members may have valid certificates that {names} signed after the signer's keys"
+        " were copied, and keel cannot revoke those"
+    )
+    remedy = run("keel mesh etcd rotate-ca start --follow", "to replace the root", on=etcd.signer)
+    yield Note(code="revocation-incomplete", text=text, remedy=str(remedy), next=remedy.commands)
 
 
 def limit_text(names: Collection[str]) -> str:

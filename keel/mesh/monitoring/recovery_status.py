@@ -7,9 +7,10 @@ from msgspec import Struct
 
 from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
-from keel.mesh.etcdpki import bundle
+from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
+from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
 from keel.mesh.etcdstate import exposed_root
-from keel.mesh.etcdstate.signer import signer_of
+from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import join_names
@@ -20,6 +21,9 @@ from keel.mesh.membership.records import (
     KeyRemoval,
     Removal,
     SelfRecord,
+    SignerCopy,
+    SignerRecord,
+    SigningRecord,
     Vote,
 )
 from keel.mesh.monitoring.warning_catalog import StatusWarning, warn
@@ -157,6 +161,41 @@ def removed_root_holders(state: State) -> tuple[str, ...]:
     node, start = state.node, state.host.clock.now() - THEFT_REMEMBERED
     recent = (key for key in node.view.removed if _was_removed_after(node, key, start))
     return exposed_root.holders(state, recent)
+
+
+def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
+    """Return the former signers whose last certificates for removed members may still be valid.
+
+    An export lacks what was signed after it, and a dead member cannot report its certificates.
+    Nobody knows their serials, so only a new root or their expiry ends them. A signer's copies for
+    the recovery key follow every change, and do not count as exports.
+    """
+    node, now = state.node, state.host.clock.now()
+    copied = {copy.ed25519 for copy in node.roster.bodies(SignerCopy)}
+    return tuple(
+        node.name_of(former)
+        for former, takeover in _takeovers(state)
+        if former not in copied
+        and now - takeover.time < INTERMEDIATE_LIFE
+        and any(certs.der(root) in takeover.roots for root in state.roots)
+        and exposed_root.had_key(state, former)
+        and any(
+            key == former or _was_removed_after(node, key, takeover.time)
+            for key in node.view.removed
+        )
+    )
+
+
+def _takeovers(state: State) -> Iterator[tuple[SigningKey, SigningRecord]]:
+    """Yield each signer that was replaced without a handover, and its successor's first record."""
+    roster = state.node.roster
+    records = roster.bodies(SigningRecord)
+    signers = {record.epoch: record.ed25519 for record in roster.bodies(SignerRecord)}
+    signers |= {record.epoch: record.ed25519 for record in records}
+    for record in records:
+        before = max((epoch for epoch in signers if epoch < record.epoch), default=record.epoch)
+        if before + SKIPPED_EPOCHS < record.epoch <= signer_epoch(state):
+            yield signers[before], record
 
 
 def _was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:

@@ -51,7 +51,8 @@ from tests.flow.etcd.signer.move_and_replace_kit import (
 )
 from tests.flow.etcd.signer.record_kit import decide, told
 from tests.flow.growing import FOUNDERS, grow, three_voters
-from tests.flow.held import crl, failed
+from tests.flow.held import crl, failed, status_json
+from tests.flow.removing import sign
 from tests.flow.world import World
 from tests.raises import raises
 
@@ -562,3 +563,28 @@ def test_a_rotation_continues_on_the_next_signer(world):
     replace(world, "b", world.host("a").paths.etcd, None)
     record = files.load_signing_record(world.host("b"))
     assert (record.signs, record.direction) == (2, Direction.FORWARD)
+
+
+def advised(world, name):
+    return [note["code"] for note in status_json(world.host(name))["advice"]]
+
+
+@pytest.mark.lives
+def test_a_removal_after_a_takeover_calls_for_a_new_root_until_the_certificates_expire(world):
+    file = export(world)
+    gone(world)
+    replace(world, "b", file)
+    rounds(world, "bc", 3)
+    assert "revocation-incomplete" not in advised(world, "b")
+    for name in "bc":
+        assert typed(world, name, "mesh remove a --lost --confirm a")[0] == 0
+    assert "revocation-incomplete" in advised(world, "c")
+    world.net.clock.leap(366 * 86400)
+    assert "revocation-incomplete" not in advised(world, "c")
+
+
+@pytest.mark.lives
+def test_a_removal_after_a_move_needs_no_new_root(world):
+    assert move(world, "a", "b") is None
+    sign(world, "a", "c")
+    assert "revocation-incomplete" not in advised(world, "a")
