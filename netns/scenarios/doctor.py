@@ -202,7 +202,8 @@ def units(lab: Lab, report: Report) -> None:
 def full_disk(lab: Lab, report: Report) -> None:
     """etcd's data moves to a small file system."""
     move = f"cp -a {ETCD} /srv/etcd; mount -t tmpfs -o size=600m tmpfs {ETCD}"
-    shell(lab, f"systemctl stop etcd; {move}; cp -a /srv/etcd/. {ETCD}; systemctl start etcd")
+    script = f"systemctl stop etcd; {move}; cp -a /srv/etcd/. {ETCD}; systemctl start etcd"
+    lab.exec(C, etcdcluster.without_passes("sh", "-euc", script))
     expect_first(lab, report, C, "disk-space").type("df")
     shell(lab, f"mount -o remount,size=2g {ETCD}")
     expect_none(lab, report, C)
