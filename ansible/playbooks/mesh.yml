@@ -35,7 +35,7 @@
       ansible.builtin.import_role:
         name: keel.cluster.keel
         tasks_from: configure
-      when: not (ansible_check_mode and keel_package is changed)
+      when: not (ansible_check_mode and _keel_package is changed)
 
     - name: Create the mesh, and join the new hosts
       ansible.builtin.import_role:

@@ -8,7 +8,7 @@
   become: true
   strategy: linear
   vars:
-    postgresql_restoring: "{{ postgresql_restore_into | default('copy') == 'cluster' }}"
+    _keel_pg_restoring: "{{ postgresql_restore_into | default('copy') == 'cluster' }}"
   tasks:
     - name: Require a known destination
       ansible.builtin.assert:
@@ -21,10 +21,10 @@
       ansible.builtin.include_role:
         name: keel.cluster.postgresql_backup
         tasks_from: beside
-      when: not postgresql_restoring
+      when: not _keel_pg_restoring
 
     - name: Fill a new cluster
-      when: postgresql_restoring
+      when: _keel_pg_restoring
       block:
         - name: Check the hosts
           ansible.builtin.include_role:

@@ -38,7 +38,7 @@
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: update_limits
-      when: not ansible_check_mode and postgresql_pending.lowers_limit
+      when: not ansible_check_mode and _keel_pg_pending.lowers_limit
 
 - name: Apply a lowered limit to the standbys
   hosts: postgresql_update_standbys
@@ -49,11 +49,11 @@
   tasks:
     - name: Restart the standby again
       vars:
-        postgresql_primaries: "{{ groups.postgresql_update_primary | default([]) | map('extract', hostvars) }}"
+        _keel_pg_primaries: "{{ groups.postgresql_update_primary | default([]) | map('extract', hostvars) }}"
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: update_host
-      when: postgresql_primaries | selectattr('postgresql_lowered', 'defined') | length > 0
+      when: _keel_pg_primaries | selectattr('_keel_pg_lowered', 'defined') | length > 0
 
 - name: Update the primary
   hosts: postgresql_update_primary

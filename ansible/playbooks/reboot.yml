@@ -9,7 +9,7 @@
   any_errors_fatal: true
   serial: 1
   vars:
-    keel_has_database: "{{ postgresql_found.rc == 0 and inventory_hostname in groups.postgresql | default(groups.keel) }}"
+    _keel_has_database: "{{ _keel_pg_found.rc == 0 and inventory_hostname in groups.postgresql | default(groups.keel) }}"
   tasks:
     - name: Wait for the mesh
       ansible.builtin.import_role:
@@ -22,11 +22,11 @@
         tasks_from: find_database
 
     - name: Require that the database can spare this host
-      vars: {postgresql_question: spare}
+      vars: {_keel_pg_question: spare}
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: await
-      when: keel_has_database
+      when: _keel_has_database
 
     - name: Reboot
       ansible.builtin.reboot:
@@ -38,8 +38,8 @@
         tasks_from: wait
 
     - name: Wait for the database on this host
-      vars: {postgresql_question: works, postgresql_restarted: true}
+      vars: {_keel_pg_question: works, _keel_pg_restarted: true}
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: await
-      when: keel_has_database and not ansible_check_mode
+      when: _keel_has_database and not ansible_check_mode

@@ -41,11 +41,11 @@
   tasks:
     - name: Upgrade etcd, unless this member must be the last
       vars:
-        keel_may_postpone: true
+        _keel_may_postpone: true
       ansible.builtin.include_role:
         name: keel.cluster.keel
         tasks_from: upgrade_etcd
-      when: keel_ready.json.overview | selectattr('is_self') | selectattr('etcd_role') | length > 0
+      when: _keel_ready.json.overview | selectattr('is_self') | selectattr('etcd_role') | length > 0
 
 - name: Upgrade etcd on its leader
   hosts: keel
@@ -56,8 +56,8 @@
   tasks:
     - name: Upgrade etcd where that was postponed
       vars:
-        keel_may_postpone: false
+        _keel_may_postpone: false
       ansible.builtin.include_role:
         name: keel.cluster.keel
         tasks_from: upgrade_etcd
-      when: keel_plan.json.rule is defined
+      when: _keel_plan.json.rule is defined

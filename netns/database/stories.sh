@@ -58,7 +58,7 @@ full_directory() {
 }
 
 lost_slot() {
-    sed 's/{{ postgresql_header }}//; s/{{ postgresql_version }}/17/' \
+    sed 's/{{ _keel_pg_header }}//; s/{{ _keel_pg_version }}/17/' \
         "$source/ansible/roles/postgresql/templates/checks/slots.j2" >/tmp/check
     sql "alter system set max_slot_wal_keep_size = '2MB'"
     sql "select pg_reload_conf(), pg_create_physical_replication_slot('c', true)"

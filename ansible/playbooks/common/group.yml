@@ -33,7 +33,7 @@
   tasks:
     - name: Identify the system
       ansible.builtin.raw: sh -c {{ lookup('file', 'check-system') | quote }}
-      register: keel_system
+      register: _keel_system
       ignore_errors: true
       ignore_unreachable: true
       check_mode: false
@@ -47,9 +47,9 @@
   tasks:
     - name: Require Debian 13 with systemd
       vars:
-        keel_unsupported: "{{ keel_system.stdout | default('') | regex_findall('keel-unsupported: (.*)') }}"
+        _keel_unsupported: "{{ _keel_system.stdout | default('') | regex_findall('keel-unsupported: (.*)') }}"
       ansible.builtin.fail:
         msg: >-
-          {{ inventory_hostname }} runs {{ keel_unsupported[0] | trim }}, but keel needs Debian 13 with systemd.
+          {{ inventory_hostname }} runs {{ _keel_unsupported[0] | trim }}, but keel needs Debian 13 with systemd.
           Install that system on the host, or take the host out of the group keel.
-      when: keel_unsupported | length > 0
+      when: _keel_unsupported | length > 0

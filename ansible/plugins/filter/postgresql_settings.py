@@ -92,6 +92,18 @@ def _parameter_mistakes(parameters: object) -> Iterator[str]:
 
 def _list_mistakes(
     variable: str, entries: object, field: str, reserved: re.Pattern[str]
+) -> list[str]:
+    found = list(_entry_mistakes(variable, entries, field, reserved))
+    if found:
+        found[-1] += (
+            f" If another role uses {variable}, give this playbook its own list in"
+            f" keel_{variable}, which takes precedence and has the same form."
+        )
+    return found
+
+
+def _entry_mistakes(
+    variable: str, entries: object, field: str, reserved: re.Pattern[str]
 ) -> Iterator[str]:
     if not isinstance(entries, list):
         yield f"{variable} must be a list of entries with the fields name and {field}."

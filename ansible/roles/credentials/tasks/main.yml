@@ -1,21 +1,21 @@
 ---
 - name: Provide the credentials of {{ credentials_name }}
   vars:
-    credentials_command: >-
+    _keel_credentials_command: >-
       {{ ['mesh', 'etcd', 'credentials', credentials_name, '--owner', credentials_owner | string]
          + (['--run', credentials_run] if credentials_run else []) }}
   block:
     - name: Compare the credentials
       keel.cluster.run:
-        command: "{{ credentials_command + ['--dry-run'] }}"
+        command: "{{ _keel_credentials_command + ['--dry-run'] }}"
         read_only: true
-      register: credentials_plan
+      register: _keel_credentials_plan
 
     # keel reports `waiting` while it cannot reach the signer.
     - name: Install the credentials
       keel.cluster.run:
-        command: "{{ credentials_command }}"
-      when: credentials_plan.json.steps | length > 0
-      register: credentials_result
-      until: "'waiting' not in credentials_result.json"
+        command: "{{ _keel_credentials_command }}"
+      when: _keel_credentials_plan.json.steps | length > 0
+      register: _keel_credentials_result
+      until: "'waiting' not in _keel_credentials_result.json"
       retries: 12

@@ -17,11 +17,11 @@
 
 - name: Require that the files exist
   vars:
-    keel_missing: "{{ (keel_package_paths or [keel_repository_key | expanduser | realpath]) | reject('file') }}"
+    _keel_missing: "{{ (_keel_package_paths or [keel_repository_key | expanduser | realpath]) | reject('file') }}"
   ansible.builtin.assert:
-    that: keel_missing | length == 0
+    that: _keel_missing | length == 0
     fail_msg: >-
-      This machine has no file {{ keel_missing | join(', ') }}.
+      This machine has no file {{ _keel_missing | join(', ') }}.
       Correct {{ 'keel_packages' if keel_packages else 'keel_repository_key' }} in the inventory.
     quiet: true
 
@@ -30,7 +30,7 @@
     msg: >-
       {{ inventory_hostname }} runs no etcd, and needs only the package keel.
       Give the files of keel_packages the names that `make packages` has printed.
-  when: keel_package_files | length != keel_package_names | length and keel_packages | length > 0
+  when: _keel_package_files | length != _keel_package_names | length and keel_packages | length > 0
 
 - name: Install Python, which Ansible's modules need
   keel.cluster.packages:
@@ -44,14 +44,14 @@
 - name: Copy the package files
   ansible.builtin.copy:
     src: "{{ item }}"
-    dest: "{{ keel_package_directory }}/"
+    dest: "{{ _keel_package_directory }}/"
     mode: "0644"
-  loop: "{{ keel_package_files }}"
+  loop: "{{ _keel_package_files }}"
 
 - name: Install keel with apt
   vars:
-    keel_files: "{{ keel_package_files | map('basename') | map('regex_replace', '^', keel_package_directory ~ '/') }}"
+    _keel_files: "{{ _keel_package_files | map('basename') | map('regex_replace', '^', _keel_package_directory ~ '/') }}"
   keel.cluster.packages:
-    names: "{{ keel_files or keel_package_names }}"
+    names: "{{ _keel_files or _keel_package_names }}"
     upgrade: true
     recommends: true

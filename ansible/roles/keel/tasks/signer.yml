@@ -3,10 +3,10 @@
   keel.cluster.run:
     command: [mesh, status, --wait, "{{ keel_wait }}"]
     read_only: true
-  delegate_to: "{{ keel_next.on }}"
+  delegate_to: "{{ _keel_next.on }}"
 
 - name: Move the signer
   keel.cluster.run:
-    command: "{{ keel_next.command.split()[1:] }}"
+    command: "{{ _keel_next.command.split()[1:] }}"
     repeat_seconds: 120
-  delegate_to: "{{ keel_next.on }}"
+  delegate_to: "{{ _keel_next.on }}"

@@ -2,11 +2,11 @@
 # Refuses the mistakes in the inventory that keel would see too late, or not at all.
 - name: Require names that keel accepts
   vars:
-    keel_invalid: "{{ groups.keel | reject('match', '[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$') }}"
+    _keel_invalid: "{{ groups.keel | reject('match', '[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$') }}"
   ansible.builtin.assert:
-    that: keel_invalid | length == 0
+    that: _keel_invalid | length == 0
     fail_msg: >-
-      Rename {{ keel_invalid | join(', ') }} in the inventory, and put the address into ansible_host.
+      Rename {{ _keel_invalid | join(', ') }} in the inventory, and put the address into ansible_host.
       A member's name has only lower-case letters, digits and inner hyphens.
     quiet: true
   run_once: true

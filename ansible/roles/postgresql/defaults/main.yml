@@ -5,13 +5,14 @@ postgresql_hosts: "{{ groups.postgresql | default(groups.keel) }}"
 postgresql_wait_minutes: 10
 
 # The port on each host that leads to the primary: 5000, unless another program had it first.
-postgresql_local_port: "{{ postgresql_host | keel.cluster.postgresql_default_port }}"
+postgresql_local_port: "{{ _keel_pg_host | keel.cluster.postgresql_default_port }}"
 # The container bridges that reach this port, each with the host's address on it.
 postgresql_local_bridges:
   docker0: 172.17.0.1/16
   podman0: 10.88.0.1/16
 
 # Each user has `name` and `password`. Each database has `name` and `owner`.
+# keel_postgresql_users and keel_postgresql_databases take precedence.
 postgresql_users: []
 postgresql_databases: []
 # PostgreSQL's settings, such as {max_connections: 200}.

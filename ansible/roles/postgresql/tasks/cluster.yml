@@ -1,7 +1,7 @@
 ---
 - name: End a check here, because the other tasks need Patroni
   ansible.builtin.meta: end_role
-  when: ansible_check_mode and postgresql_service is changed
+  when: ansible_check_mode and _keel_pg_service is changed
 
 - name: Wait for the database
   run_once: true # noqa: run-once[task]
@@ -9,12 +9,12 @@
     # patronictl exits with 0 even if Patroni refuses, as it does while the standby starts.
     - name: Promote the survivor
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['failover', '--force', '--candidate', postgresql_promote] }}"
-      when: postgresql_stranded | length > 0 and not ansible_check_mode
-      register: postgresql_promotion
+        argv: "{{ _keel_pg_patronictl + ['failover', '--force', '--candidate', postgresql_promote] }}"
+      when: _keel_pg_stranded | length > 0 and not ansible_check_mode
+      register: _keel_pg_promotion
       changed_when: true
       failed_when: false
-      until: (postgresql_promotion.stdout ~ postgresql_promotion.stderr) is search('Successfully|already the leader')
+      until: (_keel_pg_promotion.stdout ~ _keel_pg_promotion.stderr) is search('Successfully|already the leader')
       retries: "{{ postgresql_wait_minutes | int * 12 }}"
       delay: 5
 
@@ -22,11 +22,11 @@
     # do not admit the standbys.
     - name: Wait for the first primary
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['show-config'] }}"
-      when: postgresql_shown.stdout == '' and not ansible_check_mode
-      register: postgresql_first_settings
+        argv: "{{ _keel_pg_patronictl + ['show-config'] }}"
+      when: _keel_pg_shown.stdout == '' and not ansible_check_mode
+      register: _keel_pg_first_settings
       changed_when: false
-      until: postgresql_first_settings.stdout != ''
+      until: _keel_pg_first_settings.stdout != ''
       retries: "{{ postgresql_wait_minutes | int * 20 }}"
       delay: 3
 
@@ -34,24 +34,24 @@
       ansible.builtin.include_tasks:
         file: settings.yml
         apply: {run_once: true}
-      when: postgresql_first_settings is not skipped
+      when: _keel_pg_first_settings is not skipped
 
     - name: Wait for the primary and its standbys
       vars:
-        postgresql_members: "{{ postgresql_list.stdout | default('[]', true) | from_json }}"
-        postgresql_primary: >-
-          {{ postgresql_members | selectattr('Role', 'eq', 'Leader') | selectattr('State', 'eq', 'running') }}
-        postgresql_standbys: >-
-          {{ postgresql_members | selectattr('Role', 'eq', 'Quorum Standby') | selectattr('State', 'eq', 'streaming') }}
+        _keel_pg_members: "{{ _keel_pg_list.stdout | default('[]', true) | from_json }}"
+        _keel_pg_primary: >-
+          {{ _keel_pg_members | selectattr('Role', 'eq', 'Leader') | selectattr('State', 'eq', 'running') }}
+        _keel_pg_standbys: >-
+          {{ _keel_pg_members | selectattr('Role', 'eq', 'Quorum Standby') | selectattr('State', 'eq', 'streaming') }}
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['list', '--format', 'json'] }}"
+        argv: "{{ _keel_pg_patronictl + ['list', '--format', 'json'] }}"
       when: not ansible_check_mode
-      register: postgresql_list
+      register: _keel_pg_list
       changed_when: false
       until:
-        - postgresql_primary | length == 1
-        - postgresql_standbys | length > 0
-        - postgresql_names is subset((postgresql_primary + postgresql_standbys) | map(attribute='Member'))
+        - _keel_pg_primary | length == 1
+        - _keel_pg_standbys | length > 0
+        - _keel_pg_names is subset((_keel_pg_primary + _keel_pg_standbys) | map(attribute='Member'))
       retries: "{{ postgresql_wait_minutes | int * 12 }}"
       delay: 5
 
@@ -59,5 +59,5 @@
     - name: Name the next step
       ansible.builtin.fail:
         msg: >-
-          The database is not ready. Hint: run `{{ postgresql_patronictl | join(' ') }} list`, and
+          The database is not ready. Hint: run `{{ _keel_pg_patronictl | join(' ') }} list`, and
           `journalctl -u patroni` on each host that is missing or not streaming. Then run the playbook again.

@@ -1,8 +1,8 @@
 ---
 - name: Ask whether this host has the database
   ansible.builtin.command:
-    argv: [grep, -qsxF, "{{ postgresql_header }}", "{{ postgresql_config }}"]
-  register: postgresql_found
+    argv: [grep, -qsxF, "{{ _keel_pg_header }}", "{{ _keel_pg_config }}"]
+  register: _keel_pg_found
   check_mode: false
   changed_when: false
   failed_when: false

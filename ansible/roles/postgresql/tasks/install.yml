@@ -10,7 +10,7 @@
 
 - name: Keep the package from creating a cluster of its own
   ansible.builtin.copy:
-    content: "{{ postgresql_header }}\ncreate_main_cluster = false\n"
+    content: "{{ _keel_pg_header }}\ncreate_main_cluster = false\n"
     dest: /etc/postgresql-common/createcluster.d/keel.conf
     mode: "0644"
 
@@ -22,11 +22,11 @@
 
 - name: End the check of a new host, because the other tasks need packages
   ansible.builtin.meta: end_role
-  when: ansible_check_mode and not postgresql_config_file.stat.exists
+  when: ansible_check_mode and not _keel_pg_config_file.stat.exists
 
 - name: Install the packages
   keel.cluster.packages:
-    names: [patroni, python3-etcd, "postgresql-{{ postgresql_version }}", haproxy, pgbackrest, monitoring-plugins-basic]
+    names: [patroni, python3-etcd, "postgresql-{{ _keel_pg_version }}", haproxy, pgbackrest, monitoring-plugins-basic]
 
 - name: Let PostgreSQL check the inventory's settings
   ansible.builtin.command:
@@ -34,29 +34,29 @@
       - python3
       - -Ic
       - "{{ lookup('file', 'check_parameters.py') }}"
-      - /usr/lib/postgresql/{{ postgresql_version }}/bin/postgres
+      - /usr/lib/postgresql/{{ _keel_pg_version }}/bin/postgres
     stdin: "{{ postgresql_parameters | keel.cluster.postgresql_parameter_texts | to_json }}"
     expand_argument_vars: false
   when: postgresql_parameters | length > 0
-  register: postgresql_checked
+  register: _keel_pg_checked
   check_mode: false
   changed_when: false
   failed_when: false
 
 - name: Require valid settings
   ansible.builtin.fail:
-    msg: "{{ postgresql_checked.stderr_lines | join(' ') }} Hint: correct postgresql_parameters in the inventory."
-  when: postgresql_checked.rc | default(0) != 0
+    msg: "{{ _keel_pg_checked.stderr_lines | join(' ') }} Hint: correct postgresql_parameters in the inventory."
+  when: _keel_pg_checked.rc | default(0) != 0
   any_errors_fatal: true
 
 # firewalld needs no rule, because the mesh's interface is in its zone `trusted`.
 - name: Open the ports inside the mesh
   ansible.builtin.command:
-    cmd: ufw allow in on {{ postgresql_interface }} proto tcp to any port 5432,8008
+    cmd: ufw allow in on {{ _keel_pg_interface }} proto tcp to any port 5432,8008
   environment: {LC_ALL: C}
-  when: postgresql_host.has_ufw
-  register: postgresql_rule
-  changed_when: "'Rule added' in postgresql_rule.stdout"
+  when: _keel_pg_host.has_ufw
+  register: _keel_pg_rule
+  changed_when: "'Rule added' in _keel_pg_rule.stdout"
 
 # The ports must know a new host before it can become the primary.
 - name: Offer the local port
@@ -65,7 +65,7 @@
 - name: Give Patroni its credentials for etcd
   ansible.builtin.include_role:
     name: keel.cluster.credentials
-  vars: # noqa: var-naming[no-role-prefix]
+  vars:
     credentials_name: patroni
     credentials_owner: postgres
     credentials_run: systemctl try-reload-or-restart patroni
@@ -74,20 +74,20 @@
   ansible.builtin.command:
     argv: [runuser, -u, postgres, --, sh, -c, "{{ lookup('file', 'write-pgpass') }}", sh, /var/lib/postgresql/.pgpass]
     stdin: |-
-      {% for name in postgresql_status.json.overview | map(attribute='name') | sort %}
-      {{ name }}.keel:5432:*:postgres:{{ postgresql_passwords.superuser }}
+      {% for name in _keel_pg_status.json.overview | map(attribute='name') | sort %}
+      {{ name }}.keel:5432:*:postgres:{{ _keel_pg_passwords.superuser }}
       {% endfor %}
-      localhost:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
-      127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ postgresql_passwords.superuser }}
+      localhost:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
+      127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
     expand_argument_vars: false
-  register: postgresql_pgpass
-  changed_when: postgresql_pgpass.stdout == 'changed'
+  register: _keel_pg_pgpass
+  changed_when: _keel_pg_pgpass.stdout == 'changed'
   no_log: true
 
 - name: Write the host's defaults for PostgreSQL
   ansible.builtin.template:
     src: defaults.conf.j2
-    dest: "{{ postgresql_defaults_file }}"
+    dest: "{{ _keel_pg_defaults_file }}"
     mode: "0644"
 
 - name: Prepare the backups
@@ -98,7 +98,7 @@
 - name: Write Patroni's configuration
   ansible.builtin.template:
     src: config.yml.j2
-    dest: "{{ postgresql_config }}"
+    dest: "{{ _keel_pg_config }}"
     owner: root
     group: postgres
     mode: "0640"
@@ -108,7 +108,7 @@
   ansible.builtin.include_role:
     name: keel.cluster.postgresql_backup
     tasks_from: fill
-  when: postgresql_restoring | default(false)
+  when: _keel_pg_restoring | default(false)
 
 - name: Start Patroni
   ansible.builtin.systemd_service:
@@ -116,7 +116,7 @@
     state: started
     enabled: true
     daemon_reload: true
-  register: postgresql_service
+  register: _keel_pg_service
 
 # Version 0.4.0 had pg_hba in Patroni's file. etcd must have the rules before the reload drops those.
 - name: Update Patroni's settings
@@ -125,14 +125,14 @@
 
 - name: Give Patroni time to read the rules
   ansible.builtin.wait_for:
-    timeout: "{{ 2 * postgresql_loop_wait }}"
-  when: postgresql_written is changed and 'keel' not in postgresql_current
+    timeout: "{{ 2 * _keel_pg_loop_wait }}"
+  when: _keel_pg_written is changed and 'keel' not in _keel_pg_current
 
 # A restart would stop the primary. Patroni dies of a reload that arrives during its start.
 - name: Reload Patroni
   ansible.builtin.script:
     cmd: >-
-      load-files patroni {{ 'reload' if postgresql_service.status.ActiveState == 'active' else 'start' }}
-      {{ postgresql_config }} {{ postgresql_defaults_file }}
-  register: postgresql_reload
-  changed_when: "'changed' in postgresql_reload.stdout"
+      load-files patroni {{ 'reload' if _keel_pg_service.status.ActiveState == 'active' else 'start' }}
+      {{ _keel_pg_config }} {{ _keel_pg_defaults_file }}
+  register: _keel_pg_reload
+  changed_when: "'changed' in _keel_pg_reload.stdout"

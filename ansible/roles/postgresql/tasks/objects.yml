@@ -3,26 +3,26 @@
 # The time is limited, because a commit waits for a standby for ever.
 - name: Create the users and databases through the local port
   vars:
-    postgresql_request:
+    _keel_pg_request:
       port: "{{ postgresql_local_port }}"
-      users: "{{ postgresql_users }}"
-      databases: "{{ postgresql_databases }}"
+      users: "{{ _keel_pg_users }}"
+      databases: "{{ _keel_pg_databases }}"
       dry_run: "{{ ansible_check_mode }}"
   ansible.builtin.command:
     argv: [timeout, --verbose, 10m, runuser, -u, postgres, --, python3, -Ic, "{{ lookup('file', 'create_objects.py') }}"]
-    stdin: "{{ postgresql_request | to_json }}"
+    stdin: "{{ _keel_pg_request | to_json }}"
     expand_argument_vars: false
-  register: postgresql_objects
-  until: postgresql_objects.rc != 75
+  register: _keel_pg_objects
+  until: _keel_pg_objects.rc != 75
   retries: "{{ 0 if ansible_check_mode else 12 }}"
   check_mode: false
-  changed_when: postgresql_objects.stdout != ''
+  changed_when: _keel_pg_objects.stdout != ''
   ignore_errors: true # The next task shows the error, which no_log hides here.
   no_log: true
 
 # A check has not set up the port, so the port may be missing.
 - name: Report on the users and databases
   ansible.builtin.debug:
-    msg: "{{ postgresql_objects.stdout_lines + postgresql_objects.stderr_lines }}"
-  when: postgresql_objects is changed or postgresql_objects is failed
-  failed_when: postgresql_objects.rc not in ([0, 75] if ansible_check_mode else [0])
+    msg: "{{ _keel_pg_objects.stdout_lines + _keel_pg_objects.stderr_lines }}"
+  when: _keel_pg_objects is changed or _keel_pg_objects is failed
+  failed_when: _keel_pg_objects.rc not in ([0, 75] if ansible_check_mode else [0])

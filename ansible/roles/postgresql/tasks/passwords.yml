@@ -6,7 +6,7 @@
   block:
     - name: Require a host with the passwords, or all hosts
       ansible.builtin.assert:
-        that: postgresql_configs | length > 0 or postgresql_hosts is subset(ansible_play_hosts)
+        that: _keel_pg_configs | length > 0 or postgresql_hosts is subset(ansible_play_hosts)
         fail_msg: >-
           No host of this run has the database's passwords, and
           {{ postgresql_hosts | difference(ansible_play_hosts) | sort | join(', ') }} may have them.
@@ -15,20 +15,20 @@
 
     - name: Keep the passwords
       vars:
-        postgresql_first: "{{ postgresql_configs[0].content | b64decode | from_yaml }}"
+        _keel_pg_first: "{{ _keel_pg_configs[0].content | b64decode | from_yaml }}"
       ansible.builtin.set_fact:
-        postgresql_passwords:
-          superuser: "{{ postgresql_first.postgresql.authentication.superuser.password }}"
-          replication: "{{ postgresql_first.postgresql.authentication.replication.password }}"
-          restapi: "{{ postgresql_first.restapi.authentication.password }}"
-      when: postgresql_configs | length > 0
+        _keel_pg_passwords:
+          superuser: "{{ _keel_pg_first.postgresql.authentication.superuser.password }}"
+          replication: "{{ _keel_pg_first.postgresql.authentication.replication.password }}"
+          restapi: "{{ _keel_pg_first.restapi.authentication.password }}"
+      when: _keel_pg_configs | length > 0
       no_log: true
 
     - name: Create the passwords
       ansible.builtin.set_fact:
-        postgresql_passwords:
+        _keel_pg_passwords:
           superuser: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
           replication: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
           restapi: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
-      when: postgresql_configs | length == 0
+      when: _keel_pg_configs | length == 0
       no_log: true

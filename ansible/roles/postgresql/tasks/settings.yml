@@ -2,28 +2,28 @@
 # Patroni reads the settings in its file only when it creates the database.
 - name: Read the settings in etcd
   ansible.builtin.command:
-    argv: "{{ postgresql_patronictl + ['show-config'] }}"
-  register: postgresql_shown
+    argv: "{{ _keel_pg_patronictl + ['show-config'] }}"
+  register: _keel_pg_shown
   check_mode: false
   changed_when: false
 
 # A host that this run leaves out may have a longer election timeout, and need longer timeouts.
 - name: Update the settings in etcd
   vars:
-    postgresql_patch: >-
-      {{ postgresql_current | keel.cluster.postgresql_settings_patch(
-           postgresql_settings | combine({} if postgresql_left_out else postgresql_timeouts),
-           postgresql_parameters, postgresql_status.json.mesh.prefix) }}
-  when: postgresql_shown.stdout != '' and postgresql_patch | length > 0
+    _keel_pg_patch: >-
+      {{ _keel_pg_current | keel.cluster.postgresql_settings_patch(
+           _keel_pg_settings | combine({} if _keel_pg_left_out else _keel_pg_timeouts),
+           postgresql_parameters, _keel_pg_status.json.mesh.prefix) }}
+  when: _keel_pg_shown.stdout != '' and _keel_pg_patch | length > 0
   block:
     - name: Show the new settings
       ansible.builtin.debug:
-        var: postgresql_patch
+        var: _keel_pg_patch
       changed_when: ansible_check_mode
 
     - name: Write the settings
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['edit-config', '--apply', '-', '--force', '--quiet'] }}"
-        stdin: "{{ postgresql_patch | to_json }}"
-      register: postgresql_written
+        argv: "{{ _keel_pg_patronictl + ['edit-config', '--apply', '-', '--force', '--quiet'] }}"
+        stdin: "{{ _keel_pg_patch | to_json }}"
+      register: _keel_pg_written
       changed_when: true

@@ -1,17 +1,17 @@
 ---
 - name: Require a spare host for the restart
-  vars: {postgresql_question: spare}
+  vars: {_keel_pg_question: spare}
   ansible.builtin.import_tasks: await.yml
 
 - name: Leave the role of the primary
-  when: postgresql_pending.is_primary
+  when: _keel_pg_pending.is_primary
   block:
     # With a named candidate, the other standbys would sleep for two seconds before they follow
     # the new primary, and commits wait for a standby.
     - name: Hand over to a standby
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['switchover', '--force', '--leader', postgresql_pending.name] }}"
-      register: postgresql_switchover
+        argv: "{{ _keel_pg_patronictl + ['switchover', '--force', '--leader', _keel_pg_pending.name] }}"
+      register: _keel_pg_switchover
       changed_when: true
       failed_when: false
 
@@ -20,16 +20,16 @@
       ansible.builtin.fail:
         msg: >-
           Patroni has not confirmed the switchover.
-          {{ (postgresql_switchover.stdout_lines[-1:] + postgresql_switchover.stderr_lines[-1:]) | join(' ') }}
+          {{ (_keel_pg_switchover.stdout_lines[-1:] + _keel_pg_switchover.stderr_lines[-1:]) | join(' ') }}
           Hint: run `journalctl -u patroni` on this host. Then run the playbook again.
-      when: "'Successfully switched over' not in postgresql_switchover.stdout"
+      when: "'Successfully switched over' not in _keel_pg_switchover.stdout"
 
     - name: Wait for the former primary
-      vars: {postgresql_question: works, postgresql_restarted: true}
+      vars: {_keel_pg_question: works, _keel_pg_restarted: true}
       ansible.builtin.import_tasks: await.yml
 
     - name: Wait for the other standbys
-      vars: {postgresql_question: spare}
+      vars: {_keel_pg_question: spare}
       ansible.builtin.import_tasks: await.yml
 
 - name: Restart Patroni and PostgreSQL
@@ -39,5 +39,5 @@
     daemon_reload: true
 
 - name: Wait for this host
-  vars: {postgresql_question: works, postgresql_restarted: true}
+  vars: {_keel_pg_question: works, _keel_pg_restarted: true}
   ansible.builtin.import_tasks: await.yml

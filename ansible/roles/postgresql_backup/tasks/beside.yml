@@ -2,7 +2,7 @@
 # A restore of older commits works without this step, and reports the last commit that it has.
 - name: Archive the newest commits
   ansible.builtin.command:
-    cmd: "{{ postgresql_backup_program }} flush"
+    cmd: "{{ _keel_backup_program }} flush"
   changed_when: false
   failed_when: false
 
@@ -11,7 +11,7 @@
 
 - name: Require a host that makes backups
   ansible.builtin.assert:
-    that: postgresql_backup_configured
+    that: _keel_backup_configured
     fail_msg: >-
       This host has no repository for backups. Hint: choose another host with --limit. If all hosts are
       new, add `-e postgresql_restore_into=cluster`.
@@ -27,8 +27,8 @@
 - name: Say how to connect
   ansible.builtin.debug:
     msg:
-      - "{{ postgresql_backup_restored.stdout }}"
+      - "{{ _keel_backup_restored.stdout }}"
       - "The copy runs on {{ inventory_hostname }}. The cluster is unchanged. As root on that host:"
-      - "to connect, run `runuser -u postgres -- psql -h {{ postgresql_backup_copy }}`"
+      - "to connect, run `runuser -u postgres -- psql -h {{ _keel_backup_copy }}`"
       - "to delete the copy, run `systemctl stop postgresql-copy`"
-  when: postgresql_backup_restored is not skipped
+  when: _keel_backup_restored is not skipped

@@ -17,10 +17,10 @@
     # If the cluster has a leader, patronictl asks a third question, and fails without an answer.
     - name: Delete the lost cluster's keys in etcd
       ansible.builtin.command:
-        argv: "{{ postgresql_patronictl + ['remove', 'keel'] }}"
+        argv: "{{ _keel_pg_patronictl + ['remove', 'keel'] }}"
         stdin: "keel\nYes I am aware"
-      register: postgresql_backup_removed
-      until: postgresql_backup_removed.rc == 0
+      register: _keel_backup_removed
+      until: _keel_backup_removed.rc == 0
       retries: 12
       delay: 5
       changed_when: true
@@ -28,9 +28,9 @@
 
     - name: Set the new passwords, and move the copy into place
       ansible.builtin.command:
-        cmd: "{{ postgresql_backup_program }} adopt"
-        stdin: "{{ postgresql_passwords | to_json }}"
-      register: postgresql_backup_adopted
+        cmd: "{{ _keel_backup_program }} adopt"
+        stdin: "{{ _keel_pg_passwords | to_json }}"
+      register: _keel_backup_adopted
       changed_when: true
       failed_when: false
       no_log: true
@@ -38,8 +38,8 @@
 
     - name: Require the database
       ansible.builtin.assert:
-        that: postgresql_backup_adopted.rc == 0
-        fail_msg: "{{ postgresql_backup_adopted.stderr }}"
+        that: _keel_backup_adopted.rc == 0
+        fail_msg: "{{ _keel_backup_adopted.stderr }}"
         quiet: true
       run_once: true
 

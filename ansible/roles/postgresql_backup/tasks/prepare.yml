@@ -8,7 +8,7 @@
 
     - name: Keep a forgotten variable from ending the backups
       ansible.builtin.assert:
-        that: postgresql_backup_repository is truthy or not postgresql_backup_configured
+        that: postgresql_backup_repository is truthy or not _keel_backup_configured
         fail_msg: >-
           This host makes backups, but the inventory names no repository.
           Hint: set postgresql_backup_repository again. To end the backups, set it to none.
@@ -16,7 +16,7 @@
 
     - name: Require a repository on all hosts or on none
       ansible.builtin.assert:
-        that: postgresql_backup_wanted or postgresql_backup_repositories | length == 0
+        that: _keel_backup_wanted or _keel_backup_repositories | length == 0
         fail_msg: >-
           Only other hosts have a repository, so the backups would end when this host becomes the primary.
           Hint: set postgresql_backup_repository for the whole group.
@@ -24,8 +24,8 @@
 
     - name: Configure the repository
       ansible.builtin.include_tasks: configure.yml
-      when: postgresql_backup_wanted or postgresql_backup_configured
+      when: _keel_backup_wanted or _keel_backup_configured
 
     - name: Restore the database for the new cluster
       ansible.builtin.include_tasks: copy.yml
-      when: postgresql_backup_restoring
+      when: _keel_backup_restoring

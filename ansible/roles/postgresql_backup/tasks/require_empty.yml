@@ -7,16 +7,16 @@
 
     - name: Require a repository
       ansible.builtin.assert:
-        that: postgresql_backup_wanted
+        that: _keel_backup_wanted
         fail_msg: "The inventory names no repository. Hint: set postgresql_backup_repository."
         quiet: true
 
     - name: Require that no host has a database
       ansible.builtin.assert:
-        that: postgresql_backup_hosts_with_data | length == 0
+        that: _keel_backup_hosts_with_data | length == 0
         fail_msg: >-
-          A restore never overwrites a database, and {{ postgresql_backup_data }} has one on
-          {{ postgresql_backup_hosts_with_data | join(', ') }}. Hint: to restore beside it, leave out
+          A restore never overwrites a database, and {{ _keel_backup_data }} has one on
+          {{ _keel_backup_hosts_with_data | join(', ') }}. Hint: to restore beside it, leave out
           postgresql_restore_into. If an interrupted restore has put it there, the playbook
           keel.cluster.postgresql completes that restore.
         quiet: true
