@@ -78,6 +78,33 @@ def test_a_restore_follows_the_timeline_that_was_live(end, reason, target, timel
     assert policy.choose_timeline(backup(), histories, target) == timeline
 
 
+@pytest.mark.parametrize(
+    ("texts", "for_a_time", "for_the_newest_state"),
+    [
+        pytest.param([], False, False, id="no failover"),
+        pytest.param([f"1\t1/0\t{FAILOVER}"], False, False, id="a later failover"),
+        pytest.param([f"1\t0/A\t{FAILOVER}"], True, True, id="a deposed primary"),
+        pytest.param([f"1\t0/A\t{RESTORE}"], False, True, id="back in time"),
+        pytest.param(
+            [f"1\t0/A\t{RESTORE}", f"1\t0/A\t{RESTORE}\n2\t0/B\t{FAILOVER}"],
+            False,
+            True,
+            id="back in time, and a failover",
+        ),
+        pytest.param(
+            [f"1\t0/A\t{FAILOVER}", f"1\t0/9\t{RESTORE}"],
+            True,
+            True,
+            id="a deposed primary, and back in time",
+        ),
+    ],
+)
+def test_a_backup_outside_the_history_is_abandoned(texts, for_a_time, for_the_newest_state):
+    histories = dict(enumerate(map(policy.parse_history, texts), start=2))
+    assert policy.is_abandoned(backup(), histories, at(NOW)) == for_a_time
+    assert policy.is_abandoned(backup(), histories, None) == for_the_newest_state
+
+
 def test_a_restore_starts_from_a_backup_that_has_ended_before_its_target():
     old, new = backup(NOW - DAY), backup(NOW - HOUR)
     assert policy.choose_backup([old, new], at(new.stop + 0.5)) == old
@@ -133,8 +160,15 @@ def test_an_old_or_missing_backup_fails_its_check(start, state):
 
 
 def test_only_a_later_backup_closes_a_gap():
-    assert checks.judge_gap(Known(newest_start=NOW), None, NOW + 0.5)[0] == CRITICAL
-    assert checks.judge_gap(Known(newest_start=NOW + 1), None, NOW + 0.5)[0] == OK
+    for start, state in ((NOW, CRITICAL), (NOW + 1, OK)):
+        known = Known(newest_start=start, compared_timeline="00000002")
+        assert checks.judge_gap(known, SECOND_TIMELINE, NOW + 0.5)[0] == state
+
+
+def test_a_former_primary_leaves_its_gap_to_the_new_one():
+    known = Known(read_at=NOW, newest_start=NOW - HOUR)
+    assert checks.judge_gap(known, None, NOW)[0] == OK
+    assert not has_work(known, None, NOW, NOW)
 
 
 def test_a_test_restore_that_does_not_run_fails_its_check():

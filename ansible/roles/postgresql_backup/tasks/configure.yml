@@ -64,4 +64,6 @@
       archive_mode: "on"
       archive_command: "{{ _keel_backup_library }}/pgbackrest-push %p {{ postgresql_backup_queue_mb }}"
       archive_timeout: 30
+    _keel_backup_recovery:
+      restore_command: "{{ _keel_backup_library }}/pgbackrest-fetch %f %p"
   when: _keel_backup_wanted

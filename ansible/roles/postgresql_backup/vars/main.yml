@@ -7,8 +7,10 @@ _keel_backup_copy: /var/lib/postgresql/17/copy
 _keel_backup_timers: [postgresql-backup.timer, postgresql-restore-test.timer]
 _keel_backup_paths:
   - "{{ _keel_backup_program }}"
+  - "{{ _keel_backup_library }}/pgbackrest-fetch"
   - "{{ _keel_backup_library }}/pgbackrest-push"
   - "{{ _keel_backup_library }}/pgbackup/__init__.py"
+  - "{{ _keel_backup_library }}/pgbackup/leadership.py"
   - "{{ _keel_backup_library }}/pgbackup/backups.py"
   - "{{ _keel_backup_library }}/pgbackup/checks.py"
   - "{{ _keel_backup_library }}/pgbackup/cli.py"

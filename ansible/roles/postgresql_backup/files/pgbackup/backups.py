@@ -1,7 +1,8 @@
 """The timer's pass: it notes the newest backup, completes the archive, and makes backups.
 
 Invariants:
-* Only the primary writes to the repository.
+* Only the primary with Patroni's lock makes a backup, or completes the archive.
+* A primary counts only the backups of its own history.
 * A new primary compares the archive with its own history, so it finds a gap without help from the
   host that has left the gap.
 * Only the playbook initializes a repository. A directory that has lost its mount stays empty.
@@ -15,13 +16,17 @@ import functools
 import time
 from dataclasses import asdict, dataclass
 
-from . import host, policy
+from . import host, leadership, policy
 from .host import FAILED, GAP, HOUR, PROGRAM, STATE, WAL, Backup, Failure
 
-RETRY_SECONDS = 600
+RETRY_SECONDS = 120
 NEEDS_RESTART = (
     "PostgreSQL archives no log until it has restarted. "
     "Hint: run the playbook keel.cluster.postgresql_update."
+)
+NEEDS_STANDBY = (
+    "A new primary archives no log until a standby streams from it. "
+    "Hint: run `keel mesh checks postgresql-standbys`. Until then, `pg_dumpall` can save the data."
 )
 
 
@@ -47,6 +52,25 @@ def archives() -> bool:
     return host.sql("show archive_mode") != "off"
 
 
+def leading_segment() -> str | None:
+    """Return the segment that this host writes, or None unless it leads the cluster."""
+    segment = host.primary_segment()
+    return segment if segment and leadership.has_lock() else None
+
+
+def awaits_standby() -> bool:
+    """Return whether pgbackrest-push holds back this host's timeline."""
+    if not any(name.endswith(".history") for name in host.waiting_files()):
+        return False
+    query = "select 1 from pg_stat_replication where state = 'streaming' and replay_lsn is not null"
+    return not host.sql(query)
+
+
+def own_history(segment: str) -> list[policy.Fork]:
+    is_first = int(segment[:8], 16) == 1
+    return policy.parse_history("" if is_first else (WAL / f"{segment[:8]}.history").read_text())
+
+
 def initialize() -> None:
     """Assign an unused repository to the database, if this host is the primary."""
     if host.primary_segment() and host.catalog().database is None:
@@ -64,7 +88,7 @@ def tend(*, at_once: bool, force: bool = False, full: bool = False) -> None:
                 return
             host.say("Waiting for the backup that is running.")
             fcntl.flock(lock, fcntl.LOCK_EX)
-        known, segment = Known.load(), host.primary_segment()
+        known, segment = Known.load(), leading_segment()
         if force and not segment:
             raise Failure(
                 f"This host is not the primary. Hint: run `{PROGRAM} backup` on the leader "
@@ -72,6 +96,8 @@ def tend(*, at_once: bool, force: bool = False, full: bool = False) -> None:
             )
         if force and not archives():
             raise Failure(NEEDS_RESTART)
+        if force and awaits_standby():
+            raise Failure(NEEDS_STANDBY)
         if not at_once and not has_work(known, segment, host.modified(GAP), time.time()):
             return
         try:
@@ -90,26 +116,31 @@ def has_work(known: Known, segment: str | None, gap: float, now: float) -> bool:
     return (
         bool(known.error)
         or not 0 <= now - known.read_at < HOUR
-        or policy.is_due(known.newest_start, gap, now)
+        or policy.is_due(known.newest_start, gap if segment else 0, now)
         or (segment is not None and segment[:8] != known.compared_timeline)
     )
 
 
-def read(known: Known) -> list[Backup]:
+def read(known: Known, segment: str | None) -> list[Backup]:
+    """Return the backups. On the primary, leave out those from which its log does not descend."""
     found = host.catalog()
+    backups = found.backups
+    if segment:
+        timeline, history = int(segment[:8], 16), own_history(segment)
+        backups = [one for one in backups if policy.descends(timeline, history, one)]
     known.read_at = time.time()
-    known.newest_start = found.backups[-1].start if found.backups else 0
+    known.newest_start = backups[-1].start if backups else 0
     if found.database is None:
         raise Failure(
             "The repository is empty. Hint: if it is a directory, mount the same storage on every "
             "host. Then run the playbook keel.cluster.postgresql."
         )
-    return found.backups
+    return backups
 
 
 def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
-    backups = read(known)
-    if not segment or not archives():
+    backups = read(known, segment)
+    if not segment or not archives() or awaits_standby():
         return
     if backups and segment[:8] != known.compared_timeline:
         complete_archive(backups[-1], segment)
@@ -125,12 +156,13 @@ def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
     kind = "full" if full else policy.next_type(backups, time.time())
     try:
         # A backup waits for its log, which may be at the end of a long queue.
-        host.pgbackrest("backup", f"--type={kind}", "--archive-timeout=900", seconds=None)
+        options = (f"--type={kind}", "--archive-timeout=900")
+        host.pgbackrest("backup", *options, seconds=None, guard=leadership.required)
     except Failure:
         known.backup_failed_at = time.time()
         raise
     known.backup_failed_at = 0
-    host.say(f"Created the backup {read(known)[-1].label}.")
+    host.say(f"Created the backup {read(known, segment)[-1].label}.")
 
 
 def complete_archive(backup: Backup, segment: str) -> None:
@@ -139,12 +171,7 @@ def complete_archive(backup: Backup, segment: str) -> None:
     PostgreSQL never archives the segments that it has received as a standby, even if the former
     primary has died before it could archive them.
     """
-    timeline = int(segment[:8], 16)
-    text = (WAL / f"{segment[:8]}.history").read_text() if timeline > 1 else ""
-    history = policy.parse_history(text)
-    if not policy.descends(timeline, history, backup):
-        GAP.touch()
-        return
+    history = own_history(segment)
     # Over SFTP, a listing costs a round trip for each file. The former primary's last segments are
     # the likely gap, so they are sent at once. The listing covers whatever fails here.
     inherited = [
@@ -176,7 +203,7 @@ def send(name: str) -> bool:
 
 def flush() -> None:
     """Archive the commits up to now, if this host is the primary. Raises Failure."""
-    if host.primary_segment() and archives():
+    if leading_segment() and archives():
         # A restore to a time ends at the first commit after that time, so there must be one.
         host.sql("set synchronous_commit = local; select pg_current_xact_id();")
         host.pgbackrest("check")

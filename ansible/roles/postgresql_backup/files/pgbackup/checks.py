@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from . import host
-from .backups import NEEDS_RESTART, Known, archives
+from .backups import NEEDS_RESTART, NEEDS_STANDBY, Known, archives, awaits_standby
 from .host import CONFIG, DAY, ETC, GAP, HOUR, PROGRAM, shown
 
 OK, WARNING, CRITICAL, UNKNOWN = range(4)
@@ -32,12 +32,14 @@ def judge_age(known: Known, now: float) -> Result:
 
 
 def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
+    if not segment:  # A new primary finds every gap by itself, or fills it and needs no backup.
+        return OK, "Only the primary looks for gaps."
     if gap and gap >= known.newest_start:
         return CRITICAL, (
             f"The archive has had a gap since the last backup, seen at {shown(gap)}. No restore "
             "can pass a gap. The primary makes a new backup when the repository works."
         )
-    if segment and segment[:8] != known.compared_timeline:
+    if segment[:8] != known.compared_timeline:
         if known.error:
             return CRITICAL, f"The former primary may have left a gap. {known.error}"
         return UNKNOWN, (
@@ -64,6 +66,8 @@ def archiving(now: float) -> Result:
         return OK, "Only the primary archives its log."
     if not archives():
         return CRITICAL, NEEDS_RESTART
+    if awaits_standby():
+        return WARNING, NEEDS_STANDBY
     error = host.archive_error()
     return judge_queue(host.sql("show archive_command"), host.waiting_files(), error, now)
 

@@ -7,6 +7,8 @@ import os
 import pwd
 import re
 import subprocess
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -33,6 +35,8 @@ PREAMBLE = re.compile(
     r"|archive-push command encountered error\(s\):"
 )
 """What pgBackRest prints before the cause of an error."""
+Guard = Callable[["subprocess.Popen[str]"], AbstractContextManager[object]]
+"""Surrounds the wait for a process."""
 
 
 class Failure(Exception):
@@ -66,26 +70,31 @@ class Catalog:
     last_segment: str
 
 
-def run(*argv: str | Path, stdin: str = "", seconds: float | None = 90) -> str:
+def run(
+    *argv: str | Path, stdin: str = "", seconds: float | None = 90, guard: Guard = nullcontext
+) -> str:
     """Run a program as the user postgres, and return its output. Raises Failure."""
     name = Path(argv[0]).name
     as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"]
-    try:
-        done = subprocess.run(
-            [*(as_postgres if os.getuid() == 0 else []), *argv],
-            input=stdin,
-            capture_output=True,
-            errors="replace",
-            timeout=seconds,
-            cwd="/",
-            env={"PATH": "/usr/bin", "LC_ALL": "C.UTF-8", "TZ": "UTC", "PGTZ": "UTC"},
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise Failure(f"{name} did not end within {seconds} s.") from None
-    if done.returncode != 0:
-        raise Failure(f"{name} failed: {first_error(done.stderr + done.stdout)}")
-    return done.stdout
+    process = subprocess.Popen(
+        [*(as_postgres if os.getuid() == 0 else []), *argv],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        errors="replace",
+        cwd="/",
+        env={"PATH": "/usr/bin", "LC_ALL": "C.UTF-8", "TZ": "UTC", "PGTZ": "UTC"},
+    )
+    with process, guard(process):
+        try:
+            output, errors = process.communicate(stdin, timeout=seconds)
+        except subprocess.TimeoutExpired:
+            raise Failure(f"{name} did not end within {seconds} s.") from None
+        finally:
+            process.kill()
+    if process.returncode != 0:
+        raise Failure(f"{name} failed: {first_error(errors + output)}")
+    return output
 
 
 def first_error(output: str) -> str:
@@ -99,8 +108,14 @@ def first_error(output: str) -> str:
     return line[:500].rstrip(".:") + "."
 
 
-def pgbackrest(*arguments: str | Path, config: Path = CONFIG, seconds: float | None = 90) -> str:
-    return run("pgbackrest", f"--config={config}", "--stanza=keel", *arguments, seconds=seconds)
+def pgbackrest(
+    *arguments: str | Path,
+    config: Path = CONFIG,
+    seconds: float | None = 90,
+    guard: Guard = nullcontext,
+) -> str:
+    options = (f"--config={config}", "--stanza=keel")
+    return run("pgbackrest", *options, *arguments, seconds=seconds, guard=guard)
 
 
 def sql(statements: str, sockets: Path = SOCKETS) -> str:

@@ -88,6 +88,26 @@ def parse_time(text: str, now: float) -> datetime | None:
     return target.astimezone(UTC)
 
 
+def is_abandoned(
+    backup: Backup, histories: Mapping[int, Sequence[Fork]], target: datetime | None
+) -> bool:
+    """Return whether the cluster's history does not pass through this backup.
+
+    That is so for the backup of a deposed primary. A backup that the operator has left behind with
+    a restore still serves the times before that restore.
+    """
+    if target is None:
+        newest = max([*histories, backup.timeline])
+        return not descends(newest, histories.get(newest, ()), backup)
+    later = {one: history for one, history in histories.items() if one > backup.timeline}
+    if any(descends(timeline, history, backup) for timeline, history in later.items()):
+        return False
+    # A timeline has left the backup's history at the end of their last common ancestor.
+    ancestors = {backup.timeline, *(fork.timeline for fork in histories.get(backup.timeline, ()))}
+    common = ([fork for fork in one if fork.timeline in ancestors] for one in later.values())
+    return any(forks and not forks[-1].went_back for forks in common)
+
+
 def choose_backup(backups: Sequence[Backup], target: datetime | None) -> Backup:
     if not backups:
         raise Failure("The repository has no backup. Hint: check postgresql_backup_repository.")

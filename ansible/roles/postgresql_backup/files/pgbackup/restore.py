@@ -106,9 +106,12 @@ def recover(name: str, target: datetime | None) -> str:
     """Restore a backup, replay the log, and leave the server running. Raises Failure."""
     directory = DATA.with_name(name)
     catalog = host.catalog()
-    backup = policy.choose_backup(catalog.backups, target)
+    histories = read_histories()
+    live = [one for one in catalog.backups if not policy.is_abandoned(one, histories, target)]
+    # Without a better backup, the newest state is restored as far as possible, and reports its gap.
+    backup = policy.choose_backup(live if live or target else catalog.backups, target)
     require_room(directory, backup)
-    timeline = policy.choose_timeline(backup, histories_after(backup), target)
+    timeline = policy.choose_timeline(backup, histories, target)
     paths = [
         f"--pg1-path={directory}/data",
         f"--spool-path={directory}/spool",
@@ -159,15 +162,18 @@ def with_hint(error: str, name: str, backup: Backup) -> str:
     )
 
 
-def histories_after(backup: Backup) -> dict[int, list[policy.Fork]]:
-    """Return the later timelines that have log. An interrupted restore leaves one without."""
+def read_histories() -> dict[int, list[policy.Fork]]:
+    """Return the timelines that have log. An interrupted restore leaves one without."""
     names = host.archived()
     files = names & {f"{name[:8]}.history" for name in names if "." not in name}
-    return {
-        int(file[:8], 16): policy.parse_history(host.pgbackrest("repo-get", f"{ARCHIVE}/{file}"))
-        for file in files
-        if int(file[:8], 16) > backup.timeline
-    }
+    histories: dict[int, list[policy.Fork]] = {}
+    for file in sorted(files, reverse=True):
+        if (timeline := int(file[:8], 16)) not in histories:
+            history = policy.parse_history(host.pgbackrest("repo-get", f"{ARCHIVE}/{file}"))
+            histories[timeline] = history
+            # A history contains those of its ancestors, which saves a download for each.
+            histories |= {fork.timeline: history[:place] for place, fork in enumerate(history)}
+    return histories
 
 
 def require_room(directory: Path, backup: Backup) -> None:

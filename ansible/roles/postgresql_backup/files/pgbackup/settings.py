@@ -43,6 +43,10 @@ COMMON = {
     "compress-level": "1",
     "start-fast": "y",
     "io-timeout": "30",
+    # The main process of a backup leaves its connections idle.
+    "tcp-keep-alive-idle": "15",
+    "tcp-keep-alive-interval": "5",
+    "tcp-keep-alive-count": "9",
     "archive-timeout": "30",
     "log-level-file": "off",
     "lock-path": f"{STATE}/lock",
