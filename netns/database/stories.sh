@@ -57,9 +57,60 @@ full_directory() {
     expect_orders 2 latest
 }
 
+dropped_log() {
+    use_directory
+    chmod 0 /mnt/backup
+    for _ in $(seq 70); do echo 'select pg_current_xact_id(), pg_switch_wal();'; done | as_postgres psql -Xq >/dev/null
+    until grep -q 'dropped 0000' /tmp/log; do
+        sql 'select pg_current_xact_id(), pg_switch_wal()'
+        sleep 0.5
+    done
+    fails_with 'has had a gap' /etc/keel/checks.d/postgresql-archive-gap
+    sql 'insert into orders values (2)'
+    chmod 777 /mnt/backup
+    keel-postgresql-backup backup --if-due | grep 'Created the backup'
+    /etc/keel/checks.d/postgresql-archive-gap
+    expect_orders 2 latest
+}
+
+lost_lock() {
+    use_directory
+    # The backup waits for its log, and so lasts until it is stopped.
+    sql "alter system set archive_command = 'pgbackrest --no-such-option'"
+    sql 'select pg_reload_conf()'
+    fails_with "lost Patroni's lock" keel-postgresql-backup backup &
+    until sql 'select application_name from pg_stat_activity' | grep pgBackRest; do sleep 0.2; done
+    rm /tmp/patroni/primary
+    wait $!
+    fails_with 'not the primary' keel-postgresql-backup backup
+}
+
+failed_rewind() {
+    render rewind.j2 >/tmp/rewind
+    as_postgres pg_ctl stop -D "$data"
+    as_postgres pg_checksums --enable --no-sync "$data"
+    cp -a "$data" "$copy"
+    touch "$copy/standby.signal"
+    as_postgres pg_ctl start -D "$copy" -l /tmp/standby -o --port=5433
+    as_postgres pg_ctl promote -D "$copy"
+    sql 'insert into orders values (2); checkpoint' --port 5433
+
+    # A rewind that has changed nothing leaves the data usable.
+    fails_with 'connection to server' as_postgres sh /tmp/rewind -D "$data" --source-server port=5434
+    as_postgres sh /tmp/rewind --check
+    as_postgres pg_ctl start -D "$data" -l /tmp/log -o --wal_keep_size=32MB
+    sql 'insert into orders values (3)'
+    as_postgres pg_ctl stop -D "$data"
+
+    chmod 400 "$data/pg_xact/0000"
+    fails_with 'needs a new copy' as_postgres sh /tmp/rewind -D "$data" --source-server port=5433
+    chmod 600 "$data/pg_xact/0000"
+    fails_with pg_control as_postgres postgres -D "$data"
+}
+
 lost_slot() {
-    sed 's/{{ _keel_pg_header }}//; s/{{ _keel_pg_version }}/17/' \
-        "$source/ansible/roles/postgresql/templates/checks/slots.j2" >/tmp/check
+    render checks/slots.j2 >/tmp/check
+    install -m 644 "$source/ansible/roles/postgresql/files/drop-lost-slots" /tmp
     sql "alter system set max_slot_wal_keep_size = '2MB'"
     sql "select pg_reload_conf(), pg_create_physical_replication_slot('c', true)"
     while sh /tmp/check; do sql 'select pg_current_xact_id(), pg_switch_wal(); checkpoint'; done
@@ -90,6 +141,17 @@ set_up() {
         -c archive_mode=on -c "archive_command=$library/pgbackrest-push %p 64"
     as_postgres pg_ctl start -D "$data" -l /tmp/log
     sql 'create table orders as select 1'
+
+    # This host has Patroni's lock as long as the file `primary` exists.
+    install -D /dev/null /tmp/patroni/primary
+    echo 'connect_address: "127.0.0.1:8008"' | install -m 644 /dev/stdin /etc/patroni/config.yml
+    python3 -m http.server --bind 127.0.0.1 --directory /tmp/patroni 8008 &>/dev/null &
+    until curl -fs http://127.0.0.1:8008/primary; do sleep 0.2; done
+}
+
+render() {
+    sed -e 's|{{ _keel_pg_header }}||; s|{{ _keel_pg_version }}|17|; s|{{ _keel_pg_library }}|/tmp|' \
+        -e "s|{{ _keel_pg_data }}|$data|" "$source/ansible/roles/postgresql/templates/$1"
 }
 
 use_directory() {

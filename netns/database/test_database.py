@@ -10,7 +10,16 @@ from netns.images.sources import CHECKOUT
 
 
 @pytest.mark.parametrize(
-    "story", ["s3_repository", "damaged_directory", "full_directory", "lost_slot"]
+    "story",
+    [
+        "s3_repository",
+        "damaged_directory",
+        "full_directory",
+        "dropped_log",
+        "lost_lock",
+        "failed_rewind",
+        "lost_slot",
+    ],
 )
 def test_story(story: str) -> None:
     script = f"timeout 300 bash /run/source/netns/database/stories.sh {story}"

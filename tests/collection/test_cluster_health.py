@@ -90,6 +90,21 @@ def test_no_host_is_spare_without_one_managed_primary(fault, state, text):
     assert raised.value.state == state
 
 
+def test_one_line_names_every_faulty_standby_and_one_command_covers_the_broken_ones():
+    cluster = {"a": primary(), "amsterdam": {}, "frankfurt": BROKEN, "helsinki": BROKEN}
+    with pytest.raises(health.Problem) as raised:
+        health.check_standbys(cluster)
+    shown = str(raised.value)[:300]
+    assert "frankfurt, helsinki do not stream; Patroni does not respond on amsterdam" in shown
+    assert shown.endswith("reinit --force keel frankfurt helsinki`")
+
+
+def test_a_former_primary_that_blocks_the_election_is_named():
+    cluster = {"a": standby() | {"timeline": 1}, "b": standby(lag=1) | {"timeline": 2}}
+    with pytest.raises(health.Problem, match="`systemctl stop patroni` on a,"):
+        health.check_primary(cluster)
+
+
 def test_a_closed_port_is_a_silent_host():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

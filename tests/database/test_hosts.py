@@ -70,6 +70,18 @@ def test_a_standby_is_stranded_only_if_it_may_lack_commits(keys, has_data, stran
     assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data) == stranded
 
 
+@pytest.mark.parametrize(("timeline", "stranded"), [(1, ["b", "c"]), (2, []), (None, [])])
+def test_standbys_are_stranded_if_none_has_followed_the_last_primary(timeline, stranded):
+    keys = {
+        "sync": SYNC,
+        "history": '[[1, 4096, "no recovery target specified"]]',
+        "members/b": json.dumps({"timeline": 1}),
+        "members/c": json.dumps({"timeline": timeline}),
+    }
+    has_data = {"b": True, "c": True}
+    assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data) == stranded
+
+
 @pytest.mark.parametrize(
     ("taken", "configured", "port"),
     [(["22"], None, 5000), (["5000", "5001"], None, 5002), ([], 5001, 5001)],

@@ -73,11 +73,24 @@ def stranded_standbys(listing: str, has_data: Mapping[str, bool]) -> list[str]:
     registered = {key.removeprefix("members/") for key in keys if key.startswith("members/")}
     survivors = {name for name, found in has_data.items() if found}
     available = survivors | (registered - set(has_data))
-    if not sync.get("leader") or {keys.get("leader"), sync["leader"]} & available:
+    if not sync.get("leader") or keys.get("leader") in available:
+        return []
+    if _last_timeline_is_lost(keys, available):
+        return sorted(survivors)
+    if sync["leader"] in available:
         return []
     # (H2) Any `quorum` + 1 of the listed standbys include one that has every commit.
     standbys = set((sync.get("sync_standby") or "").split(","))
     return [] if len(standbys & available) > (sync.get("quorum") or 0) else sorted(survivors)
+
+
+def _last_timeline_is_lost(keys: Mapping[str, str], available: set[str]) -> bool:
+    """Return whether the last primary has died before any of these hosts could follow it."""
+    history = json.loads(keys.get("history") or "[]")
+    members = [json.loads(keys.get(f"members/{name}") or "{}") for name in available]
+    timelines = [member.get("timeline") for member in members]
+    # The history's last row begins with the timeline that has ended.
+    return bool(history) and all(one and one <= history[-1][0] for one in timelines)
 
 
 class FilterModule:

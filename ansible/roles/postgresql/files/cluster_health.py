@@ -33,6 +33,7 @@ API_SECONDS = 8
 ETCD_SECONDS = 30
 MB = 2**20
 MAX_LAG = 64 * MB
+BROKEN = "does not stream"
 
 Status = Mapping[str, Any]
 """A host's reply to GET /patroni. It is empty if the host does not respond."""
@@ -45,6 +46,19 @@ class Problem(Exception):
     def __init__(self, state: int, text: str, hint: str) -> None:
         super().__init__(f"{text}. Hint: {hint}")
         self.state = state
+        self.text = text
+        self.hint = hint
+
+
+def stale_hosts_ahead(cluster: Cluster) -> list[str]:
+    """Return the hosts that Patroni will not promote, and that keep it from promoting another."""
+    places = {
+        name: (status["timeline"], status["xlog"]["replayed_location"])
+        for name, status in cluster.items()
+        if status.get("timeline") and status.get("xlog", {}).get("replayed_location")
+    }
+    _, newest = max(places.values(), default=(0, 0))
+    return [name for name, (_, position) in places.items() if position > newest]
 
 
 def find_primary(cluster: Cluster) -> str:
@@ -63,8 +77,21 @@ def find_primary(cluster: Cluster) -> str:
             f"No primary responds, and Patroni is silent on {silent}",
             "run `systemctl start patroni` and `journalctl -u patroni` there",
         )
+    if not found and (stale := ", ".join(stale_hosts_ahead(cluster))):
+        raise Problem(
+            CRITICAL,
+            f"There is no primary, because {stale} has more log, but of an older timeline",
+            f"run `systemctl stop patroni` on {stale}, and start it again when there is a primary",
+        )
     text = f"{' and '.join(found)} each run as a primary" if found else "There is no primary"
     raise Problem(CRITICAL, text, f"run `{PATRONICTL} list` and `journalctl -u patroni`")
+
+
+def repair_hint(names: Collection[str]) -> str:
+    return (
+        "wait five minutes for the repair. If `journalctl -u postgresql-repair` there shows none, "
+        f"run `{PATRONICTL} reinit --force keel {' '.join(names)}`"
+    )
 
 
 def standby_problem(name: str, status: Status, primary: Status) -> Problem | None:
@@ -80,8 +107,7 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
     if status.get("state") == "creating replica" or states.get(name) == "catchup":
         return Problem(WARNING, f"{name} is catching up", f"wait, or {journal}")
     if states.get(name) != "streaming" or status.get("replication_state") != "streaming":
-        hint = f"{journal}. If its data is broken, run `{PATRONICTL} reinit --force keel {name}`"
-        return Problem(WARNING, f"{name} does not stream", hint)
+        return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))
     if status["xlog"]["paused"]:
         hint = f"run `systemctl restart patroni` on {name}"
         return Problem(WARNING, f"{name} has paused the replay of the log", hint)
@@ -109,10 +135,16 @@ def check_primary(cluster: Cluster) -> str:
 
 
 def check_standbys(cluster: Cluster) -> str:
-    problems = list(standby_problems(cluster).values())
-    if problems:
-        raise problems[0]  # A check's line has room for one hint.
-    return f"{len(cluster) - 1} standbys stream from {find_primary(cluster)}"
+    problems = standby_problems(cluster)
+    if not problems:
+        return f"{len(cluster) - 1} standbys stream from {find_primary(cluster)}"
+    # A check's line has room for one hint, and one command covers all broken standbys.
+    broken = [name for name, problem in problems.items() if problem.text.endswith(BROKEN)]
+    texts = [problem.text for name, problem in problems.items() if name not in broken]
+    if not broken:
+        raise Problem(WARNING, "; ".join(texts), next(iter(problems.values())).hint)
+    first = f"{', '.join(broken)} {BROKEN if len(broken) == 1 else 'do not stream'}"
+    raise Problem(WARNING, "; ".join([first, *texts]), repair_hint(broken))
 
 
 def working_hosts(cluster: Cluster, quorum: Collection[str]) -> set[str]:

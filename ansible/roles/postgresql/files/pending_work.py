@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 CONFIG = Path("/etc/patroni/config.yml")
+DEADLINES = Path("/usr/local/lib/keel-postgresql/pg_service.conf")
 PACKAGE_LISTS = Path("/var/lib/dpkg/info")
 PYTHON_PACKAGES = ("patroni", "python3-etcd", "python3-psycopg2", "python3-urllib3")
 OTHER_PACKAGES = ("postgresql-common", "libpq5", "pgbackrest", "haproxy")
@@ -62,6 +63,15 @@ def replaced_packages(pid: int, packages: Iterable[str], lists: Path = PACKAGE_L
         for name, file in files.items()
         if file.exists() and now - age < file.stat().st_mtime <= now
     ]
+
+
+def lacks_deadlines(pid: int) -> bool:
+    """Return whether Patroni was started before its unit had the deadlines for connections."""
+    try:
+        environment = Path(f"/proc/{pid}/environ").read_bytes()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return DEADLINES.exists() and b"PGSERVICE=" not in environment
 
 
 def has_updates(policy: str) -> dict[str, bool]:
@@ -143,6 +153,7 @@ def describe() -> dict[str, Any]:
         *replaced_packages(patroni, PYTHON_PACKAGES),
         *replaced_files(server_pid(Path(config["postgresql"]["data_dir"]))),
         *replaced_files(patroni),
+        *(["the deadlines for connections"] if lacks_deadlines(patroni) else []),
     ]
     return {
         "name": config["name"],

@@ -14,6 +14,9 @@
     dest: /etc/postgresql-common/createcluster.d/keel.conf
     mode: "0644"
 
+- name: Install the repairs
+  ansible.builtin.import_tasks: repair.yml
+
 - name: Order Patroni after the mesh
   ansible.builtin.template:
     src: keel.conf.j2
@@ -117,6 +120,13 @@
     enabled: true
     daemon_reload: true
   register: _keel_pg_service
+
+- name: Start the timer for repairs
+  ansible.builtin.systemd_service:
+    name: postgresql-repair.timer
+    state: started
+    enabled: true
+  when: not (ansible_check_mode and _keel_pg_repair_unit is changed)
 
 # Version 0.4.0 had pg_hba in Patroni's file. etcd must have the rules before the reload drops those.
 - name: Update Patroni's settings

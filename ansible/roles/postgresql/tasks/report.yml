@@ -4,20 +4,15 @@
     timeout: "{{ 2 * _keel_pg_loop_wait + 1 }}"
   when: _keel_pg_written is changed or _keel_pg_reload is changed
 
-# Patroni's own flag can forget a setting that comes from the host's defaults.
-- name: Look for settings that need a restart
-  ansible.builtin.command:
-    argv: [runuser, -u, postgres, --, psql, -XAtc, select name from pg_settings where pending_restart]
-  register: _keel_pg_pending
-  check_mode: false
-  changed_when: false
+- name: Look for reasons for a restart
+  ansible.builtin.import_tasks: find_pending.yml
 
-- name: Report the settings that need a restart
+- name: Report the reasons for a restart
   ansible.builtin.debug:
     msg: >-
-      PostgreSQL needs a restart for {{ _keel_pg_pending.stdout_lines | join(', ') }}.
+      PostgreSQL needs a restart for {{ _keel_pg_pending.restart | join(', ') }}.
       Hint: run the playbook keel.cluster.postgresql_update, which restarts one host at a time.
-  when: _keel_pg_pending.stdout != ''
+  when: _keel_pg_pending.restart | length > 0
 
 - name: Report on the database
   ansible.builtin.debug:

@@ -4,6 +4,9 @@ _keel_pg_config: /etc/patroni/config.yml
 _keel_pg_defaults_file: /etc/patroni/postgresql.defaults.conf
 _keel_pg_port_config: /etc/haproxy/postgresql-port.cfg
 _keel_pg_data: /var/lib/postgresql/{{ _keel_pg_version }}/keel
+_keel_pg_library: /usr/local/lib/keel-postgresql
+# libpq has no variables for keepalives, but reads them from a service.
+_keel_pg_deadlines: PGSERVICEFILE={{ _keel_pg_library }}/pg_service.conf PGSERVICE=keel
 _keel_pg_header: "# Written by the playbook keel.cluster.postgresql."
 _keel_pg_patronictl: [patronictl, --config-file, "{{ _keel_pg_config }}"]
 
@@ -25,6 +28,8 @@ _keel_pg_settings:
   synchronous_mode: quorum
   synchronous_mode_strict: true
   failsafe_mode: true
+  check_timeline: true
+  member_slots_ttl: 1d
   maximum_lag_on_failover: "{{ 1024**4 }}"
   postgresql:
     use_pg_rewind: true

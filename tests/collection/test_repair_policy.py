@@ -1,0 +1,65 @@
+"""When a standby is repaired. The scenario postgresql_healing runs the program."""
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql/files"))
+
+from repair_policy import Refusal, Room, Stall, Step, keeps_old_data, next_step, stalled_since
+
+BEFORE = Stall(primary="2 noon", process=7, position="100", since=10)
+
+
+@pytest.mark.parametrize(
+    ("change", "since"),
+    [
+        pytest.param({}, 10, id="no progress"),
+        pytest.param({"position": "101"}, 50, id="a slow replay"),
+        pytest.param({"position": "101", "process": 8}, 10, id="a server that keeps failing"),
+        pytest.param({"primary": "3 noon"}, 50, id="a new primary"),
+    ],
+)
+def test_only_time_without_progress_under_one_primary_counts(change, since):
+    assert stalled_since(BEFORE, replace(BEFORE, since=50, **change)) == since
+
+
+def test_the_archive_is_tried_before_a_copy():
+    steps = [next_step(seconds, has_control_file=True) for seconds in (20, 40, 140)]
+    assert steps == [Step.WAIT, Step.READ_ARCHIVE, Step.COPY]
+
+
+def test_unusable_data_is_replaced_at_the_second_sight():
+    steps = [next_step(seconds, has_control_file=False) for seconds in (0, 20)]
+    assert steps == [Step.WAIT, Step.COPY]
+
+
+def decide(*, free=500, old_data=300, copies=0, can_link=True, has_other_standby=False):
+    room = Room(total=1000, free=free, old_data=old_data, new_data=300)
+    return keeps_old_data(
+        room, copies=copies, can_link=can_link, has_other_standby=has_other_standby
+    )
+
+
+def test_the_old_data_stays_whenever_it_can():
+    assert decide()
+    assert decide(has_other_standby=True)
+
+
+@pytest.mark.parametrize("obstacle", [{"free": 310}, {"can_link": False}])
+def test_the_old_data_is_given_up_only_beside_another_standby(obstacle):
+    assert not decide(**obstacle, has_other_standby=True)
+    with pytest.raises(Refusal, match="no other standby"):
+        decide(**obstacle)
+
+
+def test_no_copy_begins_that_would_fill_the_disk():
+    with pytest.raises(Refusal, match="no room"):
+        decide(free=100, old_data=100, has_other_standby=True)
+
+
+def test_the_copies_have_an_end():
+    with pytest.raises(Refusal, match="5 copies"):
+        decide(copies=5, has_other_standby=True)
