@@ -15,6 +15,7 @@ What runs in the lab:
     scenarios/   one story each, in the form that scenario.py describes; suites.py selects them
     benches/     the parts of `make bench`
     steps/       what scenarios and benchmarks share
+    storm/       random faults under the database, its applications, and the judgment of both
     inside/      programs that are copied to an appliance and run there
     etcd/        tests with real etcd, without appliances
     database/    tests with real PostgreSQL and pgBackRest, without appliances

@@ -92,6 +92,7 @@ def writing(lab: Lab, report: Report) -> Iterator[None]:
 
 def broken_standby(lab: Lab, report: Report, laptop: Laptop) -> None:
     primary, healthy, broken = roles(lab)
+    maintenance.repair_timer(lab, broken, "stop")
     maintenance.break_standby(lab, broken)
     line = expect_check(lab, report, primary, "standbys", "warning", f"{broken} does not stream")
     expect_check(lab, report, primary, "commits", "ok")
@@ -105,6 +106,7 @@ def broken_standby(lab: Lab, report: Report, laptop: Laptop) -> None:
         is_refused = played.status != 0 and reason in played.output and not played.changed
         report.expect(is_refused, f"{playbook} refuses: {reason}")
     type_hint(lab, primary, line, "reinit")
+    maintenance.repair_timer(lab, broken, "start")
     expect_check(lab, report, primary, "standbys", "ok")
 
 

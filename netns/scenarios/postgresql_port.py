@@ -7,7 +7,6 @@ that is added or replaced. Its sessions outlast a bad link.
 from __future__ import annotations
 
 import json
-import subprocess
 import time
 
 from netns.images import sources
@@ -58,18 +57,14 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def old_database(lab: Lab, report: Report) -> Laptop:
-    """Set up a, b and c with the previous collection. Returns the laptop with the current one."""
-    sources.require_commit(sources.PREVIOUS.commit)
+    """Set up a, b and c with the collection of 0.4.0. Returns the laptop with the current one."""
     for name in EVERYONE:
         etcdoptions.write(lab, name, "election_ms: 1500")
     mesh.join_all(lab, FIRST)
     laptop = Laptop(lab, report)
     laptop.prepare(*EVERYONE, layers=[*postgresql.LAYERS, "ufw"])
     laptop.write_inventory({name: laptop.host(name) for name in FIRST})
-    archive = [*sources.GIT, "archive", "--prefix=old/", f"{sources.PREVIOUS.commit}:ansible"]
-    subprocess.run([*archive, "-o", laptop.path("/root/old.tar")], cwd=sources.CHECKOUT, check=True)
-    laptop.exec(["tar", "-C", "/root", "-xf", "/root/old.tar"])
-    laptop.exec(["ansible-galaxy", "collection", "install", "--force", "/root/old"])
+    laptop.install_collection(sources.RELEASE_0_4)
     laptop.play("postgresql")
     postgresql.create_table(lab, A)
     return Laptop(lab, report)
@@ -95,7 +90,7 @@ def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
     rules = session.ask("select count(*) from pg_hba_file_rules where auth_method = 'reject'")
     report.expect(rules == "1" and "now take effect" in output, "pg_hba from edit-config counts")
     session.close()
-    is_reported = "shared_buffers. Hint: run the playbook keel.cluster.postgresql_update" in output
+    is_reported = "shared_buffers, the deadlines for connections. Hint: run the playbook" in output
     report.expect(is_reported, "the run names the settings that need a restart")
     lab.exec(B, ["systemctl", "restart", "haproxy"])
     page = lab.exec(B, ["curl", "-s", "http://127.0.0.1:5000"]).stdout

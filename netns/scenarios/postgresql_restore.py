@@ -16,6 +16,7 @@ from netns.scenario import Report
 from netns.steps import etcdcluster, postgresql
 from netns.steps.laptop import Laptop
 from netns.steps.postgresql import script_with, switch_over
+from netns.steps.postgresql_faults import patroni
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
@@ -119,11 +120,6 @@ def leave_a_behind(lab: Lab, label: str) -> None:
     inserts = (f"insert into commits values ('{label}', {number});" for number in range(ROWS))
     postgresql.sql(lab, B, "\n".join(inserts))
     patroni(lab, "stop", C, B)
-
-
-def patroni(lab: Lab, verb: str, *hosts: Name) -> None:
-    for name in hosts:
-        lab.exec(name, ["systemctl", verb, "patroni"])
 
 
 def promotes_itself(lab: Lab, name: Name) -> bool:

@@ -13,7 +13,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import Report
-from netns.steps import etcdoptions, postgresql
+from netns.steps import etcdoptions, postgresql, postgresql_faults
 from netns.steps.laptop import LOG, Laptop
 from netns.steps.postgresql import AS_POSTGRES, PATRONICTL, Session
 
@@ -105,7 +105,9 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
         etcdoptions.apply(lab, name)
     lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--pg", "synchronous_commit=local"])
     parameters = {"log_statement": "ddl", "max_connections": 60}
-    write_inventory(laptop, **OBJECTS, postgresql_parameters=parameters)
+    own = {f"keel_{name}": value for name, value in OBJECTS.items()}
+    of_another_role = {name: [{"name": "other", "state": "absent"}] for name in OBJECTS}
+    write_inventory(laptop, **own, **of_another_role, postgresql_parameters=parameters)
     output = laptop.play("postgresql", *with_password(laptop, MARK)).output
     report.expect(can_write(lab, MARK) and not can_write(lab, PASSWORD), "the password is new")
     report.expect(sql(lab, "show jit") == "on", "a setting that has left the inventory is reset")
@@ -144,19 +146,14 @@ def broken_standby(lab: Lab, report: Report) -> None:
 
     def is_given_up() -> bool:
         sql(lab, "create table filler (); drop table filler; select pg_switch_wal();" * 8)
-        return sql(lab, f"checkpoint; {slot}") == "lost"
+        sql(lab, "checkpoint")
+        return "Dropped the slot for c" in postgresql_faults.repairs(lab, A)
 
     lab.wait(is_given_up, PATIENCE_SECONDS, "the primary to give up the log for c")
     lab.exec(C, ["kill", "-CONT", receiver])
-    lab.exec(A, ["sh", "-ec", postgresql.script_with("reinit")])
-    lab.wait(lambda: sql(lab, slot) != "lost", PATIENCE_SECONDS, "c to stream again")
-
-    def has_new_slot() -> bool:
-        lab.exec(A, ["sh", "-c", postgresql.script_with("pg_drop_replication_slot")], check=False)
-        return sql(lab, f"{slot} and active") == "reserved"
-
-    lab.wait(has_new_slot, PATIENCE_SECONDS, "a working slot for c")
-    report.expect(postgresql.wait_for_primary(lab, EVERYONE) == A, "the manual's commands repair c")
+    lab.wait(lambda: postgresql_faults.copies(lab, C) > 0, PATIENCE_SECONDS, "a copy for c")
+    lab.wait(lambda: sql(lab, f"{slot} and active") == "reserved", PATIENCE_SECONDS, "a new slot")
+    report.expect(postgresql.wait_for_primary(lab, EVERYONE) == A, "c heals without an archive")
 
 
 def dead_client(lab: Lab, report: Report) -> None:

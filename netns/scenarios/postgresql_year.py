@@ -1,4 +1,4 @@
-"""The first year of a database that the previous release has set up: the new playbook, a failover,
+"""The first year of a database that earlier releases have set up: the new playbook, a failover,
 a dropped table, a broken standby, an update, a replaced host, and the loss of all machines.
 
 An application on b commits rows throughout. It loses none, except those that were not yet archived
@@ -47,9 +47,10 @@ class Story:
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
-    previous_release(laptop)
+    store = backup.SftpStore(lab, STORE)
+    earlier_releases(laptop, store)
     (writer,) = postgresql.start_writers(lab, [B])
-    story = Story(lab, report, laptop, backup.SftpStore(lab, STORE), writer)
+    story = Story(lab, report, laptop, store, writer)
     for step in (new_playbook, failover, dropped_table, broken_standby, update, replaced_host):
         step(story)
         writer.wait_for_commit()
@@ -63,17 +64,20 @@ def write_inventory(laptop: Laptop, **variables: object) -> None:
     laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
 
 
-def previous_release(laptop: Laptop) -> None:
+def earlier_releases(laptop: Laptop, store: backup.SftpStore) -> None:
     lab = laptop.lab
-    laptop.install_collection(sources.PREVIOUS)
+    laptop.install_collection(sources.RELEASE_0_4)
     laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
     write_inventory(laptop)
     laptop.play("mesh")
     laptop.play("postgresql")
     mode = postgresql.sql(lab, B, "show archive_mode")
-    laptop.report.expect(mode == "off", "the database of the previous release archives nothing")
+    laptop.report.expect(mode == "off", "the database of 0.4.0 archives nothing")
     postgresql.create_table(lab, B)
     postgresql.sql(lab, B, "create database app")
+    laptop.install_collection(sources.PREVIOUS)
+    write_inventory(laptop, **store.variables())
+    laptop.play("postgresql")
 
 
 def new_playbook(story: Story) -> None:
@@ -115,6 +119,7 @@ def dropped_table(story: Story) -> None:
 def broken_standby(story: Story) -> None:
     lab = story.lab
     alerts.add_channel(lab, B)
+    maintenance.repair_timer(lab, C, "stop")
     maintenance.break_standby(lab, C)
 
     def sent() -> list[str]:
@@ -123,6 +128,7 @@ def broken_standby(story: Story) -> None:
     lab.wait(lambda: bool(sent()), ALERT_SECONDS, "the alert about c")
     story.report.note(f"b has sent the alert: {sent()[0]}")
     maintenance.type_hint(lab, B, sent()[0], "reinit")
+    maintenance.repair_timer(lab, C, "start")
     maintenance.expect_check(lab, story.report, B, "standbys", "ok")
 
 

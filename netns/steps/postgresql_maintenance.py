@@ -80,6 +80,11 @@ def break_standby(lab: Lab, name: Name) -> None:
     lab.exec(name, ["sh", "-ec", script])
 
 
+def repair_timer(lab: Lab, name: Name, verb: str) -> None:
+    """Stop or start the repairs, so that a standby stays broken for as long as a scenario needs."""
+    lab.exec(name, ["systemctl", verb, "postgresql-repair.timer"])
+
+
 def processes(lab: Lab, names: Sequence[Name]) -> set[tuple[Name, str]]:
     """Return the process IDs of Patroni and PostgreSQL on these hosts."""
     script = f"systemctl show --value -p MainPID patroni; head -n 1 {DATA}/postmaster.pid"

@@ -1,0 +1,180 @@
+"""Failovers with a second fault: a primary restarts without standbys, a rewind is interrupted, a
+deposed primary makes a backup, and a former primary returns after its successor's death."""
+
+from __future__ import annotations
+
+import time
+
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name
+from netns.scenario import Report
+from netns.steps import (
+    etcdcluster,
+    postgresql,
+    postgresql_backup as backup,
+    postgresql_faults as faults,
+)
+from netns.steps.postgresql import AS_POSTGRES, DATA
+from netns.steps.postgresql_faults import Database, patroni
+from netns.steps.postgresql_maintenance import expect_check
+
+NAME = "postgresql_failover"
+LINK = "20ms,0ms,0%"
+MEMBERS = 4
+
+ROWS = 100
+PGBACKREST = ["pgbackrest", "--config=/etc/keel-postgresql-backup/pgbackrest.conf", "--stanza=keel"]
+
+
+def run(lab: Lab, report: Report) -> None:
+    database = faults.set_up(lab, report)
+    for step in (lone_primary, cut_rewind, power_cut_in_rewind, deposed_backup, stale_primary):
+        step(database)
+
+
+def local(lab: Lab, name: Name, statement: str) -> str:
+    return postgresql.sql(lab, name, statement, target="postgres")
+
+
+def insert_rows(lab: Lab, primary: Name, label: str) -> None:
+    local(lab, primary, f"insert into commits select '{label}', generate_series(1, {ROWS})")
+
+
+def count_rows(lab: Lab, name: Name, label: str, target: str = "postgres") -> int:
+    query = f"select count(*) from commits where writer = '{label}'"
+    return int(postgresql.sql(lab, name, query, target=target))
+
+
+def wait_for_sync_key(lab: Lab, name: Name, standbys: str) -> None:
+    text = f'"sync_standby":{standbys}'
+    lab.wait(
+        lambda: text in (etcdcluster.get(lab, name, "/service/keel/sync") or ""),
+        PATIENCE_SECONDS,
+        text,
+    )
+
+
+def lone_primary(database: Database) -> None:
+    lab, report = database.lab, database.report
+    primary, *standbys = database.roles()
+
+    def commits() -> bool:
+        # A commit that is canceled would count as a success.
+        insert = ["timeout", "-sKILL", "8", "psql", "-c", "insert into commits values ('', 0)"]
+        done = lab.exec(primary, [*AS_POSTGRES, *insert], check=False)
+        assert "error" not in done.stderr.lower(), done.stderr
+        return done.returncode == 0
+
+    patroni(lab, "stop", *standbys)
+    wait_for_sync_key(lab, primary, "null")
+    paused = time.monotonic()
+    patroni(lab, "restart", primary)
+    postgresql.wait_for_primary(lab, [primary])
+    report.expect(not commits(), "commits wait after a restart")
+    lab.reboot(primary)
+    postgresql.wait_for_primary(lab, [primary])
+    report.expect(not commits(), "commits wait after a reboot")
+    lab.wait(
+        lambda: "Commits wait" in lab.exec(standbys[0], ["keel", "mesh", "status"]).stdout,
+        PATIENCE_SECONDS,
+        "the status to show the pause",
+    )
+    report.note(f"the status shows the pause, which began {time.monotonic() - paused:.0f} s ago")
+    expect_check(lab, report, primary, "archive", "warning", "until a standby streams")
+    local(lab, primary, "alter system set synchronous_standby_names = ''; select pg_reload_conf()")
+    report.expect(commits(), "without the setting, the primary acknowledges a commit alone")
+    expect_check(lab, report, primary, "commits", "critical", "Commits need no standby")
+    local(lab, primary, "alter system reset synchronous_standby_names; select pg_reload_conf()")
+    patroni(lab, "start", *standbys)
+
+
+def begin_rewind(database: Database, label: str) -> tuple[Name, Name]:
+    """Return the former primary, which is in the middle of its rewind, and the new primary."""
+    lab = database.lab
+    former, *others = database.roles()
+    lab.kill(former)
+    primary = postgresql.wait_for_primary(lab, others)
+    insert_rows(lab, primary, label)
+    lab.start(former)
+    faults.wait_for(lab, former, "rewind")
+    return former, primary
+
+
+def expect_new_copy(database: Database, name: Name, label: str) -> None:
+    lab, report = database.lab, database.report
+    database.roles()
+    lab.exec(name, ["sh", "-ec", f"ls {DATA}.old/*/data/global/pg_control.half-rewound"])
+    report.expect(count_rows(lab, name, label) == ROWS, faults.repairs(lab, name))
+
+
+def cut_rewind(database: Database) -> None:
+    lab = database.lab
+    former, _ = begin_rewind(database, "cut")
+    lab.cut(former)
+    seconds = lab.wait(lambda: not faults.does(lab, former, "rewind"), 120, "the rewind to give up")
+    database.report.note(f"the rewind has given up after {seconds:.0f} s")
+    lab.heal(former)
+    expect_new_copy(database, former, "cut")
+
+
+def power_cut_in_rewind(database: Database) -> None:
+    """The power fails again during the repair."""
+    lab = database.lab
+    former, _ = begin_rewind(database, "power")
+    lab.kill(former)
+    lab.start(former)
+    faults.wait_for(lab, former, "copy")
+    lab.kill(former)
+    lab.start(former)
+    expect_new_copy(database, former, "power")
+
+
+def deposed_backup(database: Database) -> None:
+    lab, report = database.lab, database.report
+    deposed, *others = database.roles()
+    backup.wait_for_check(lab, deposed, "archive-gap", backup.OK)
+    with faults.frozen(lab, deposed, "patroni"):
+        primary = postgresql.wait_for_primary(lab, others)
+        backup.wait_for_check(lab, primary, "archive-gap", backup.OK)
+        refusal = lab.exec(deposed, [backup.PROGRAM, "backup"], check=False).stderr
+        report.expect("not the primary" in refusal, f"{deposed} refuses a backup: {refusal}")
+        # A backup may end just after a failover, and earlier releases did not ask Patroni.
+        lab.exec(deposed, [*AS_POSTGRES, *PGBACKREST, "backup", "--archive-timeout=200"])
+        time.sleep(1)  # The time of a backup's end is rounded up.
+        insert_rows(lab, primary, "deposed")
+        moment = local(lab, primary, "select now()")
+        lab.exec(primary, [backup.PROGRAM, "flush"])
+    for target in ("latest", moment):
+        text = lab.exec(primary, [backup.PROGRAM, "restore", target]).stdout.strip()
+        rows = count_rows(lab, primary, "deposed", f"host={backup.COPY}")
+        report.expect(rows == ROWS, f"{target} has {rows} of {ROWS} rows: {text}")
+
+
+def stale_primary(database: Database) -> None:
+    """The former primary has more log than the survivor, but lacks its successor's commits."""
+    lab, report = database.lab, database.report
+    former, *others = database.roles()
+    lab.cut(former)
+    local(lab, former, "select pg_create_restore_point(''), pg_switch_wal();" * 20)
+    lab.kill(former)
+    lab.heal(former)
+    successor = postgresql.wait_for_primary(lab, others)
+    (survivor,) = set(others) - {successor}
+    insert_rows(lab, successor, "stale")
+    wait_for_sync_key(lab, successor, f'"{survivor}"')
+    # The survivor answers for its position, but cannot win the race for the lock.
+    block = "add table inet late; add chain inet late out { type filter hook output priority 0; };"
+    block += "add rule inet late out meta skuid postgres tcp dport 2379 reject with tcp reset"
+    lab.exec(survivor, ["nft", block])
+    lab.kill(successor)
+    lab.start(former)
+    lab.wait(
+        lambda: "is behind last known cluster timeline" in lab.journal(former, "-b", "-upatroni"),
+        PATIENCE_SECONDS,
+        f"{former} to decline",
+    )
+    lab.exec(survivor, ["nft", "delete table inet late"])
+    primary = postgresql.wait_for_primary(lab, [former, survivor])
+    report.expect(count_rows(lab, primary, "stale") == ROWS, f"{primary} has every commit")
+    lab.start(successor)

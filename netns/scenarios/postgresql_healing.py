@@ -1,0 +1,133 @@
+"""Standbys come back without a command: after a long absence with a lost slot, with damaged data,
+and after a stop in the wrong order. No repair runs without a primary, or without end."""
+
+from __future__ import annotations
+
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name
+from netns.scenario import Report
+from netns.steps import (
+    etcdcluster,
+    postgresql,
+    postgresql_backup as backup,
+    postgresql_faults as faults,
+)
+from netns.steps.postgresql import AS_POSTGRES, DATA, PATRONICTL
+from netns.steps.postgresql_faults import HOSTS, A, Database, patroni
+from netns.steps.postgresql_maintenance import break_standby, expect_check, type_hint
+
+NAME = "postgresql_healing"
+LINK = "5ms,0ms,0%"
+MEMBERS = 4
+
+OLD = f"{DATA}.old"
+PASS = ["systemctl", "start", "postgresql-repair"]
+
+
+def run(lab: Lab, report: Report) -> None:
+    limits = {"max_slot_wal_keep_size": "16MB", "wal_keep_size": "16MB"}
+    database = faults.set_up(lab, report, postgresql_parameters=limits)
+    for step in (long_absence, both_broken, wrong_order, refusals):
+        step(database)
+
+
+def wait_for_line(database: Database, name: Name, text: str) -> None:
+    lab = database.lab
+    lab.wait(lambda: text in faults.repairs(lab, name), PATIENCE_SECONDS, f"{text!r} on {name}")
+    lines = [line for line in faults.repairs(lab, name).splitlines() if text in line]
+    database.report.note(f"{name}: {lines[-1]}")
+
+
+def long_absence(database: Database) -> None:
+    lab, report = database.lab, database.report
+    primary, _, absent = database.roles()
+    patroni(lab, "stop", absent)
+    for _round in range(4):
+        backup.write_log(lab, primary, 8)
+        backup.wait_until_archived(lab, primary)
+        postgresql.sql(lab, primary, "checkpoint")
+    wait_for_line(database, primary, f"Dropped the slot for {absent}")
+    patroni(lab, "start", absent)
+    wait_for_line(database, absent, "Trying the backups' archive")
+    expect_check(lab, report, primary, "standbys", "ok")
+    slot = f"select wal_status from pg_replication_slots where slot_name = '{absent}' and active"
+    lab.wait(lambda: postgresql.sql(lab, A, slot) == "reserved", PATIENCE_SECONDS, "a new slot")
+    expect_new_row(database, "absence")
+    report.expect(faults.copies(lab, absent) == 0, f"{absent} streams without a copy")
+
+
+def expect_new_row(database: Database, label: str) -> None:
+    lab = database.lab
+    postgresql.sql(lab, database.roles()[0], f"insert into commits values ('{label}', 1)")
+    argv = [*AS_POSTGRES, "psql", "-Atc", f"select number from commits where writer = '{label}'"]
+    lab.wait(
+        lambda: all(lab.exec(name, argv, check=False).stdout == "1\n" for name in HOSTS),
+        PATIENCE_SECONDS,
+        "a new row on every host",
+    )
+
+
+def both_broken(database: Database) -> None:
+    """The repository hangs meanwhile."""
+    lab, report = database.lab, database.report
+    primary, *standbys = database.roles()
+    database.store.hang()
+    for name in standbys:
+        break_standby(lab, name)
+    expect_check(lab, report, primary, "standbys", "warning", f"--force keel {' '.join(standbys)}")
+    for name in standbys:
+        wait_for_line(database, name, "The old data stays")
+    expect_new_row(database, "both")
+    database.store.serve()
+    name = standbys[0]
+    lab.exec(name, ["sh", "-ec", f"ls {OLD}/*/data/lost; touch -d '8 days ago' {OLD}/*"])
+    wait_for_line(database, name, "because the new copy works")
+
+
+def wrong_order(database: Database) -> None:
+    """The last standby is promoted, and stops before etcd or another host knows its timeline."""
+    lab, report = database.lab, database.report
+    primary, first, last = database.roles()
+    backup.wait_for_check(lab, primary, "archive", backup.OK)
+    patroni(lab, "stop", first)
+    # That moment is short. To prolong it, the scenario takes back what the standby tells etcd.
+    keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in ("sync", "history")}
+    patroni(lab, "stop", primary)
+    postgresql.wait_for_primary(lab, [last])
+    timeline = postgresql.api(lab, last, "patroni")["timeline"]
+    patroni(lab, "stop", last)
+    for key, value in keys.items():
+        etcdcluster.query(lab, A, "put", f"/service/keel/{key}", value or "[]")
+    etcdcluster.query(lab, A, "del", "/service/keel/failsafe")
+    patroni(lab, "start", primary, first)
+    leader = postgresql.wait_for_primary(lab, [primary, first])
+    is_reused = postgresql.api(lab, leader, "patroni")["timeline"] == timeline
+    report.expect(is_reused, f"{last} and {leader} have each begun timeline {timeline}")
+    postgresql.sql(lab, leader, "insert into commits select 'filler', generate_series(1, 1000)")
+    patroni(lab, "start", last)
+    expect_new_row(database, "order")
+    report.note(faults.repairs(lab, last))
+    lab.exec(leader, [backup.PROGRAM, "flush"])
+    report.note(lab.exec(leader, [backup.PROGRAM, "test"]).stdout)
+
+
+def refusals(database: Database) -> None:
+    """Without its control file, a standby would be copied at the second pass."""
+    lab, report = database.lab, database.report
+    primary, other, name = database.roles()
+    patroni(lab, "stop", name, other, primary)
+    lab.exec(name, ["rm", f"{DATA}/global/pg_control"])
+    patroni(lab, "start", name)
+    lab.wait(lambda: bool(postgresql.api(lab, name, "patroni")), PATIENCE_SECONDS, "Patroni")
+    before = faults.repairs(lab, name)
+    for _ in range(3):
+        lab.exec(name, PASS)
+    report.expect(faults.repairs(lab, name) == before, "no repair runs without a primary")
+    lab.exec(name, [*AS_POSTGRES, "mkdir", "-p", *(f"{OLD}/{number}" for number in range(5))])
+    patroni(lab, "start", primary, other)
+    wait_for_line(database, name, "copies have not cured this host")
+    line = expect_check(lab, report, primary, "standbys", "warning", f"--force keel {name}'")
+    report.expect(" ".join(PATRONICTL) in type_hint(lab, name, line, "journalctl"), "both agree")
+    type_hint(lab, primary, line, "reinit")
+    expect_new_row(database, "refusals")

@@ -1,0 +1,1 @@
+"""Random faults under the database, for the scenario postgresql_storm."""
