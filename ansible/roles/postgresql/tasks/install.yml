@@ -126,7 +126,7 @@
     name: postgresql-repair.timer
     state: started
     enabled: true
-  when: not (ansible_check_mode and _keel_pg_repair_unit is changed)
+  when: not _keel_pg_lacks_timer
 
 # Version 0.4.0 had pg_hba in Patroni's file. etcd must have the rules before the reload drops those.
 - name: Update Patroni's settings

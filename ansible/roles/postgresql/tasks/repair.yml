@@ -1,27 +1,20 @@
 ---
-# Patroni's configuration names some of these files, so they come first.
-- name: Install the programs that repair a standby, and the deadlines for connections
-  ansible.builtin.copy:
-    src: "{{ item | basename }}"
-    dest: "{{ item | dirname }}/"
-    mode: "0644"
-    directory_mode: "0755"
-  loop:
-    - "{{ _keel_pg_library }}/pg_service.conf"
-    - "{{ _keel_pg_library }}/drop-lost-slots"
-    - "{{ _keel_pg_library }}/repair_policy.py"
-    - "{{ _keel_pg_library }}/repair.py"
-    - /etc/systemd/system/postgresql-repair.timer
+# Patroni's unit and configuration name some of these files, so they come first.
+- name: Install the repairs
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: the programs that repair a standby, and the deadlines for connections
+    _keel_pg_copied:
+      - "{{ _keel_pg_library }}/pg_service.conf"
+      - "{{ _keel_pg_library }}/drop-lost-slots"
+      - "{{ _keel_pg_library }}/repair_policy.py"
+      - "{{ _keel_pg_library }}/repair.py"
+      - /etc/systemd/system/postgresql-repair.timer
+    _keel_pg_paths: "{{ _keel_pg_copied + [_keel_pg_library ~ '/rewind', '/etc/systemd/system/postgresql-repair.service'] }}"
+    _keel_pg_texts: >-
+      {{ query('file', *(_keel_pg_copied | map('basename')), rstrip=false)
+         + query('template', 'rewind.j2', 'postgresql-repair.service.j2') }}
 
-- name: Install the guard for rewinds
-  ansible.builtin.template:
-    src: rewind.j2
-    dest: "{{ _keel_pg_library }}/rewind"
-    mode: "0755"
-
-- name: Install the unit for repairs
-  ansible.builtin.template:
-    src: postgresql-repair.service.j2
-    dest: /etc/systemd/system/postgresql-repair.service
-    mode: "0644"
-  register: _keel_pg_repair_unit
+- name: Note whether the timer may be missing
+  ansible.builtin.set_fact:
+    _keel_pg_lacks_timer: "{{ ansible_check_mode and _keel_pg_files is changed }}"

@@ -2,17 +2,16 @@
 - name: Keep apt from restarting Patroni
   ansible.builtin.import_tasks: restrain_apt.yml
 
-- name: Install the programs of the checks, and the rules for automatic updates
-  ansible.builtin.copy:
-    src: "{{ item | basename }}"
-    dest: "{{ item | dirname }}/"
-    mode: "0644"
-    directory_mode: "0755"
-  loop:
-    - /usr/local/lib/keel-postgresql/cluster_health.py
-    - /usr/local/lib/keel-postgresql/pending_work.py
-    - /etc/apt/apt.conf.d/15keel-postgresql
-    - /etc/needrestart/conf.d/keel-postgresql.conf
+- name: Install the programs of the checks
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: the programs of the checks, and the rules for automatic updates
+    _keel_pg_paths:
+      - "{{ _keel_pg_library }}/cluster_health.py"
+      - "{{ _keel_pg_library }}/pending_work.py"
+      - /etc/apt/apt.conf.d/15keel-postgresql
+      - /etc/needrestart/conf.d/keel-postgresql.conf
+    _keel_pg_texts: "{{ query('file', *(_keel_pg_paths | map('basename')), rstrip=false) }}"
 
 - name: Create the directory for checks
   ansible.builtin.file:
@@ -21,8 +20,9 @@
     mode: "0755"
 
 - name: Install the checks
-  ansible.builtin.template:
-    src: checks/{{ item }}.j2
-    dest: /etc/keel/checks.d/postgresql-{{ item }}
-    mode: "0755"
-  loop: [primary, commits, standbys, slots, disk, update]
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: the checks
+    _keel_pg_checks: [primary, commits, standbys, slots, disk, update]
+    _keel_pg_paths: "{{ ['/etc/keel/checks.d/postgresql-'] | product(_keel_pg_checks) | map('join') }}"
+    _keel_pg_texts: "{{ query('template', *(['checks/'] | product(_keel_pg_checks, ['.j2']) | map('join'))) }}"

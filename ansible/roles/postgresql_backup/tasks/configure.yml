@@ -1,29 +1,22 @@
 ---
-# One command for all files is much faster than a comparison by `copy` for each file.
-- name: Read the checksums of the program and its units
-  ansible.builtin.command:
-    argv: "{{ ['sha1sum'] + _keel_backup_paths }}"
-  register: _keel_backup_checksums
-  check_mode: false
-  changed_when: false
-  failed_when: false # A new host has none of the files.
+- name: Read the program and its units
+  vars:
+    _keel_backup_sources: "{{ _keel_backup_paths | map('regex_search', '(pgbackup/)?[^/]+$') }}"
+  ansible.builtin.set_fact:
+    _keel_backup_texts: "{{ query('file', *_keel_backup_sources, rstrip=false) }}"
 
 - name: Install the program and its units
+  ansible.builtin.include_role:
+    name: keel.cluster.postgresql
+    tasks_from: write_files
   vars:
-    _keel_backup_source: "{{ 'pgbackup/' if item.endswith('.py') else '' }}{{ item | basename }}"
-    _keel_backup_checksum: "{{ lookup('file', _keel_backup_source, rstrip=false) | hash('sha1') }}"
-  ansible.builtin.copy:
-    src: "{{ _keel_backup_source }}"
-    dest: "{{ item | dirname }}/"
-    mode: "{{ '0644' if '.' in item | basename else '0755' }}"
-    directory_mode: "0755"
-  loop: "{{ _keel_backup_paths }}"
-  when: _keel_backup_checksum not in _keel_backup_checksums.stdout
-  register: _keel_backup_files
+    _keel_pg_subject: the program for backups, and its units
+    _keel_pg_paths: "{{ _keel_backup_paths }}"
+    _keel_pg_texts: "{{ _keel_backup_texts }}"
 
 # No host changes its repository until all hosts have reached the new one.
 - name: Try and write the configuration
-  when: not (ansible_check_mode and _keel_backup_files is changed)
+  when: not (ansible_check_mode and _keel_pg_files is changed)
   block:
     - name: Try the repository
       ansible.builtin.command:
@@ -54,7 +47,7 @@
         name: "{{ item }}"
         state: "{{ 'started' if _keel_backup_wanted else 'stopped' }}"
         enabled: "{{ _keel_backup_wanted }}"
-        daemon_reload: "{{ _keel_backup_files is changed }}"
+        daemon_reload: "{{ _keel_pg_files is changed }}"
       loop: "{{ _keel_backup_timers }}"
 
 # These settings are in each host's own file, because the command exists only where this role has run.
