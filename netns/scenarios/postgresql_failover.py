@@ -24,6 +24,7 @@ LINK = "20ms,0ms,0%"
 MEMBERS = 4
 
 ROWS = 100
+NOTICE_SECONDS = 120
 PGBACKREST = ["pgbackrest", "--config=/etc/keel-postgresql-backup/pgbackrest.conf", "--stanza=keel"]
 
 
@@ -75,12 +76,11 @@ def lone_primary(database: Database) -> None:
     lab.reboot(primary)
     postgresql.wait_for_primary(lab, [primary])
     report.expect(not commits(), "commits wait after a reboot")
-    lab.wait(
-        lambda: "Commits wait" in lab.exec(standbys[0], ["keel", "mesh", "status"]).stdout,
-        PATIENCE_SECONDS,
-        "the status to show the pause",
-    )
-    report.note(f"the status shows the pause, which began {time.monotonic() - paused:.0f} s ago")
+    time.sleep(max(0, paused + NOTICE_SECONDS - time.monotonic()))
+    for name in faults.HOSTS:
+        verdict = lab.exec(name, ["keel", "mesh", "status"]).stdout.splitlines()[0]
+        report.expect("All is well" not in verdict, f"after two minutes, {name} says: {verdict}")
+    expect_check(lab, report, primary, "commits", "critical", "Commits wait")
     expect_check(lab, report, primary, "archive", "warning", "until a standby streams")
     local(lab, primary, "alter system set synchronous_standby_names = ''; select pg_reload_conf()")
     report.expect(commits(), "without the setting, the primary acknowledges a commit alone")
@@ -151,6 +151,11 @@ def deposed_backup(database: Database) -> None:
         report.expect(rows == ROWS, f"{target} has {rows} of {ROWS} rows: {text}")
 
 
+def reject(lab: Lab, name: Name, hook: str, match: str) -> None:
+    chain = f"type filter hook {hook} priority 0; {match} reject with tcp reset;"
+    lab.exec(name, ["nft", f"table inet fault {{ chain rules {{ {chain} }}; }}"])
+
+
 def stale_primary(database: Database) -> None:
     """The former primary has more log than the survivor, but lacks its successor's commits."""
     lab, report = database.lab, database.report
@@ -163,18 +168,23 @@ def stale_primary(database: Database) -> None:
     (survivor,) = set(others) - {successor}
     insert_rows(lab, successor, "stale")
     wait_for_sync_key(lab, successor, f'"{survivor}"')
-    # The survivor answers for its position, but cannot win the race for the lock.
-    block = "add table inet late; add chain inet late out { type filter hook output priority 0; };"
-    block += "add rule inet late out meta skuid postgres tcp dport 2379 reject with tcp reset"
-    lab.exec(survivor, ["nft", block])
-    lab.kill(successor)
+    # The former primary rejoins Patroni's cluster, and its successor dies before the rewind.
+    reject(lab, successor, "input", "tcp dport 5432 tcp flags == syn")
     lab.start(former)
+    lab.wait(
+        lambda: f'"{former}"' in (etcdcluster.get(lab, successor, "/service/keel/failsafe") or ""),
+        PATIENCE_SECONDS,
+        f"{successor} to admit {former} to elections",
+    )
+    # The survivor answers for its position, but cannot win the race for the lock.
+    reject(lab, survivor, "output", "meta skuid postgres tcp dport 2379")
+    lab.kill(successor)
     lab.wait(
         lambda: "is behind last known cluster timeline" in lab.journal(former, "-b", "-upatroni"),
         PATIENCE_SECONDS,
         f"{former} to decline",
     )
-    lab.exec(survivor, ["nft", "delete table inet late"])
+    lab.exec(survivor, ["nft", "delete table inet fault"])
     primary = postgresql.wait_for_primary(lab, [former, survivor])
     report.expect(count_rows(lab, primary, "stale") == ROWS, f"{primary} has every commit")
     lab.start(successor)

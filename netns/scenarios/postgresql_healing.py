@@ -126,7 +126,7 @@ def refusals(database: Database) -> None:
     report.expect(faults.repairs(lab, name) == before, "no repair runs without a primary")
     lab.exec(name, [*AS_POSTGRES, "mkdir", "-p", *(f"{OLD}/{number}" for number in range(5))])
     patroni(lab, "start", primary, other)
-    wait_for_line(database, name, "copies have not cured this host")
+    wait_for_line(database, name, "has already needed")
     line = expect_check(lab, report, primary, "standbys", "warning", f"--force keel {name}'")
     report.expect(" ".join(PATRONICTL) in type_hint(lab, name, line, "journalctl"), "both agree")
     type_hint(lab, primary, line, "reinit")

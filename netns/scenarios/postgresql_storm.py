@@ -59,7 +59,7 @@ def weather(database: Database) -> None:
         with watching_status(bank) as verdicts:
             storm.run(faults.draw(lab.state().seed, MINUTES * 60))
             ended = max(outage.span[1] for outage in storm.outages)
-            expect_healing(database, ended)
+            expect_healing(database, time.time())  # A new root may have outlasted the outages.
         bank.wait_for_commits()
     finally:
         bank.stop()

@@ -8,22 +8,22 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql/files"))
 
-from repair_policy import Refusal, Room, Stall, Step, keeps_old_data, next_step, stalled_since
+from repair_policy import Refusal, Room, Stall, Step, current_stall, keeps_old_data, next_step
 
-BEFORE = Stall(primary="2 noon", process=7, position="100", since=10)
+BEFORE = Stall(primary="2 noon", position=100, since=10)
 
 
 @pytest.mark.parametrize(
     ("change", "since"),
     [
         pytest.param({}, 10, id="no progress"),
-        pytest.param({"position": "101"}, 50, id="a slow replay"),
-        pytest.param({"position": "101", "process": 8}, 10, id="a server that keeps failing"),
+        pytest.param({"position": 101}, 50, id="a slow replay"),
+        pytest.param({"position": 90}, 10, id="a server that keeps failing"),
         pytest.param({"primary": "3 noon"}, 50, id="a new primary"),
     ],
 )
 def test_only_time_without_progress_under_one_primary_counts(change, since):
-    assert stalled_since(BEFORE, replace(BEFORE, since=50, **change)) == since
+    assert current_stall(BEFORE, replace(BEFORE, since=50, **change)).since == since
 
 
 def test_the_archive_is_tried_before_a_copy():
@@ -36,30 +36,28 @@ def test_unusable_data_is_replaced_at_the_second_sight():
     assert steps == [Step.WAIT, Step.COPY]
 
 
-def decide(*, free=500, old_data=300, copies=0, can_link=True, has_other_standby=False):
+def decide(*, free=500, old_data=300, copies=0, can_link=True, is_redundant=False):
     room = Room(total=1000, free=free, old_data=old_data, new_data=300)
-    return keeps_old_data(
-        room, copies=copies, can_link=can_link, has_other_standby=has_other_standby
-    )
+    return keeps_old_data(room, copies=copies, can_link=can_link, is_redundant=is_redundant)
 
 
 def test_the_old_data_stays_whenever_it_can():
     assert decide()
-    assert decide(has_other_standby=True)
+    assert decide(is_redundant=True)
 
 
 @pytest.mark.parametrize("obstacle", [{"free": 310}, {"can_link": False}])
 def test_the_old_data_is_given_up_only_beside_another_standby(obstacle):
-    assert not decide(**obstacle, has_other_standby=True)
+    assert not decide(**obstacle, is_redundant=True)
     with pytest.raises(Refusal, match="no other standby"):
         decide(**obstacle)
 
 
 def test_no_copy_begins_that_would_fill_the_disk():
     with pytest.raises(Refusal, match="no room"):
-        decide(free=100, old_data=100, has_other_standby=True)
+        decide(free=100, old_data=100, is_redundant=True)
 
 
 def test_the_copies_have_an_end():
     with pytest.raises(Refusal, match="5 copies"):
-        decide(copies=5, has_other_standby=True)
+        decide(copies=5, is_redundant=True)

@@ -53,9 +53,9 @@ class Problem(Exception):
 def stale_hosts_ahead(cluster: Cluster) -> list[str]:
     """Return the hosts that Patroni will not promote, and that keep it from promoting another."""
     places = {
-        name: (status["timeline"], status["xlog"]["replayed_location"])
+        name: (status["timeline"], max(log["replayed_location"], log.get("received_location", 0)))
         for name, status in cluster.items()
-        if status.get("timeline") and status.get("xlog", {}).get("replayed_location")
+        if status.get("timeline") and (log := status.get("xlog", {})).get("replayed_location")
     }
     _, newest = max(places.values(), default=(0, 0))
     return [name for name, (_, position) in places.items() if position > newest]
@@ -89,8 +89,8 @@ def find_primary(cluster: Cluster) -> str:
 
 def repair_hint(names: Collection[str]) -> str:
     return (
-        "wait five minutes for the repair. If `journalctl -u postgresql-repair` there shows none, "
-        f"run `{PATRONICTL} reinit --force keel {' '.join(names)}`"
+        "run `journalctl -u postgresql-repair` there. Only if the repair refuses, give up that data"
+        f" with `{PATRONICTL} reinit --force keel {' '.join(names)}`"
     )
 
 

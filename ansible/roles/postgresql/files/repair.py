@@ -7,7 +7,7 @@ delete the data before a copy exists, and cover only a failed rewind.
 Invariants:
 * A primary is healthy if it has Patroni's lock, and accepts this host's replication connection.
 * Patroni replaces the data. It refuses that on the leader, and during a rewind or another copy.
-* Old data is deleted only while this host streams, and has caught up.
+* Old data is deleted only while this host and another have all commits.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import subprocess
 import time
 from base64 import b64encode
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -110,10 +110,10 @@ def document(address: str, path: str) -> Any:
 
 
 def healthy_primary(host: Host) -> Primary | None:
-    """Return the primary, if that is another host. Raises psycopg2.Error."""
+    """Return the primary, which may be this host. Raises psycopg2.Error."""
     members = document(host.api, "/cluster").get("members", [])
     leader = next((one for one in members if one["role"] == "leader"), None)
-    if leader is None or leader["name"] == host.name:
+    if leader is None:
         return None
     status = document(f"[{leader['host']}]:{API_PORT}", "/primary")
     if "timeline" not in status:
@@ -139,7 +139,6 @@ def current_standbys(host: Host, primary: Primary) -> set[str]:
 
 @dataclass(frozen=True, kw_only=True)
 class Process:
-    pid: int
     title: str
     is_settled: bool
 
@@ -153,7 +152,7 @@ def find_process(pattern: str) -> Process | None:
             title = " ".join(process.cmdline())
             if re.search(pattern, title):
                 is_settled = time.time() - process.create_time() > SETTLED_SECONDS
-                return Process(pid=process.pid, title=title, is_settled=is_settled)
+                return Process(title=title, is_settled=is_settled)
     return None
 
 
@@ -162,14 +161,14 @@ def observe_stall(primary: Primary, status: Any) -> Stall | None:
     if status["state"] == "creating replica" or find_process("/pg_rewind |/postgres --single"):
         return None
     startup = find_process("^postgres: keel: startup")
-    position = str(status.get("xlog", {}).get("replayed_location", ""))
+    position = status.get("xlog", {}).get("replayed_location") or 0
     if startup and not position:
-        # Until the server accepts connections, only the title shows its segment.
-        position = "".join(re.findall(r"[0-9A-F]{8}([0-9A-F]{16})", startup.title))
-        if not position and startup.is_settled:
+        # Until the server accepts connections, only the title shows its segment, which has 1 MB.
+        if segment := re.search(r"[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})", startup.title):
+            position = (int(segment[1], 16) << 32) + int(segment[2], 16) * policy.MB
+        elif startup.is_settled:
             return None  # After a crash, the server first syncs all its files.
-    pid = startup.pid if startup else 0
-    return Stall(primary=primary.run, process=pid, position=position, since=time.monotonic())
+    return Stall(primary=primary.run, position=position, since=time.monotonic())
 
 
 def stalled_seconds(now: Stall) -> float:
@@ -178,13 +177,13 @@ def stalled_seconds(now: Stall) -> float:
         before = Stall(**json.loads(STALL.read_text()))
     except (FileNotFoundError, ValueError):
         before = None
-    since = policy.stalled_since(before, now)
-    STALL.write_text(json.dumps(asdict(replace(now, since=since))))
-    return now.since - since
+    stall = policy.current_stall(before, now)
+    STALL.write_text(json.dumps(asdict(stall)))
+    return now.since - stall.since
 
 
 def measure_room(host: Host, primary: Primary) -> Room:
-    ((size,),) = host.query(primary, "select sum(pg_database_size(oid))::bigint from pg_database")
+    ((size,),) = host.query(primary, "select pg_tablespace_size('pg_default')")
     disk = shutil.disk_usage(host.data)
     used = 0
     for path in host.data.rglob("*"):
@@ -193,16 +192,27 @@ def measure_room(host: Host, primary: Primary) -> Room:
     return Room(total=disk.total, free=disk.free, old_data=used, new_data=size)
 
 
+def is_mounted(path: Path) -> bool:
+    """Path.is_mount() misses a bind mount within one file system."""
+    argv = ["mountpoint", "--quiet", str(path)]
+    return subprocess.run(argv, check=False).returncode == 0
+
+
 def can_link(data: Path) -> bool:
     """Return whether hard links beside the directory can keep all of its data."""
-    parts = [data, data / "pg_wal", *data.glob("pg_tblspc/*")]
-    return not any(part.is_symlink() or part.is_mount() for part in parts)
+    return not is_mounted(data) and not any(data.glob("pg_tblspc/*"))
+
+
+def is_unfinished_copy(data: Path) -> bool:
+    """pg_basebackup writes the label first, and the control file last."""
+    return (data / "backup_label").exists() and not any(data.glob("global/pg_control*"))
 
 
 def copy_database(host: Host, primary: Primary) -> None:
     """Let Patroni replace the data. Raises Refusal."""
-    if host.data.is_symlink():
-        raise Refusal(f"Patroni would replace the link {host.data} with a directory")
+    log = host.data / "pg_wal"
+    if host.data.is_symlink() or log.is_symlink() or is_mounted(log):
+        raise Refusal("a copy would move the data or pg_wal to another place")
     standbys = current_standbys(host, primary)
     if host.name in standbys:
         return
@@ -210,7 +220,7 @@ def copy_database(host: Host, primary: Primary) -> None:
         measure_room(host, primary),
         copies=len(list(host.old.glob("*"))),
         can_link=can_link(host.data),
-        has_other_standby=bool(standbys),
+        is_redundant=bool(standbys) or is_unfinished_copy(host.data),
     )
     record = host.old / time.strftime("%Y-%m-%dT%H%M%SZ", time.gmtime())
     record.mkdir(mode=0o700, parents=True)
@@ -219,7 +229,7 @@ def copy_database(host: Host, primary: Primary) -> None:
         shutil.rmtree(record)
         say(f"The copy is postponed: {objection}")
         return
-    fate = f"stays in {record}" if keeps else "is deleted, because two other hosts have all commits"
+    fate = f"stays in {record}" if keeps else "is deleted, because no commit depends on it"
     say(f"This standby is broken. Copying the database from {primary.name}. The old data {fate}.")
     end_repair()
 
@@ -239,7 +249,9 @@ def delete_old_data(host: Host) -> None:
     disk = shutil.disk_usage(host.data)
     if not due and disk.free < disk.total // 4:
         due = list(host.old.glob("*/data"))  # The empty directories still count as copies.
-    if due and (primary := healthy_primary(host)) and host.name in current_standbys(host, primary):
+    primary = healthy_primary(host) if due else None
+    standbys = current_standbys(host, primary) if primary else set()
+    if primary and standbys and host.name in {primary.name, *standbys}:
         for path in due:
             shutil.rmtree(path)
             say(f"Deleted {path}, because the new copy works.")
@@ -257,19 +269,25 @@ def say(line: str) -> None:
         LAST_LINE.write_text(line)
 
 
+def works(status: Any) -> bool:
+    """Return whether this host is the primary, or streams."""
+    if status.get("replication_state") == "streaming":
+        receiver = find_process("^postgres: keel: walreceiver")
+        return receiver is not None and receiver.is_settled
+    return (status.get("role"), status.get("state")) == ("primary", "running")
+
+
 def tend(host: Host) -> None:
     """Take the next step. Raises Refusal, psycopg2.Error, OSError and HTTPException."""
     status = document(host.api, "/patroni")
-    receiver = find_process("^postgres: keel: walreceiver")
-    if receiver and receiver.is_settled and status.get("replication_state") == "streaming":
+    if works(status):
         end_repair()
         LAST_LINE.unlink(missing_ok=True)
         delete_old_data(host)
         return
     is_paused = status.get("pause") or status.get("xlog", {}).get("paused")
-    is_primary = (status.get("role"), status.get("state")) == ("primary", "running")
-    primary = healthy_primary(host) if status and not (is_paused or is_primary) else None
-    stall = observe_stall(primary, status) if primary else None
+    primary = healthy_primary(host) if status and not is_paused else None
+    stall = observe_stall(primary, status) if primary and primary.name != host.name else None
     if not primary or not stall:
         end_repair()
         return
@@ -288,7 +306,7 @@ def main() -> None:
         tend(host)
     except Refusal as refusal:
         say(
-            f"This standby is not repaired, because {refusal}. Hint: read `journalctl -u patroni`,"
+            f"The repair refuses, because {refusal}. Hint: read `journalctl -u patroni`,"
             " and remove the cause. To give up this host's data, run"
             f" `patronictl -c {CONFIG} reinit --force keel {host.name}`."
         )

@@ -3,8 +3,9 @@
 Invariants:
 (R1) A standby counts as stuck only while it has made no progress under one healthy primary.
 (R2) The old data stays until the new copy streams. Without room for both, the old data is given up
-     only if another standby has all that the primary has.
-(R3) A host makes at most MAX_COPIES copies. A copy stops counting only while the host streams.
+     only if another standby has all that the primary has, or if that data is an unfinished copy.
+(R3) A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
+     Patroni itself repeats a transfer that fails.
 """
 
 from __future__ import annotations
@@ -35,9 +36,8 @@ class Stall:
 
     primary: str
     """Identifies one run of one primary."""
-    process: int
-    """The process that replays the log, or 0."""
-    position: str
+    position: int
+    """The farthest position in the log that the replay has reached."""
     since: float
 
 
@@ -51,13 +51,14 @@ class Room:
     new_data: int
 
 
-def stalled_since(before: Stall | None, now: Stall) -> float:
-    """Return when the standby last made progress, or when its primary became healthy (R1)."""
-    if before is None or before.primary != now.primary:
-        return now.since
-    # A server that fails at every start replays the same log again, which is no progress.
-    has_advanced = before.process == now.process and before.position != now.position
-    return now.since if has_advanced else before.since
+def current_stall(before: Stall | None, now: Stall) -> Stall:
+    """Return the earlier observation, unless the standby has advanced or has a new primary (R1).
+
+    A server that fails at every start replays the same log again, which is no progress.
+    """
+    if before and before.primary == now.primary and before.position >= now.position:
+        return before
+    return now
 
 
 def next_step(stalled_seconds: float, *, has_control_file: bool) -> Step:
@@ -67,15 +68,15 @@ def next_step(stalled_seconds: float, *, has_control_file: bool) -> Step:
     return Step.READ_ARCHIVE if stalled_seconds > ARCHIVE_SECONDS else Step.WAIT
 
 
-def keeps_old_data(room: Room, *, copies: int, can_link: bool, has_other_standby: bool) -> bool:
+def keeps_old_data(room: Room, *, copies: int, can_link: bool, is_redundant: bool) -> bool:
     """Return whether the old data stays beside a new copy. Raises Refusal."""
     if copies >= MAX_COPIES:  # (R3)
-        raise Refusal(f"{copies} copies have not cured this host")
+        raise Refusal(f"this host has already needed {copies} copies")
     needed = room.new_data + room.total // 20  # etcd may share the disk.
     if can_link and room.free >= needed:
         return True
     if room.free + room.old_data < needed:
         raise Refusal(f"a copy needs {needed // MB} MB, and the disk has no room for that")
-    if not has_other_standby:  # (R2)
+    if not is_redundant:  # (R2)
         raise Refusal("no other standby streams, and the old data cannot stay beside a copy")
     return False

@@ -140,7 +140,11 @@ def read(known: Known, segment: str | None) -> list[Backup]:
 
 def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
     backups = read(known, segment)
-    if not segment or not archives() or awaits_standby():
+    if not segment or not archives():
+        return
+    if backups and segment[:8] != known.compared_timeline:
+        send_inherited(backups[-1], segment)
+    if awaits_standby():
         return
     if backups and segment[:8] != known.compared_timeline:
         complete_archive(backups[-1], segment)
@@ -165,23 +169,29 @@ def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
     host.say(f"Created the backup {read(known, segment)[-1].label}.")
 
 
-def complete_archive(backup: Backup, segment: str) -> None:
-    """Note a gap since this backup, and send the missing files that this host still has.
+def send_inherited(backup: Backup, segment: str) -> None:
+    """Send the former primary's last segments, which are the likely gap.
 
     PostgreSQL never archives the segments that it has received as a standby, even if the former
-    primary has died before it could archive them.
+    primary has died before it could archive them. complete_archive() covers whatever fails here,
+    but needs a standby, and over SFTP its listing costs a round trip for each file.
     """
-    history = own_history(segment)
-    # Over SFTP, a listing costs a round trip for each file. The former primary's last segments are
-    # the likely gap, so they are sent at once. The listing covers whatever fails here.
+    held_back = {name[:8] for name in host.waiting_files() if name.endswith(".history")}
     inherited = [
         name
-        for name in policy.needed_files(backup, segment, history)
-        if name[:8] != segment[:8] and not name.endswith(".history") and (WAL / name).exists()
+        for name in policy.needed_files(backup, segment, own_history(segment))
+        if name[:8] not in {segment[:8], *held_back}
+        and not name.endswith(".history")
+        and (WAL / name).exists()
     ]
     with contextlib.suppress(Failure):
         while inherited and send(inherited.pop()):
             GAP.touch()
+
+
+def complete_archive(backup: Backup, segment: str) -> None:
+    """Note a gap since this backup, and send the missing files that this host still has."""
+    history = own_history(segment)
     # The queue is read first, so that a file that leaves it meanwhile is found in the archive.
     waiting = host.waiting_files()
     archived = functools.lru_cache(maxsize=1)(host.archived)

@@ -108,8 +108,13 @@ def recover(name: str, target: datetime | None) -> str:
     catalog = host.catalog()
     histories = read_histories()
     live = [one for one in catalog.backups if not policy.is_abandoned(one, histories, target)]
+    if target and catalog.backups and not live:
+        raise Failure(
+            "Only a deposed primary has made backups, and no later log fits them. "
+            "Hint: give no time, to restore that host's last state."
+        )
     # Without a better backup, the newest state is restored as far as possible, and reports its gap.
-    backup = policy.choose_backup(live if live or target else catalog.backups, target)
+    backup = policy.choose_backup(live or catalog.backups, target)
     require_room(directory, backup)
     timeline = policy.choose_timeline(backup, histories, target)
     paths = [
