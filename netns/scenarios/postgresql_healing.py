@@ -113,7 +113,7 @@ def wrong_order(database: Database) -> None:
 
 
 def refusals(database: Database) -> None:
-    """Without its control file, a standby would be copied at the second pass."""
+    """Without its control file, a standby would be copied at once."""
     lab, report = database.lab, database.report
     primary, other, name = database.roles()
     patroni(lab, "stop", name, other, primary)

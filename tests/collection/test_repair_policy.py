@@ -31,9 +31,8 @@ def test_the_archive_is_tried_before_a_copy():
     assert steps == [Step.WAIT, Step.READ_ARCHIVE, Step.COPY]
 
 
-def test_unusable_data_is_replaced_at_the_second_sight():
-    steps = [next_step(seconds, has_control_file=False) for seconds in (0, 20)]
-    assert steps == [Step.WAIT, Step.COPY]
+def test_unusable_data_is_replaced_at_once():
+    assert next_step(0, has_control_file=False) == Step.COPY
 
 
 def decide(*, free=500, old_data=300, copies=0, can_link=True, is_redundant=False):

@@ -286,7 +286,8 @@ def tend(host: Host) -> None:
         delete_old_data(host)
         return
     is_paused = status.get("pause") or status.get("xlog", {}).get("paused")
-    primary = healthy_primary(host) if status and not is_paused else None
+    has_data = any(host.data.glob("*"))  # Patroni fills an empty directory by itself.
+    primary = healthy_primary(host) if status and has_data and not is_paused else None
     stall = observe_stall(primary, status) if primary and primary.name != host.name else None
     if not primary or not stall:
         end_repair()
