@@ -160,7 +160,7 @@ def electorate_size(roster: Roster, subject: SigningKey) -> int:
 def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
     """Return the removed members that a vote leaves out of its majority.
 
-    There are none while a voter's keel is too old, because it might count differently.
+    There are none while a voter's keel is too old or unknown, because it might count differently.
     """
     resolution = resolve(roster)
     admitters = {entry.signer for key in resolution.live for entry in resolution.chain(key)}
@@ -168,7 +168,8 @@ def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
     if not departed:
         return ()
     voters = [member for member in members.view(roster).members if member.key != subject]
-    return () if any(member.is_too_old for member in voters) else tuple(sorted(departed))
+    all_count_alike = all(member.self_record and not member.is_too_old for member in voters)
+    return tuple(sorted(departed)) if all_count_alike else ()
 
 
 def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
