@@ -47,7 +47,7 @@ def long_absence(database: Database) -> None:
         backup.write_log(lab, primary, 8)
         backup.wait_until_archived(lab, primary)
         postgresql.sql(lab, primary, "checkpoint")
-    wait_for_line(database, primary, f"Dropped the slot for {absent}")
+    report.expect(faults.has_lost_slot(lab, primary, absent), f"the slot for {absent} is lost")
     patroni(lab, "start", absent)
     wait_for_line(database, absent, "Trying the backups' archive")
     expect_check(lab, report, primary, "standbys", "ok")

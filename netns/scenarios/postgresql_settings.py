@@ -147,7 +147,7 @@ def broken_standby(lab: Lab, report: Report) -> None:
     def is_given_up() -> bool:
         sql(lab, "create table filler (); drop table filler; select pg_switch_wal();" * 8)
         sql(lab, "checkpoint")
-        return "Dropped the slot for c" in postgresql_faults.repairs(lab, A)
+        return postgresql_faults.has_lost_slot(lab, A, C)
 
     lab.wait(is_given_up, PATIENCE_SECONDS, "the primary to give up the log for c")
     lab.exec(C, ["kill", "-CONT", receiver])

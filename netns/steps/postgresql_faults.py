@@ -97,6 +97,11 @@ def wait_for(lab: Lab, name: Name, work: str, seconds: float = PATIENCE_SECONDS)
         time.sleep(0.1)
 
 
+def has_lost_slot(lab: Lab, primary: Name, standby: Name) -> bool:
+    """Read the journal, because a lost slot is soon replaced."""
+    return f'obsolete replication slot "{standby}"' in lab.journal(primary, "-u", "patroni")
+
+
 def repairs(lab: Lab, name: Name) -> str:
     """Return the log of this host's repairs."""
     return lab.journal(name, "-u", "postgresql-repair", "-o", "cat")
