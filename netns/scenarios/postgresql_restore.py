@@ -70,7 +70,8 @@ def reset(lab: Lab, report: Report, snapshot: str) -> None:
     """Every member loses etcd's data, and keeps the database."""
     leave_a_behind(lab, "reset")
     for name in EVERYONE:
-        lab.exec(name, ["sh", "-ec", "systemctl stop etcd; rm -r /var/lib/keel-etcd/data"])
+        wipe = "systemctl stop etcd; rm -r /var/lib/keel-etcd/data"
+        lab.exec(name, etcdcluster.without_passes("sh", "-ec", wipe))
     hint = " ".join(lab.exec(A, [*ETCD, "reset"], check=False).stderr.split())
     report.expect(SECTION in hint, hint)
     expect_last_primary(lab, report)
