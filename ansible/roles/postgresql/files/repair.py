@@ -292,6 +292,9 @@ def tend(host: Host) -> None:
     if not primary or not stall:
         end_repair()
         return
+    if status["state"] == "starting":
+        # After a rewind from an idle primary, the start may wait for that primary's next record.
+        host.query(primary, "set synchronous_commit = local; select pg_current_xact_id()")
     has_control_file = (host.data / "global/pg_control").exists()
     step = policy.next_step(stalled_seconds(stall), has_control_file=has_control_file)
     if step is Step.COPY:
