@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netns.machines import anchor
-from netns.machines.process import SHORT_PATIENCE_SECONDS, copy, run
+from netns.machines.process import SHORT_PATIENCE_SECONDS, copy, resume_nsenter, run
 from netns.network.topology import Mode, Name, Node, spec
 
 SPEC = "etc/keel/spec.yaml"
@@ -181,6 +181,7 @@ class Machine:
                 raise TimeoutError(
                     f"the processes of appliance {self.name} did not exit after SIGKILL"
                 )
+            resume_nsenter()
             time.sleep(0.02)
         for directory, _, _ in os.walk(group, topdown=False):
             Path(directory).rmdir()

@@ -58,6 +58,18 @@ def run(
     return subprocess.CompletedProcess(argv, process.returncode, out, err)
 
 
+def resume_nsenter() -> None:
+    """Continue this process's own nsenter commands.
+
+    A shutdown stops all processes of an appliance for a moment, and nsenter stops with its child.
+    A stopped nsenter never collects that child, so the appliance's systemd could not exit.
+    """
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):  # The process has exited.
+            if f" (nsenter) T {os.getpid()} " in stat.read_text(errors="replace"):
+                os.kill(int(stat.parent.name), signal.SIGCONT)
+
+
 def output(argv: Sequence[str]) -> str:
     return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
 
