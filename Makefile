@@ -74,7 +74,8 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/roles/postgresql/files
+	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter \
+		$(addprefix ansible/roles/postgresql/,files files/keel-postgresql-import)
 	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules \
 		$(addprefix ansible/roles/postgresql_backup/files/,pgbackup keel-postgresql-backup)
 	$(VENV)/bin/lint-imports --no-cache

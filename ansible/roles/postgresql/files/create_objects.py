@@ -1,7 +1,8 @@
 """Creates the inventory's users and databases on the primary, and prints a line for each change.
 
-Standard input is JSON with `port`, `users`, `databases` and `dry_run`. The exit status is
-EX_TEMPFAIL if the primary was not available.
+Standard input is JSON with `port`, `users`, `databases` and `dry_run`. For a restored copy, the
+directory `sockets` replaces the port. The exit status is EX_TEMPFAIL if the primary was not
+available.
 
 Invariants:
 (O1) Nothing is dropped.
@@ -29,6 +30,8 @@ from psycopg2.sql import SQL, Composed, Identifier, Literal
 Entries = Sequence[Mapping[str, str]]
 Change = tuple[str, Composed]
 
+HASH = re.compile(r"md5[0-9a-f]{32}|SCRAM-SHA-256\$\d+:[\w+/=]+\$[\w+/]{43}=:[\w+/]{43}=", re.ASCII)
+"""PostgreSQL stores a password of these forms as it is."""
 UNLOGGED = (  # (O2)
     "log_statement=none",
     "log_min_messages=panic",
@@ -62,11 +65,12 @@ def user_changes(cursor: Any, users: Entries) -> Iterator[Change]:
     hashes = dict(cursor.fetchall())
     for user in users:
         name, password = user["name"], user["password"]
-        hashed = encrypt_password(password, name, cursor, "scram-sha-256")
+        is_hash = HASH.fullmatch(password)
+        hashed = password if is_hash else encrypt_password(password, name, cursor, "scram-sha-256")
         values = Identifier(name), Literal(hashed)
         if name not in hashes:
             yield f"new user {name}", SQL("create user {} password {}").format(*values)
-        elif not is_hash_of(hashes[name], password):
+        elif not (hashes[name] == password if is_hash else is_hash_of(hashes[name], password)):
             yield f"new password for {name}", SQL("alter user {} password {}").format(*values)
 
 
@@ -86,17 +90,24 @@ def database_changes(cursor: Any, databases: Entries, users: Entries) -> Iterato
             yield f"new owner for {name}", SQL("alter database {} owner to {}").format(*values)
 
 
-def apply(request: Mapping[str, Any]) -> None:
+def connect(**address: Any) -> Any:
+    """Return a connection of the superuser that is fit for passwords (O2)."""
     connection = psycopg2.connect(
-        host="127.0.0.1",
-        port=request["port"],
+        **address,
         user="postgres",
-        require_auth="scram-sha-256",
         connect_timeout=20,
         client_encoding="UTF8",
         options=" ".join(f"-c {setting}" for setting in UNLOGGED),
     )
     connection.autocommit = True
+    return connection
+
+
+def apply(request: Mapping[str, Any]) -> None:
+    if "sockets" in request:
+        connection = connect(host=request["sockets"])
+    else:
+        connection = connect(host="127.0.0.1", port=request["port"], require_auth="scram-sha-256")
     cursor = connection.cursor()
     changes = [
         *user_changes(cursor, request["users"]),

@@ -1,0 +1,1 @@
+"""The program keel-postgresql-import. docs/postgresql-import.md describes it."""

@@ -1,0 +1,139 @@
+"""Reads a dump of one database, in any of pg_dump's formats.
+
+Invariant: a dump is read to its end before any of it runs. A dump that is incomplete, or that
+connects to another database, is refused.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import IO, cast
+
+from . import programs
+from .programs import MB, Failure
+
+NAME = r'(?:"(?:[^"]|"")+"|\w+)'
+"""An identifier, as pg_dump writes it."""
+COPY = re.compile(rf"COPY ({NAME}(?:\.{NAME})?) .*FROM stdin;\r?\n".encode())
+ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
+OTHER_DATABASE = re.compile(rb"\\c(onnect)? |DROP DATABASE |-- PostgreSQL database cluster dump")
+LAST_LINE = b"-- PostgreSQL database dump complete"
+DUMP_AGAIN = "Hint: make the dump with `pg_dump --format custom --file FILE DATABASE`."
+RESTORE = ("pg_restore", "--no-tablespaces", "--no-subscriptions")
+
+
+@dataclass
+class Contents:
+    encoding: str = "UTF8"
+    rows: dict[bytes, int] = field(default_factory=dict)
+    """The number of rows for each table's name, which is in the dump's encoding."""
+    is_complete: bool = False
+
+
+def unquoted(name: str) -> str:
+    return name[1:-1].replace('""', '"') if name.startswith('"') else name
+
+
+def beginnings(stream: IO[bytes]) -> Iterator[bytes]:
+    """Yield at most the first megabyte of each line. A row may have a gigabyte."""
+    is_new_line = True
+    for piece in iter(partial(stream.readline, MB), b""):
+        if is_new_line:
+            yield piece
+        is_new_line = piece.endswith(b"\n")
+
+
+def scan(lines: Iterable[bytes]) -> Contents:
+    """Count the rows in the SQL of a dump. Raises Failure."""
+    found, table = Contents(), b""
+    for line in lines:
+        if table and line not in (b"\\.\n", b"\\.\r\n"):
+            found.rows[table] += 1
+        elif table:
+            table = b""
+        elif copy := COPY.fullmatch(line):
+            table = copy[1]
+            found.rows.setdefault(table, 0)
+        elif encoding := ENCODING.match(line):
+            found.encoding = encoding[1].decode()
+        elif line.startswith(LAST_LINE):
+            found.is_complete = True
+        elif OTHER_DATABASE.match(line):
+            raise Failure(
+                "The file is from pg_dumpall or `pg_dump --create`, and could overwrite "
+                f"existing databases. {DUMP_AGAIN}"
+            )
+    return found
+
+
+def definition_of(script: bytes, new_name: str) -> tuple[str, bytes]:
+    """Return the name in the output of `pg_restore --create`, and that script for another name."""
+    found = re.search(rf"^CREATE DATABASE ({NAME}) ".encode(), script, re.MULTILINE)
+    if not found:
+        raise Failure(f"The dump has no definition of its database. {DUMP_AGAIN}")
+    mention = rb"(?m)^((?:CREATE|ALTER|COMMENT|GRANT|REVOKE|SECURITY) (?:.*? )??DATABASE) "
+    renamed = re.sub(mention + re.escape(found[1]) + b" ", rf'\1 "{new_name}" '.encode(), script)
+    # No statement needs the new database's connection.
+    renamed = re.sub(rb"(?m)^\\(connect|encoding) .*", b"", renamed)
+    return unquoted(found[1].decode(errors="replace")), renamed
+
+
+class Dump:
+    """A file is opened at once, so that the user postgres need not be able to open it."""
+
+    def __init__(self, path: Path) -> None:
+        if path.exists() and not (path.is_dir() or path.is_file()):
+            raise Failure(
+                f"{path} is no regular file. Hint: save the dump first, as it is read twice."
+            )
+        self.directory = [path.resolve()] if path.is_dir() else []
+        self.file = (path / "toc.dat" if self.directory else path).open("rb", buffering=0)
+        self.is_archive = self.file.read(8).startswith((b"PGDMP", b"toc.dat\0"))
+
+    def require_readable(self) -> None:
+        for directory in self.directory:
+            if not os.access(directory / "toc.dat", os.R_OK):
+                raise Failure(
+                    f"The user postgres cannot read {directory}. Hint: move that directory to "
+                    f"{programs.HOME}, and run `chown -R postgres` on it."
+                )
+
+    def rewound(self) -> IO[bytes]:
+        self.file.seek(0)
+        return self.file
+
+    @contextmanager
+    def sql(self, *options: str) -> Iterator[IO[bytes]]:
+        """Yield the dump as SQL. The options apply only to an archive."""
+        restore: list[str | Path] = [*RESTORE, *options, "--file=-", *self.directory]
+        argv = restore if self.is_archive else ["zcat", "--force"]
+        with programs.started(*argv, stdin=self.rewound()) as process:
+            yield cast("IO[bytes]", process.stdout)
+
+    def contents(self) -> Contents:
+        with self.sql("--data-only") as stream:
+            found = scan(beginnings(stream))
+        if not found.is_complete:
+            raise Failure(f"The file is incomplete, or in no format of pg_dump. {DUMP_AGAIN}")
+        return found
+
+    def definition(self, new_name: str) -> tuple[str, bytes]:
+        """Return the database's name, and the SQL that creates it empty, under another name.
+
+        Only an archive has the name, the owner, the locale, the settings and the privileges.
+        """
+        if not self.is_archive:
+            return "", f'CREATE DATABASE "{new_name}" TEMPLATE template0;'.encode()
+        with self.sql("--create", "--list") as stream:
+            entries = [line for line in stream if re.match(rb"[\d; ]+[A-Z ]+ - DATABASE ", line)]
+        chosen = programs.WORK / "entries"
+        chosen.write_bytes(b"".join(entries))
+        with self.sql("--create", f"--use-list={chosen}") as stream:
+            script = stream.read()
+        return definition_of(script, new_name)
