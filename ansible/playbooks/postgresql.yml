@@ -19,3 +19,6 @@
       ansible.builtin.import_role:
         name: keel.cluster.postgresql
         tasks_from: client
+
+- name: Move the primary
+  ansible.builtin.import_playbook: common/primary.yml

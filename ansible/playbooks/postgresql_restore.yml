@@ -45,3 +45,7 @@
         name: keel.cluster.postgresql
         tasks_from: client
       when: postgresql_restore_into | default('copy') == 'cluster'
+
+- name: Move the primary
+  ansible.builtin.import_playbook: common/primary.yml
+  when: postgresql_restore_into | default('copy') == 'cluster'

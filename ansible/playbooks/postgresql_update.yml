@@ -67,3 +67,6 @@
         name: keel.cluster.postgresql
         tasks_from: update_host
       when: not ansible_check_mode
+
+- name: Move the primary
+  ansible.builtin.import_playbook: common/primary.yml

@@ -43,3 +43,6 @@
         name: keel.cluster.postgresql
         tasks_from: await
       when: _keel_has_database and not ansible_check_mode
+
+- name: Move the primary
+  ansible.builtin.import_playbook: common/primary.yml

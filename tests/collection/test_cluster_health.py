@@ -109,3 +109,15 @@ def test_a_closed_port_is_a_silent_host():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         assert health.ask(*closed.getsockname()) == {}
+
+
+def test_the_named_primary_takes_over_only_from_another_host():
+    assert health.check_successor(WHOLE, QUORUM, "a") == "a is the primary"
+    assert health.check_successor(WHOLE, QUORUM, "b") == "b can take over"
+
+
+@pytest.mark.parametrize("name", QUORUM)
+@pytest.mark.parametrize("fault", FAULTS_OF_C.values())
+def test_no_host_takes_over_while_a_standby_is_broken(name, fault):
+    with pytest.raises(health.Problem):
+        health.check_successor(WHOLE | fault, QUORUM, name)

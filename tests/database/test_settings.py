@@ -12,6 +12,10 @@ VALID = {
     "port": "5000",
     "bridges": {"docker0": "172.17.0.1/16"},
     "parameters": {"fsync": True, "synchronous_commit": "remote_apply", "my.limit": 1.5},
+    "access_rules": ["host app app b.keel scram-sha-256"],
+    "packages": ["postgresql-17-pgvector", "g++"],
+    "primary": "b",
+    "hosts": ["a", "b", "c"],
     "users": [USER],
     "databases": [{"name": "a'; b", "owner": "postgres"}],
 }
@@ -49,6 +53,12 @@ def test_a_valid_inventory_has_no_mistake():
         ("users", [{**USER, "name": "replicator"}], "reserved"),
         ("users", [{**USER, "name": "ä" * 32}], "63 bytes"),
         ("users", [USER, USER], "entry 2 repeats"),
+        ("users", [{**USER, "password": "md5" + "0" * 32}], "is an md5 hash"),
+        ("packages", "postgis", "must be a list"),
+        ("packages", ["patroni-"], "must be a list"),
+        ("access_rules", ["local all all peer\ninclude /etc/shadow"], "list of lines"),
+        ("access_rules", [{"type": "host"}], "list of lines"),
+        ("primary", "d", "one of a, b, c"),
         ("databases", [{"name": "template1", "owner": "app"}], "reserved"),
     ],
 )
@@ -96,3 +106,20 @@ def test_the_sizes_follow_the_host(memory, buffers, work):
     sizes = FILTERS["postgresql_sizes"]({"memory_mb": memory, "disk_mb": 20000})
     assert (sizes["shared_buffers"], sizes["work_mem"]) == (buffers, work)
     assert sizes["max_slot_wal_keep_size"] == "2048MB"
+
+
+def test_the_inventory_s_rules_replace_the_general_ones_and_outlast_their_variable():
+    rules = VALID["access_rules"]
+    tightened = FILTERS["postgresql_settings_patch"]({}, ROLE, {}, PREFIX, rules)
+    assert tightened["postgresql"]["pg_hba"] == patch({})["postgresql"]["pg_hba"][:4] + rules
+    assert patch(tightened) == {}
+    only_in_etcd = FILTERS["postgresql_only_in_etcd"]
+    assert only_in_etcd(tightened, ROLE, {}, PREFIX, rules) == []
+    assert only_in_etcd(tightened, ROLE, {}, PREFIX, []) == ["postgresql.pg_hba"]
+
+
+def test_a_setting_that_this_run_resets_is_not_named_as_only_in_etcd():
+    current = patch({}, jit=False)
+    current["postgresql"]["parameters"]["work_mem"] = "7MB"
+    named = FILTERS["postgresql_only_in_etcd"](current, ROLE, {}, "fd00:2::/64", [])
+    assert named == ["postgresql.parameters.work_mem"]

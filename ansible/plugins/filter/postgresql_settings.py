@@ -47,12 +47,45 @@ def unsafe_parameters(parameters: Document) -> list[str]:
 
 def mistakes(variables: Document) -> list[str]:
     """Return one sentence for each mistake in the inventory."""
-    return [
+    found = [
         *_port_mistakes(variables["port"], variables["bridges"]),
         *_parameter_mistakes(variables["parameters"]),
         *_list_mistakes("postgresql_users", variables["users"], "password", RESERVED_USER),
         *_list_mistakes("postgresql_databases", variables["databases"], "owner", RESERVED_DATABASE),
+        *_other_mistakes(variables),
     ]
+    return found or list(_unusable_hashes(variables["users"], variables["access_rules"]))
+
+
+def _other_mistakes(variables: Document) -> Iterator[str]:
+    # apt takes a final hyphen for the order to remove the package.
+    if not _is_list_of("[a-z0-9][a-z0-9+.-]*[a-z0-9+]", variables["packages"]):
+        yield "postgresql_packages must be a list of Debian packages, such as [locales-all]."
+    if not _is_list_of(r"(local|host\w*)[ \t].*[^\\\r\n]", variables["access_rules"]):
+        yield (
+            "postgresql_access_rules must be a list of lines for pg_hba.conf,"
+            " such as ['host app app all scram-sha-256']."
+        )
+    if variables["primary"] and variables["primary"] not in variables["hosts"]:
+        yield f"postgresql_primary must be one of {', '.join(variables['hosts'])}."
+
+
+def _is_list_of(pattern: str, values: object) -> bool:
+    return isinstance(values, list) and all(
+        isinstance(value, str) and re.fullmatch(pattern, value) for value in values
+    )
+
+
+def _unusable_hashes(users: Sequence[Document], rules: Sequence[str]) -> Iterator[str]:
+    if any("md5" in rule.split() for rule in rules):
+        return
+    for user in users:
+        if re.fullmatch("md5[0-9a-f]{32}", user["password"]):
+            yield (
+                f"postgresql_users: the password of {user['name']} is an md5 hash, with which the"
+                " rules admit nobody. Give the password itself or its SCRAM hash, or use the"
+                " method md5 in postgresql_access_rules."
+            )
 
 
 def _port_mistakes(port: object, bridges: object) -> Iterator[str]:
@@ -130,11 +163,15 @@ def _entry_mistakes(
 
 
 def settings_patch(
-    current: Document, settings: Document, parameters: Document, prefix: str
+    current: Document,
+    settings: Document,
+    parameters: Document,
+    prefix: str,
+    own_rules: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Return what must change in Patroni's `current` settings. A value of None deletes its key.
 
-    `settings` are the role's, `parameters` are the inventory's, and `prefix` is the mesh's.
+    `settings` are the role's, `prefix` is the mesh's, and the rest is from the inventory.
     """
     record = current.get(RECORD) or {}
     texts = parameter_texts(parameters)
@@ -146,20 +183,50 @@ def settings_patch(
         "postgresql": {
             **settings["postgresql"],
             "parameters": {**dropped, **settings["postgresql"]["parameters"], **texts},
-            "pg_hba": _access_rules(rules, record.get("prefix"), prefix),
+            "pg_hba": _access_rules(rules, record.get("prefix"), prefix, own_rules),
         },
     }
     return _difference(current, wanted)
 
 
-def _access_rules(rules: Sequence[str], old_prefix: str | None, prefix: str) -> list[str]:
+def only_in_etcd(
+    current: Document,
+    settings: Document,
+    parameters: Document,
+    prefix: str,
+    own_rules: Sequence[str],
+) -> list[str]:
+    """Return the settings that stay in etcd after this run, and that a new cluster would lack."""
+    new = dict(_leaves(settings_patch({}, settings, parameters, prefix, own_rules)))
+    patch = settings_patch(current, settings, parameters, prefix, own_rules)
+    kept = dict([*_leaves(current), *_leaves(patch)])
+    return sorted(
+        name
+        for name, value in kept.items()
+        if value is not None and str(value) != str(new.get(name)) and name != "pause"
+    )
+
+
+def _leaves(document: Document, path: str = "") -> Iterator[tuple[str, Any]]:
+    for key, value in document.items():
+        if isinstance(value, Mapping):
+            yield from _leaves(value, f"{path}{key}.")
+        else:
+            yield f"{path}{key}", value
+
+
+def _access_rules(
+    rules: Sequence[str], old_prefix: str | None, prefix: str, own_rules: Sequence[str]
+) -> list[str]:
     required = [  # (D3)
         "local all postgres peer",
         "local replication replicator scram-sha-256",
         f"host all postgres {prefix} scram-sha-256",
         f"host replication replicator {prefix} scram-sha-256",
     ]
-    if rules and old_prefix:
+    if own_rules:
+        others = list(own_rules)
+    elif rules and old_prefix:
         # The operator may have narrowed the general rules. A new mesh has a new prefix.
         others = [rule.replace(old_prefix, prefix) for rule in rules]
     else:
@@ -200,6 +267,7 @@ class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
         return {
             "postgresql_mistakes": mistakes,
+            "postgresql_only_in_etcd": only_in_etcd,
             "postgresql_parameter_texts": parameter_texts,
             "postgresql_settings_patch": settings_patch,
             "postgresql_sizes": sizes,

@@ -17,6 +17,14 @@ postgresql_users: []
 postgresql_databases: []
 # PostgreSQL's settings, such as {max_connections: 200}.
 postgresql_parameters: {}
+# The lines of pg_hba.conf for applications. Without any, the playbook leaves those rules as they are.
+postgresql_access_rules: []
+# More packages for every host, such as those of extensions.
+postgresql_packages: []
+# The version of a new cluster, if it is not that of the hosts' Debian release.
+postgresql_major_version: ""
+# The host that the playbooks make the primary at their end.
+postgresql_primary: ""
 
 # The standby to promote if Patroni cannot choose a primary. That may lose commits.
 postgresql_promote: ""

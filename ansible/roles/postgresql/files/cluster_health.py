@@ -4,6 +4,7 @@
     standbys NAME...   all the others stream from it
     works              this host is the primary, or a standby that could take over
     spare              commits would continue without this host
+    successor          this host is the primary, or a switchover to it is safe
 
 Prints one line, and exits like a Monitoring Plugin.
 
@@ -176,6 +177,15 @@ def check_spare(cluster: Cluster, quorum: Collection[str], name: str) -> str:
     return f"The database can spare {name}"
 
 
+def check_successor(cluster: Cluster, quorum: Collection[str], name: str) -> str:
+    primary = find_primary(cluster)
+    if name == primary:
+        return f"{name} is the primary"
+    check_works(cluster, quorum, name)
+    check_spare(cluster, quorum, primary)
+    return f"{name} can take over"
+
+
 def ask(address: str, port: int = API_PORT) -> Status:
     try:
         with closing(HTTPConnection(address, port, timeout=API_SECONDS)) as connection:
@@ -211,7 +221,8 @@ def judge(question: str, *names: str) -> str:
     cluster = ask_all({one["Member"]: one["Host"] for one in members})
     quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]
     own_name = yaml.safe_load(Path(CONFIG).read_text())["name"]
-    return {"works": check_works, "spare": check_spare}[question](cluster, quorum, own_name)
+    questions = {"works": check_works, "spare": check_spare, "successor": check_successor}
+    return questions[question](cluster, quorum, own_name)
 
 
 def main() -> int:

@@ -1,6 +1,6 @@
 """Prints what the role must know about this host, as JSON. Changes nothing.
 
-Arguments: DATA_DIRECTORY PORT_CONFIGURATION.
+Argument: the local port's configuration file.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 
 MB = 1024**2
+HOME = Path("/var/lib/postgresql")
 UFW = Path("/etc/ufw/ufw.conf")
 
 
@@ -48,15 +49,17 @@ def configured_port(configuration: Path) -> int | None:
 
 
 def main() -> None:
-    data = Path(sys.argv[1])
+    # The version is not yet known. Any of these directories may be a mount point.
+    places = [*sorted(HOME.glob("[0-9]*")), *sorted(HOME.glob("[0-9]*/keel"))]
+    data = places[-1] if places else HOME
     existing = next(path for path in (data, *data.parents) if path.exists())
     host = {
         "memory_mb": memory() // MB,
         "disk_mb": shutil.disk_usage(existing).total // MB,
-        "has_data": (data / "global/pg_control").exists(),
+        "has_data": any(HOME.glob("*/keel/global/pg_control")),
         "has_ufw": UFW.exists() and "ENABLED=yes" in UFW.read_text().splitlines(),
         "other_listeners": other_listeners(),
-        "configured_port": configured_port(Path(sys.argv[2])),
+        "configured_port": configured_port(Path(sys.argv[1])),
         "routes": json.loads(output("ip", "-json", "-4", "route", "show", "table", "all")),
     }
     json.dump(host, sys.stdout)

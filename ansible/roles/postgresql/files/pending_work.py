@@ -143,8 +143,11 @@ def describe() -> dict[str, Any]:
     config = yaml.safe_load(CONFIG.read_text())
     programs = Path(config["postgresql"]["bin_dir"])
     server, client = (f"postgresql{part}-{programs.parent.name}" for part in ("", "-client"))
+    extensions = sorted(path.stem for path in PACKAGE_LISTS.glob(f"{server}-*.list"))
     packages = has_updates(
-        output("apt-cache", "policy", server, client, *PYTHON_PACKAGES, *OTHER_PACKAGES)
+        output(
+            "apt-cache", "policy", server, client, *extensions, *PYTHON_PACKAGES, *OTHER_PACKAGES
+        )
     )
     status = patroni_status(config["restapi"]["connect_address"])
     patroni = main_pid("patroni.service")

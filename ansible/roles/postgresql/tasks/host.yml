@@ -8,7 +8,7 @@
 
 - name: Read the host's memory, disk and routes
   ansible.builtin.script:
-    cmd: describe_host.py {{ _keel_pg_data }} {{ _keel_pg_port_config }}
+    cmd: describe_host.py {{ _keel_pg_port_config }}
     executable: python3
   register: _keel_pg_description
   check_mode: false
@@ -24,6 +24,10 @@
       port: "{{ postgresql_local_port }}"
       bridges: "{{ postgresql_local_bridges }}"
       parameters: "{{ postgresql_parameters }}"
+      access_rules: "{{ postgresql_access_rules }}"
+      packages: "{{ _keel_pg_more_packages }}"
+      primary: "{{ postgresql_primary }}"
+      hosts: "{{ postgresql_hosts }}"
       users: "{{ _keel_pg_users }}"
       databases: "{{ _keel_pg_databases }}"
     _keel_pg_mistakes: "{{ _keel_pg_variables | keel.cluster.postgresql_mistakes }}"

@@ -14,8 +14,8 @@
     dest: /etc/postgresql-common/createcluster.d/keel.conf
     mode: "0644"
 
-- name: Install the repairs
-  ansible.builtin.import_tasks: repair.yml
+- name: Install the role's programs
+  ansible.builtin.import_tasks: programs.yml
 
 - name: Order Patroni after the mesh
   ansible.builtin.template:
@@ -29,7 +29,7 @@
 
 - name: Install the packages
   keel.cluster.packages:
-    names: [patroni, python3-etcd, "postgresql-{{ _keel_pg_version }}", haproxy, pgbackrest, monitoring-plugins-basic]
+    names: "{{ _keel_pg_packages + _keel_pg_more_packages }}"
 
 - name: Let PostgreSQL check the inventory's settings
   ansible.builtin.command:
@@ -51,6 +51,29 @@
     msg: "{{ _keel_pg_checked.stderr_lines | join(' ') }} Hint: correct postgresql_parameters in the inventory."
   when: _keel_pg_checked.rc | default(0) != 0
   any_errors_fatal: true
+
+- name: Check the access rules
+  when: postgresql_access_rules | length > 0
+  run_once: true # noqa: run-once[task]
+  block:
+    - name: Let PostgreSQL read the access rules
+      vars:
+        _keel_pg_script: [runuser, -u, postgres, --, sh, -c, "{{ lookup('file', 'check-access-rules') }}", sh]
+        _keel_pg_arguments:
+          - /usr/lib/postgresql/{{ _keel_pg_version }}/bin
+          - "{{ (postgresql_parameters | keel.cluster.postgresql_parameter_texts).ssl | default('off') }}"
+      ansible.builtin.command:
+        argv: "{{ _keel_pg_script + _keel_pg_arguments }}"
+        stdin: "{{ postgresql_access_rules | join('\n') }}"
+        expand_argument_vars: false
+      register: _keel_pg_objections
+      check_mode: false
+      changed_when: false
+
+    - name: Require valid access rules
+      ansible.builtin.fail:
+        msg: "{{ _keel_pg_objections.stdout_lines | join(' ') }} Hint: correct postgresql_access_rules in the inventory."
+      when: _keel_pg_objections.stdout != ''
 
 # firewalld needs no rule, because the mesh's interface is in its zone `trusted`.
 - name: Open the ports inside the mesh

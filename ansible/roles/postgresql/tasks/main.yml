@@ -2,6 +2,9 @@
 - name: Check the hosts
   ansible.builtin.import_tasks: survey.yml
 
+- name: Choose the major version
+  ansible.builtin.import_tasks: version.yml
+
 - name: Look for a lost primary
   ansible.builtin.import_tasks: survivors.yml
 

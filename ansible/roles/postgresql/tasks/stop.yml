@@ -15,6 +15,17 @@
   check_mode: false
   changed_when: false
 
+- name: Read the major version
+  ansible.builtin.command:
+    argv: [grep, -oP, 'data_dir: /var/lib/postgresql/\K\d+', "{{ _keel_pg_config }}"]
+  register: _keel_pg_own_version
+  check_mode: false
+  changed_when: false
+
+- name: Note the major version
+  ansible.builtin.set_fact:
+    _keel_pg_version: "{{ _keel_pg_own_version.stdout }}"
+
 - name: Ask whether this host is a standby
   ansible.builtin.stat:
     path: "{{ _keel_pg_data }}/standby.signal"

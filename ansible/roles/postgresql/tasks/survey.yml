@@ -18,6 +18,9 @@
     _keel_pg_own_port: "{{ postgresql_local_port | int }}"
     _keel_pg_shared_variables:
       - "{{ postgresql_parameters }}"
+      - "{{ postgresql_access_rules }}"
+      - "{{ _keel_pg_more_packages }}"
+      - "{{ postgresql_primary }}"
       - "{{ _keel_pg_databases }}"
       - "{{ _keel_pg_users | map(attribute='name') }}"
 
@@ -57,7 +60,8 @@
       ansible.builtin.assert:
         that: _keel_pg_shared_variables == hostvars[ansible_play_hosts[0]]._keel_pg_shared_variables
         fail_msg: >-
-          postgresql_parameters, postgresql_databases or postgresql_users differs from {{ ansible_play_hosts[0] }}.
+          postgresql_parameters, postgresql_access_rules, postgresql_packages, postgresql_primary,
+          postgresql_databases or postgresql_users differs from {{ ansible_play_hosts[0] }}.
           Hint: set these variables for the group, because all hosts have the same database.
         quiet: true
 

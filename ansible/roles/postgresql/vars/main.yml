@@ -1,5 +1,5 @@
 ---
-_keel_pg_version: 17
+# tasks/version.yml sets _keel_pg_version.
 _keel_pg_config: /etc/patroni/config.yml
 _keel_pg_defaults_file: /etc/patroni/postgresql.defaults.conf
 _keel_pg_port_config: /etc/haproxy/postgresql-port.cfg
@@ -7,6 +7,7 @@ _keel_pg_data: /var/lib/postgresql/{{ _keel_pg_version }}/keel
 _keel_pg_library: /usr/local/lib/keel-postgresql
 # libpq has no variables for keepalives, but reads them from a service.
 _keel_pg_deadlines: PGSERVICEFILE={{ _keel_pg_library }}/pg_service.conf PGSERVICE=keel
+_keel_pg_packages: [patroni, python3-etcd, "postgresql-{{ _keel_pg_version }}", haproxy, pgbackrest, monitoring-plugins-basic]
 _keel_pg_header: "# Written by the playbook keel.cluster.postgresql."
 _keel_pg_patronictl: [patronictl, --config-file, "{{ _keel_pg_config }}"]
 
@@ -14,6 +15,8 @@ _keel_pg_patronictl: [patronictl, --config-file, "{{ _keel_pg_config }}"]
 _keel_pg_users: "{{ keel_postgresql_users if query('varnames', '^keel_postgresql_users$') else postgresql_users }}"
 _keel_pg_databases: >-
   {{ keel_postgresql_databases if query('varnames', '^keel_postgresql_databases$') else postgresql_databases }}
+_keel_pg_more_packages: >-
+  {{ keel_postgresql_packages if query('varnames', '^keel_postgresql_packages$') else postgresql_packages }}
 
 # The settings that Patroni keeps in etcd. docs/postgresql-settings.md gives the reason for each.
 _keel_pg_loop_wait: 2
@@ -35,6 +38,7 @@ _keel_pg_settings:
     use_pg_rewind: true
     parameters:
       wal_retrieve_retry_interval: 1s
+_keel_pg_all_settings: "{{ _keel_pg_settings | combine(_keel_pg_timeouts) }}"
 # What tasks/settings.yml has found in etcd.
 _keel_pg_current: "{{ _keel_pg_shown.stdout | from_yaml or {} }}"
 

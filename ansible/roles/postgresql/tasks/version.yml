@@ -1,0 +1,26 @@
+---
+# Decides the cluster's major version. These tasks change only apt's indexes.
+- name: Look for the versions of PostgreSQL
+  ansible.builtin.command:
+    argv: [python3, -I, "-", "{{ 'keep' if ansible_check_mode else 'refresh' }}"]
+    stdin: "{{ lookup('file', 'describe_versions.py') }}"
+  register: _keel_pg_versions
+  check_mode: false
+  changed_when: false
+
+- name: Note the version
+  vars:
+    _keel_pg_found_versions: "{{ _keel_pg_surveys | map(attribute='_keel_pg_versions.stdout') | map('from_json') }}"
+    _keel_pg_choice: >-
+      {{ dict(ansible_play_hosts | zip(_keel_pg_found_versions))
+         | keel.cluster.postgresql_choose_version(postgresql_major_version, _keel_pg_more_packages) }}
+  ansible.builtin.set_fact:
+    _keel_pg_version: "{{ _keel_pg_choice.version }}"
+    _keel_pg_version_refusal: "{{ _keel_pg_choice.refusal }}"
+  run_once: true # noqa: run-once[task]
+
+- name: Require that every host can run that version
+  ansible.builtin.fail:
+    msg: "{{ _keel_pg_version_refusal }}"
+  when: _keel_pg_version_refusal != ''
+  run_once: true # noqa: run-once[task]
