@@ -1,4 +1,4 @@
-"""Runs each story of stories.sh on a new PostgreSQL, in a sandbox that has only a loopback."""
+"""Runs each story on a new PostgreSQL, in a sandbox that has only a loopback."""
 
 from __future__ import annotations
 
@@ -8,19 +8,22 @@ from netns.images import image
 from netns.images.sandbox import run_in_layers
 from netns.images.sources import CHECKOUT
 
+STORIES = {
+    "backups": (
+        *("s3_repository", "damaged_directory", "full_directory", "dropped_log", "lost_lock"),
+        *("many_tables", "dropped_connections", "damaged_page", "older_backups", "clock_ahead"),
+        *("first_run", "missing_extension", "new_passwords"),
+    ),
+    "imports": ("import_from_server", "import_from_dumps", "interrupted_import"),
+    "repairs": ("failed_rewind", "lost_slot"),
+    "settings": ("hashed_passwords", "access_rules"),
+}
+
 
 @pytest.mark.parametrize(
-    "story",
-    [
-        "s3_repository",
-        "damaged_directory",
-        "full_directory",
-        "dropped_log",
-        "lost_lock",
-        "failed_rewind",
-        "lost_slot",
-    ],
+    ("file", "story"), [(file, story) for file, stories in STORIES.items() for story in stories]
 )
-def test_story(story: str) -> None:
-    script = f"timeout 300 bash /run/source/netns/database/stories.sh {story}"
-    run_in_layers(image.roots("s3"), script, what=story, binds={CHECKOUT: "/run/source"})
+def test_story(file: str, story: str) -> None:
+    script = f"timeout 600 bash /run/source/netns/database/stories.sh {file} {story}"
+    layers = image.roots("s3" if story == "s3_repository" else "vector")
+    run_in_layers(layers, script, what=story, binds={CHECKOUT: "/run/source"})

@@ -15,6 +15,8 @@ Each layer is named by a hash of its recipe.
     patroni     on appliance: Debian's Patroni and PostgreSQL
     database    on patroni: the other packages that the playbook `postgresql` installs
     s3          on database: Moto, as an S3 server for backups
+    vector      on database: the extension pgvector
+    nextdatabase  on testing: keel's dependencies; its `repo/` has that release's PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
@@ -152,6 +154,7 @@ DATABASE = Recipe(
     packages=("pgbackrest", "haproxy", "monitoring-plugins-basic"),
 )
 S3 = Recipe(name="s3", parent=DATABASE, packages=("python3-moto", "python3-flask-cors"))
+VECTOR = Recipe(name="vector", parent=DATABASE, packages=("postgresql-17-pgvector",))
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
 MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sudo"))
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
@@ -216,8 +219,19 @@ OLD_ANSIBLE = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/last.list
     """,
 )
+NEXT_DATABASE = Recipe(
+    name="nextdatabase",
+    parent=TESTING,
+    packages=(*APPLIANCE.packages, "sudo"),
+    setup=f"""
+        apt-get update -q
+        apt-get install -q -y --no-install-recommends --download-only \\
+            {" ".join((*PATRONI.packages, *DATABASE.packages))}
+        rm -rf /var/lib/apt/lists/*
+    """,
+)
 _ALL = (
-    *(BOOKWORM, TESTING, PLAIN),
+    *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
 )

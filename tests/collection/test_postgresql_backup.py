@@ -1,6 +1,7 @@
 """The decisions of keel-postgresql-backup. The scenario postgresql_backup runs the program."""
 
 import sys
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql_backup/files"))
 
-from pgbackup import checks, policy, restore, settings
+from pgbackup import checks, policy, restore, settings, times, transfer
 from pgbackup.backups import Known, has_work
 from pgbackup.checks import CRITICAL, OK, UNKNOWN, WARNING
 from pgbackup.host import DAY, HOUR, Backup, Failure
@@ -28,7 +29,9 @@ VARIABLES = {
     "s3_region": "north",
     "keep_days": 14,
     "queue_mb": "4096",
+    "archive_seconds": 30,
     "test_days": 7,
+    "verify_days": 7,
     "options": {},
 }
 
@@ -114,26 +117,57 @@ def test_a_restore_starts_from_a_backup_that_has_ended_before_its_target():
 
 
 @pytest.mark.parametrize(
-    "text", ["2027-01-15T08:00:00Z", "2027-01-15 13:30+05:30", "2027-01-15 08:00:00 UTC"]
+    "text",
+    [
+        "2027-01-15T08:00:00Z",
+        "2027-01-15 13:30+05:30",
+        "2027-01-15 08:00:00 UTC",
+        "2027-01-15 09:00:00.000 CET",
+        "2027-01-15T08:00:00Z ",
+        "2027-01-15 05:00:00 -03",
+        "20270115T080000Z",
+        "2027-01-15T10+02:00",
+    ],
 )
 def test_a_time_may_have_any_zone(text):
-    assert str(policy.parse_time(text, NOW)) == "2027-01-15 08:00:00+00:00"
+    assert str(times.parse_time(text, NOW)) == "2027-01-15 08:00:00+00:00"
 
 
-@pytest.mark.parametrize("text", ["", "2027-01-15", "2027-01-15T07:00", "2027-01-15T08:01Z", "x"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "2027-01-15",
+        "2027-01-15T07:00",
+        "2027-01-15T08:01Z",
+        "x",
+        "2026-03-01_14-05",
+        "2026-03-01T14.05+02:00",
+        "2026-03-01T14:05.5Z",
+        "2026-03-01_14-05-00",
+        "2026-03-01 14:05 IST",
+        "2026-03-01 14:05 XYZ",
+    ],
+)
 def test_a_time_without_a_zone_or_in_the_future_is_refused(text):
     with pytest.raises(Failure, match="zone"):
-        policy.parse_time(text, NOW)
+        times.parse_time(text, NOW)
 
 
 def test_a_time_that_utc_cannot_express_is_refused():
     with pytest.raises(Failure, match="check the year"):
-        policy.parse_time("0001-01-01T00:00+02:00", NOW)
+        times.parse_time("0001-01-01T00:00+02:00", NOW)
 
 
-def test_a_failed_restore_has_one_hint():
-    text = restore.with_hint("pgbackrest failed.", "copy", backup())
-    assert "If the backup 1F is damaged, give a time before" in text
+def test_the_repeated_hour_in_autumn_is_told_apart_by_the_name_of_its_zone():
+    hours = [times.parse_time(f"2026-10-25 02:30 {zone}", NOW).hour for zone in ("CEST", "CET")]
+    assert hours == [0, 1]
+
+
+def test_a_failed_restore_blames_the_backup_only_with_evidence():
+    assert "damaged" not in restore.with_hint("sftp error [4] failure.", "copy", backup())
+    text = restore.with_hint("zst error: [-10] Unknown frame descriptor.", "copy", backup())
+    assert "The backup 1F or its log is damaged. Hint: give a time before" in text
     assert restore.with_hint(text, restore.TEST, backup()) == text
 
 
@@ -203,6 +237,7 @@ def test_an_s3_url_names_the_endpoint_the_bucket_and_the_path():
         ("passphrase", "hidden\nrepo1-path=/"),
         ("host_keys", "SHA256:abc"),
         ("keep_days", 0),
+        ("archive_seconds", "5min"),
         ("queue_mb", "4GB"),
         ("options", {"archive-push-queue-max": "1GB"}),
         ("options", {"a": "hidden\nb"}),
@@ -255,3 +290,42 @@ def test_a_timeline_that_was_used_twice_needs_a_new_path():
 def test_only_a_directory_needs_a_mount():
     assert settings.local_path(rendered(repository="/mnt/a=b")["pgbackrest.conf"]) == "/mnt/a=b"
     assert settings.local_path(rendered()["pgbackrest.conf"]) == ""
+
+
+def test_the_word_no_is_answered_with_the_word_none():
+    with pytest.raises(Failure, match="write the word none"):
+        rendered(repository=False)
+
+
+def daily_backups(days):
+    return [backup(NOW + day * DAY, "1D" if day % 7 else "1F") for day in range(days)]
+
+
+@pytest.mark.parametrize("days", range(15, 40))
+def test_exactly_the_full_backups_of_the_promised_days_are_kept(days):
+    backups = daily_backups(days)
+    oldest = [one for one in backups if one.is_full][-policy.full_backups_to_keep(backups, 14)]
+    assert 14 * DAY <= backups[-1].stop - oldest.stop < 21 * DAY
+
+
+def test_a_clock_that_is_a_year_ahead_costs_at_most_two_days():
+    assert policy.full_backups_to_keep([*daily_backups(17), backup(NOW + 365 * DAY)], 14) == 4
+
+
+def test_the_promised_days_do_not_rest_on_a_damaged_backup():
+    backups = daily_backups(22)
+    backups[7] = replace(backups[7], has_damaged_pages=True)
+    assert policy.full_backups_to_keep(backups, 14) == 4
+
+
+def test_a_transfer_is_repeated_only_while_it_makes_progress(monkeypatch):
+    monkeypatch.setattr(transfer, "wait_for_repository", lambda: None)
+    attempts = []
+
+    def attempt():
+        attempts.append(1)
+        raise Failure("dropped")
+
+    with pytest.raises(Failure, match="dropped"):
+        transfer.repeat(attempt, lambda: min(len(attempts), 20))
+    assert len(attempts) == 20 + transfer.ATTEMPTS

@@ -10,4 +10,7 @@ postgresql_backup_s3_region: us-east-1
 postgresql_backup_keep_days: 14
 postgresql_backup_queue_mb: 4096
 postgresql_backup_test_days: 7
+postgresql_backup_verify_days: >-
+  {{ postgresql_backup_test_days if inventory_hostname in _keel_backup_testers[:1] else 0 }}
+postgresql_backup_archive_seconds: 30
 postgresql_backup_options: {}

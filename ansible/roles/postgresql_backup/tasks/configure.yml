@@ -56,7 +56,7 @@
     _keel_backup_parameters:
       archive_mode: "on"
       archive_command: "{{ _keel_backup_library }}/pgbackrest-push %p {{ postgresql_backup_queue_mb }}"
-      archive_timeout: 30
+      archive_timeout: "{{ postgresql_backup_archive_seconds | int }}"
     _keel_backup_recovery:
       restore_command: "{{ _keel_backup_library }}/pgbackrest-fetch %f %p"
   when: _keel_backup_wanted

@@ -15,7 +15,7 @@
       ansible.builtin.assert:
         that: _keel_backup_hosts_with_data | length == 0
         fail_msg: >-
-          A restore never overwrites a database, and {{ _keel_backup_data }} has one on
+          A restore never overwrites a database, and /var/lib/postgresql/VERSION/keel has one on
           {{ _keel_backup_hosts_with_data | join(', ') }}. Hint: to restore beside it, leave out
           postgresql_restore_into. If an interrupted restore has put it there, the playbook
           keel.cluster.postgresql completes that restore.

@@ -2,22 +2,27 @@
 _keel_backup_program: /usr/local/sbin/keel-postgresql-backup
 _keel_backup_library: /usr/local/lib/keel-postgresql-backup
 _keel_backup_config: /etc/keel-postgresql-backup/pgbackrest.conf
-_keel_backup_data: /var/lib/postgresql/17/keel
-_keel_backup_copy: /var/lib/postgresql/17/copy
 _keel_backup_timers: [postgresql-backup.timer, postgresql-restore-test.timer]
 _keel_backup_paths:
   - "{{ _keel_backup_program }}"
   - "{{ _keel_backup_library }}/pgbackrest-fetch"
   - "{{ _keel_backup_library }}/pgbackrest-push"
+  - "{{ _keel_backup_library }}/pgbackrest-replay"
   - "{{ _keel_backup_library }}/pgbackup/__init__.py"
-  - "{{ _keel_backup_library }}/pgbackup/leadership.py"
+  - "{{ _keel_backup_library }}/pgbackup/archive.py"
   - "{{ _keel_backup_library }}/pgbackup/backups.py"
   - "{{ _keel_backup_library }}/pgbackup/checks.py"
   - "{{ _keel_backup_library }}/pgbackup/cli.py"
+  - "{{ _keel_backup_library }}/pgbackup/examinations.py"
   - "{{ _keel_backup_library }}/pgbackup/host.py"
+  - "{{ _keel_backup_library }}/pgbackup/leadership.py"
+  - "{{ _keel_backup_library }}/pgbackup/pages.py"
   - "{{ _keel_backup_library }}/pgbackup/policy.py"
   - "{{ _keel_backup_library }}/pgbackup/restore.py"
   - "{{ _keel_backup_library }}/pgbackup/settings.py"
+  - "{{ _keel_backup_library }}/pgbackup/times.py"
+  - "{{ _keel_backup_library }}/pgbackup/transfer.py"
+  - "{{ _keel_backup_library }}/pgbackup/verify.py"
   - /etc/systemd/system/postgresql-backup.service
   - /etc/systemd/system/postgresql-backup.timer
   - /etc/systemd/system/postgresql-restore-test.service
@@ -26,15 +31,20 @@ _keel_backup_wanted: "{{ postgresql_backup_repository not in ['', 'none', none] 
 _keel_backup_repositories: >-
   {{ postgresql_hosts | map('extract', hostvars) | map(attribute='postgresql_backup_repository', default='')
      | reject('in', ['', 'none', none]) }}
+_keel_backup_testers: >-
+  {{ postgresql_hosts
+     | zip(postgresql_hosts | map('extract', hostvars) | map(attribute='postgresql_backup_test_days', default=1))
+     | rejectattr(1, 'in', [0, '0']) | map('first') | list }}
 _keel_backup_restoring: "{{ _keel_pg_restoring | default(false) }}"
 # The limit for a backup or a restore that a playbook waits for.
 _keel_backup_seconds: 172800
 
 # What tasks/survey.yml has read.
-_keel_backup_configured: "{{ _keel_backup_config in _keel_backup_found.stdout_lines }}"
+_keel_backup_configured: "{{ 'pg1-path=' in _keel_backup_found.stdout }}"
+_keel_backup_copy: "{{ _keel_backup_found.stdout | regex_findall('pg1-path=(.*)') | last | dirname }}/copy"
 _keel_backup_hosts_with_data: >-
   {{ ansible_play_hosts | map('extract', hostvars)
-     | selectattr('_keel_backup_found.stdout_lines', 'contains', _keel_backup_data)
+     | selectattr('_keel_backup_found.stdout_lines', 'contains', 'has-data')
      | map(attribute='inventory_hostname') }}
 
 _keel_backup_request:
@@ -48,5 +58,7 @@ _keel_backup_request:
   keep_days: "{{ postgresql_backup_keep_days }}"
   queue_mb: "{{ postgresql_backup_queue_mb }}"
   test_days: "{{ postgresql_backup_test_days }}"
+  verify_days: "{{ postgresql_backup_verify_days }}"
+  archive_seconds: "{{ postgresql_backup_archive_seconds }}"
   options: "{{ postgresql_backup_options }}"
   is_new_database: "{{ _keel_backup_hosts_with_data | length == 0 and not _keel_backup_restoring }}"

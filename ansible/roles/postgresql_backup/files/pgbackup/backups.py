@@ -5,6 +5,7 @@ Invariants:
 * A primary counts only the backups of its own history.
 * A new primary compares the archive with its own history, so it finds a gap without help from the
   host that has left the gap.
+* Backups expire only after a new one without damaged pages.
 * Only the playbook initializes a repository. A directory that has lost its mount stays empty.
 """
 
@@ -16,8 +17,8 @@ import functools
 import time
 from dataclasses import asdict, dataclass
 
-from . import host, leadership, policy
-from .host import FAILED, GAP, HOUR, PROGRAM, STATE, WAL, Backup, Failure
+from . import host, leadership, pages, policy
+from .host import CONFIG, FAILED, GAP, HOUR, PROGRAM, STATE, WAL, Backup, Failure
 
 RETRY_SECONDS = 120
 NEEDS_RESTART = (
@@ -36,6 +37,7 @@ class Known:
 
     read_at: float = 0
     newest_start: float = 0
+    newest_is_damaged: bool = False
     compared_timeline: str = ""
     backup_failed_at: float = 0
     error: str = ""
@@ -73,9 +75,12 @@ def own_history(segment: str) -> list[policy.Fork]:
 
 def initialize() -> None:
     """Assign an unused repository to the database, if this host is the primary."""
-    if host.primary_segment() and host.catalog().database is None:
-        host.pgbackrest("stanza-create")
-        host.say("Created the repository.")
+    if not host.primary_segment() or host.catalog().database is not None:
+        return
+    # The archiver already tries the repository, and holds a lock that stanza-create does not wait
+    # for. Nothing else writes before the stanza exists, so a separate lock is safe.
+    host.pgbackrest("stanza-create", f"--lock-path={STATE}/create.lock")
+    host.say("Created the repository.")
 
 
 def tend(*, at_once: bool, force: bool = False, full: bool = False) -> None:
@@ -130,6 +135,7 @@ def read(known: Known, segment: str | None) -> list[Backup]:
         backups = [one for one in backups if policy.descends(timeline, history, one)]
     known.read_at = time.time()
     known.newest_start = backups[-1].start if backups else 0
+    known.newest_is_damaged = bool(backups) and backups[-1].has_damaged_pages
     if found.database is None:
         raise Failure(
             "The repository is empty. Hint: if it is a directory, mount the same storage on every "
@@ -160,13 +166,32 @@ def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
     kind = "full" if full else policy.next_type(backups, time.time())
     try:
         # A backup waits for its log, which may be at the end of a long queue.
-        options = (f"--type={kind}", "--archive-timeout=900")
-        host.pgbackrest("backup", *options, seconds=None, guard=leadership.required)
+        options = (f"--type={kind}", "--archive-timeout=900", "--no-expire-auto")
+        output = host.pgbackrest("backup", *options, seconds=None, guard=leadership.required)
     except Failure:
         known.backup_failed_at = time.time()
         raise
     known.backup_failed_at = 0
-    host.say(f"Created the backup {read(known, segment)[-1].label}.")
+    for warning in host.warnings(output):
+        host.say(f"pgBackRest warns: {warning}")
+    made = read(known, segment)[-1]
+    host.say(f"Created the backup {made.label}.")
+    pages.note(made)
+    if not made.has_damaged_pages:
+        expire()
+
+
+def expire() -> None:
+    """Delete the backups that are too old, unless postgresql_backup_options has another rule."""
+    configured = host.options_of(CONFIG.read_text())
+    if configured.get("expire-auto") == "n":
+        return
+    options = []
+    if configured["repo1-retention-full-type"] == "time":
+        days = int(configured["repo1-retention-full"])
+        count = policy.full_backups_to_keep(host.catalog().backups, days)
+        options = ["--repo1-retention-full-type=count", f"--repo1-retention-full={count}"]
+    host.pgbackrest("expire", *options, seconds=None, guard=leadership.required)
 
 
 def send_inherited(backup: Backup, segment: str) -> None:
@@ -223,7 +248,8 @@ def summary(backups: list[Backup]) -> str:
     if not backups:
         advice = f"Hint: run `{PROGRAM} backup` on the primary." if archives() else NEEDS_RESTART
         return f"The database has no backup yet. {advice}"
+    damage = ", and has damaged pages" if backups[-1].has_damaged_pages else ""
     return (
-        f"The newest backup began at {host.shown(backups[-1].start)}. "
+        f"The newest backup began at {host.shown(backups[-1].start)}{damage}. "
         f"A restore can go back to {host.shown(backups[0].stop + 1)}."
     )

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from . import host
+from . import host, pages
 from .backups import NEEDS_RESTART, NEEDS_STANDBY, Known, archives, awaits_standby
 from .host import CONFIG, DAY, ETC, GAP, HOUR, PROGRAM, shown
 
 OK, WARNING, CRITICAL, UNKNOWN = range(4)
 Result = tuple[int, str]
+EXAMINATIONS = {"test": "test restore", "verify": "verification of the repository"}
 MAKE_ONE = f"Hint: run `{PROGRAM} backup` on the primary."
 NEW_PATH = (
     "put a new path into postgresql_backup_repository, and run the playbook keel.cluster.postgresql"
@@ -49,15 +50,34 @@ def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
     return OK, "This host knows of no gap since the last backup."
 
 
-def judge_test(last: Mapping[str, Any], days: int, configured: float, now: float) -> Result:
-    again = f"Hint: run `{PROGRAM} test`."
+def judge_pages(files: Sequence[str], *, newest_is_damaged: bool) -> Result:
+    if files:
+        more = f" and {len(files) - 1} more files" if len(files) > 1 else ""
+        return CRITICAL, (
+            f"This host has damaged pages in {files[0]}{more}. No backup expires until one is "
+            "sound. Hint: switch over, make a full backup, and reinitialize this host, as "
+            '"Damaged pages" in docs/postgresql-backup-checks.md shows.'
+        )
+    if newest_is_damaged:
+        return CRITICAL, (
+            "The newest backup has damaged pages, so no backup expires. "
+            f"Hint: run `{PROGRAM} backup --full` here."
+        )
+    return OK, "No backup has reported a damaged page in this host's data."
+
+
+def judge_test(
+    last: Mapping[str, Any], days: int, configured: float, now: float, command: str = "test"
+) -> Result:
+    what = EXAMINATIONS[command]
+    again = f"Hint: run `{PROGRAM} {command}`."
     if days == 0:
-        return OK, "The test restore is turned off on this host."
+        return OK, f"The {what} is turned off on this host."
     if not last:
         is_late = now - configured > DAY
-        return (WARNING if is_late else OK), f"No test restore has run yet. {again}"
+        return (WARNING if is_late else OK), f"No {what} has run yet. {again}"
     if last["state"] == OK and now - last["time"] > (days + 1) * DAY:
-        return WARNING, f"The last test restore was at {shown(last['time'])}. {again}"
+        return WARNING, f"The last {what} was at {shown(last['time'])}. {again}"
     return last["state"], f"Test at {shown(last['time'])}: {last['text']}"
 
 
@@ -92,15 +112,26 @@ def judge_queue(command: str, waiting: Mapping[str, float], error: str, now: flo
     return (WARNING, f"Archiving is slow. {fact}") if seconds > 60 else (OK, fact)
 
 
-def days_between_tests() -> int:
-    return int((ETC / "test_days").read_text())
+def days_between(command: str) -> int:
+    return int((ETC / f"{command}_days").read_text())
+
+
+def examination(command: str, now: float) -> Result:
+    last = host.load(f"{command}.json")
+    return judge_test(last, days_between(command), host.modified(CONFIG), now, command)
+
+
+def damaged_pages(_: float) -> Result:
+    # A standby reads the list of backups only once an hour, and would report a cure too late.
+    is_damaged = Known.load().newest_is_damaged and bool(host.primary_segment())
+    return judge_pages(pages.damaged_files(), newest_is_damaged=is_damaged)
 
 
 CHECKS: dict[str, Callable[[float], Result]] = {
     "backup": lambda now: judge_age(Known.load(), now),
     "archive": archiving,
     "archive-gap": lambda _: judge_gap(Known.load(), host.primary_segment(), host.modified(GAP)),
-    "restore-test": lambda now: judge_test(
-        host.load("test.json"), days_between_tests(), host.modified(CONFIG), now
-    ),
+    "pages": damaged_pages,
+    "restore-test": lambda now: examination("test", now),
+    "repository": lambda now: examination("verify", now),
 }

@@ -8,9 +8,10 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 
-from . import backups, checks, host, policy, restore, settings
-from .host import CONFIG, DAY, MB, PROGRAM, Failure, say
+from . import backups, checks, examinations, host, restore, settings, times, transfer
+from .host import CONFIG, MB, PROGRAM, Failure, say
 
 NEED_ROOT = ("configure", "restore", "test")
 
@@ -21,7 +22,9 @@ def parser() -> argparse.ArgumentParser:
     add("list", help="list the backups")
     backup = add("backup", help="make a backup, on the primary")
     backup.add_argument("--full", action="store_true", help="rely on no earlier backup")
-    for command in (backup, add("test", help="restore the newest backup for a test")):
+    test = add("test", help="restore the newest backup for a test")
+    verify = add("verify", help="read every backup and all log in the repository")
+    for command in (backup, test, verify):
         command.add_argument("--if-due", action="store_true", help="as the timer does")
     # The other commands are for the playbooks, the units and the checks.
     add("configure").add_argument("--dry-run", action="store_true")
@@ -30,6 +33,9 @@ def parser() -> argparse.ArgumentParser:
     recover = add("recover")
     recover.add_argument("name", choices=("copy", restore.TEST))
     recover.add_argument("time")
+    fetch = add("fetch")
+    fetch.add_argument("name")
+    fetch.add_argument("destination", type=Path)
     for name in ("begin", "summary", "flush", "adopt"):
         add(name)
     return top
@@ -56,38 +62,29 @@ def summary(_: argparse.Namespace) -> None:
 def list_backups(_: argparse.Namespace) -> None:
     found = host.catalog().backups
     for one in found:
-        say(f"{host.shown(one.stop + 1)}  {one.size // MB:>7} MB  {one.label}")
+        remark = "  (damaged pages)" if one.has_damaged_pages else ""
+        say(f"{host.shown(one.stop + 1)}  {one.size // MB:>7} MB  {one.label}{remark}")
     say(backups.summary(found))
 
 
 def backup(arguments: argparse.Namespace) -> None:
     backups.tend(at_once=not arguments.if_due, force=not arguments.if_due, full=arguments.full)
+    if not arguments.if_due:
+        state, text = checks.CHECKS["pages"](time.time())
+        if state != checks.OK:
+            raise Failure(text)
 
 
 def recover(arguments: argparse.Namespace) -> None:
-    say(restore.recover(arguments.name, policy.parse_time(arguments.time, time.time())))
+    say(restore.recover(arguments.name, times.parse_time(arguments.time, time.time())))
 
 
-def restore_for_test(arguments: argparse.Namespace) -> None:
-    last, days = host.load("test.json"), checks.days_between_tests()
-    is_recent = last.get("state") == checks.OK and 0 <= time.time() - last["time"] < days * DAY
-    if arguments.if_due and (is_recent or days == 0 or not backups.Known.load().newest_start):
-        return
-    say("Restoring the newest backup for a test.")
+def fetch(arguments: argparse.Namespace) -> None:
     try:
-        try:
-            text = restore.start(restore.TEST, "latest")
-        finally:
-            restore.discard(restore.TEST)
-        state = checks.CRITICAL if restore.ENDS_AT_GAP in text else checks.OK
+        transfer.fetch(arguments.name, arguments.destination)
     except Failure as failure:
-        text = " ".join(str(failure).split())
-        state = checks.WARNING if text.startswith(restore.NO_ROOM) else checks.CRITICAL
-    host.become_postgres()
-    host.store("test.json", {"time": time.time(), "state": state, "text": text})
-    if state != checks.OK:
-        raise Failure(text)
-    say(text)
+        # The restore reads its errors from the server's log.
+        raise Failure(f"ERROR: {failure}") from None
 
 
 def check(arguments: argparse.Namespace) -> None:
@@ -102,7 +99,9 @@ def check(arguments: argparse.Namespace) -> None:
 COMMANDS: dict[str, Callable[[argparse.Namespace], None]] = {
     "list": list_backups,
     "backup": backup,
-    "test": restore_for_test,
+    "test": lambda arguments: examinations.restore_for_test(if_due=arguments.if_due),
+    "verify": lambda arguments: examinations.verify_repository(if_due=arguments.if_due),
+    "fetch": fetch,
     "configure": configure,
     "check": check,
     "restore": lambda arguments: say(restore.start("copy", arguments.time)),
@@ -118,7 +117,7 @@ def main() -> str | None:
     """Run a command, and return the text of its failure."""
     arguments = parser().parse_args()
     os.umask(0o022)
-    if os.getuid() != 0 and arguments.command != "recover":
+    if os.getuid() != 0 and arguments.command not in ("recover", "fetch"):
         return f"{PROGRAM} must run as root."
     if arguments.command != "configure" and not CONFIG.exists():
         return (

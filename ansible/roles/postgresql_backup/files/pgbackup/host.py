@@ -15,8 +15,11 @@ from pathlib import Path
 from typing import Any
 
 PROGRAM = "keel-postgresql-backup"
-BIN = Path("/usr/lib/postgresql/17/bin")
-DATA = Path("/var/lib/postgresql/17/keel")
+LIBRARY = Path("/usr/local/lib/keel-postgresql")
+"""The programs of the role `postgresql`, and the cluster's major version."""
+VERSION = (LIBRARY / "version").read_text().strip() if LIBRARY.exists() else "none"
+BIN = Path(f"/usr/lib/postgresql/{VERSION}/bin")
+DATA = Path(f"/var/lib/postgresql/{VERSION}/keel")
 WAL = DATA / "pg_wal"
 SOCKETS = Path("/run/postgresql")
 ETC = Path("/etc") / PROGRAM
@@ -26,13 +29,13 @@ GAP = STATE / "gap"
 """Touched whenever log is dropped, or found missing in the repository."""
 FAILED = STATE / "failed"
 """Has pgBackRest's error while archiving fails."""
-ARCHIVE = "archive/keel/17-1"
+ARCHIVE = f"archive/keel/{VERSION}-1"
 HOUR = 3600
 DAY = 24 * HOUR
 MB = 1024**2
 PREAMBLE = re.compile(
     r"unable to find a valid repository:|raised from local-\d+ protocol:"
-    r"|archive-push command encountered error\(s\):"
+    r"|archive-push command encountered error\(s\):|unable to get \w+:(?=\n)"
 )
 """What pgBackRest prints before the cause of an error."""
 Guard = Callable[["subprocess.Popen[str]"], AbstractContextManager[object]]
@@ -51,6 +54,7 @@ class Backup:
     first_segment: str
     last_position: str
     size: int
+    has_damaged_pages: bool = False
 
     @property
     def timeline(self) -> int:
@@ -65,26 +69,36 @@ class Backup:
 class Catalog:
     database: int | None
     """The system identifier of the repository's database, or None for an unused repository."""
+    version: str | None
     backups: list[Backup]
     """The oldest backup is first."""
     last_segment: str
 
 
-def run(
-    *argv: str | Path, stdin: str = "", seconds: float | None = 90, guard: Guard = nullcontext
-) -> str:
-    """Run a program as the user postgres, and return its output. Raises Failure."""
-    name = Path(argv[0]).name
+def spawn(*argv: str | Path, errors: int = subprocess.PIPE) -> subprocess.Popen[str]:
+    """Start a program as the user postgres."""
     as_postgres = ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"]
-    process = subprocess.Popen(
+    return subprocess.Popen(
         [*(as_postgres if os.getuid() == 0 else []), *argv],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
+        stderr=errors,
         errors="replace",
         cwd="/",
         env={"PATH": "/usr/bin", "LC_ALL": "C.UTF-8", "TZ": "UTC", "PGTZ": "UTC"},
     )
+
+
+def run(
+    *argv: str | Path,
+    stdin: str = "",
+    seconds: float | None = 90,
+    guard: Guard = nullcontext,
+    statuses: tuple[int, ...] = (0,),
+) -> str:
+    """Run a program as the user postgres, and return its output. Raises Failure."""
+    name = Path(argv[0]).name
+    process = spawn(*argv)
     with process, guard(process):
         try:
             output, errors = process.communicate(stdin, timeout=seconds)
@@ -92,7 +106,7 @@ def run(
             raise Failure(f"{name} did not end within {seconds} s.") from None
         finally:
             process.kill()
-    if process.returncode != 0:
+    if process.returncode not in statuses:
         raise Failure(f"{name} failed: {first_error(errors + output)}")
     return output
 
@@ -113,9 +127,10 @@ def pgbackrest(
     config: Path = CONFIG,
     seconds: float | None = 90,
     guard: Guard = nullcontext,
+    statuses: tuple[int, ...] = (0,),
 ) -> str:
     options = (f"--config={config}", "--stanza=keel")
-    return run("pgbackrest", *options, *arguments, seconds=seconds, guard=guard)
+    return run("pgbackrest", *options, *arguments, seconds=seconds, guard=guard, statuses=statuses)
 
 
 def sql(statements: str, sockets: Path = SOCKETS) -> str:
@@ -147,14 +162,37 @@ def archive_error() -> str:
         return ""
 
 
+def warnings(output: str) -> list[str]:
+    return re.findall(r"\bWARN: (.*)", output)
+
+
+def info(*options: str, config: Path = CONFIG) -> Any:
+    """Return pgBackRest's description of the repository. Raises Failure."""
+    output = pgbackrest("info", "--output=json", *options, config=config)
+    # Warnings may precede the document.
+    document = output[output.find('[{"') :]
+    try:
+        # After a wrong passphrase, the message quotes random bytes without escaping them.
+        (stanza,) = json.loads(document, strict=False)
+    except ValueError:
+        raise Failure(f"pgbackrest has printed no list of backups: {first_error(output)}") from None
+    return stanza
+
+
+def options_of(config: str) -> dict[str, str]:
+    """Return the options in the text of pgBackRest's file."""
+    return dict(re.findall(r"^([\w-]+)=(.*)", config, re.MULTILINE))
+
+
 def catalog(config: Path = CONFIG) -> Catalog:
     """Read the list of backups. Raises Failure."""
-    # After a wrong passphrase, the message quotes random bytes without escaping them.
-    (stanza,) = json.loads(pgbackrest("info", "--output=json", config=config), strict=False)
+    stanza = info(config=config)
     # `info` always succeeds. 1 and 3 mean an unused repository, and 2 means that it has no backup.
     status = stanza["repo"][0]["status"]
     if status["code"] not in (0, 1, 2, 3):
-        if "CryptoError" in status["message"] or "FormatError" in status["message"]:
+        # A certificate that does not fit causes a CryptoError too.
+        is_undecodable = re.search("CryptoError|FormatError", status["message"])
+        if is_undecodable and not re.search("certificate|TLS", status["message"]):
             raise Failure(
                 "postgresql_backup_passphrase does not decrypt the repository. "
                 "A repository keeps its first passphrase."
@@ -168,12 +206,18 @@ def catalog(config: Path = CONFIG) -> Catalog:
             first_segment=one["archive"]["start"],
             last_position=one["lsn"]["stop"],
             size=one["info"]["size"],
+            has_damaged_pages=bool(one.get("error")),
         )
         for one in stanza["backup"]
     ]
-    database = stanza["db"][-1]["system-id"] if stanza["db"] else None
+    database = stanza["db"][-1] if stanza["db"] else {}
     last = stanza["archive"][-1]["max"] if stanza["archive"] else None
-    return Catalog(database=database, backups=backups, last_segment=last or "")
+    return Catalog(
+        database=database.get("system-id"),
+        version=database.get("version"),
+        backups=backups,
+        last_segment=last or "",
+    )
 
 
 def archived(directory: str = "") -> set[str]:

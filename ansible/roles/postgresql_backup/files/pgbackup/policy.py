@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 
 from .host import DAY, MB, Backup, Failure, shown
 
@@ -68,24 +68,20 @@ def next_type(backups: Sequence[Backup], now: float) -> str:
     return "diff" if any(one.is_full and now - one.start < 7 * DAY for one in backups) else "full"
 
 
-def parse_time(text: str, now: float) -> datetime | None:
-    """Return a restore's target, or None for the end of the archive. Raises Failure."""
-    if text == "latest":
-        return None
-    try:
-        target = datetime.fromisoformat(text.replace(" UTC", "Z"))
-    except ValueError:
-        target = None
-    if target is None or target.tzinfo is None:
-        raise Failure(
-            f"'{text}' is not a time with a time zone. Hint: write it without spaces, like "
-            f"{shown(now)} for UTC, or with an offset such as +02:00 instead of the Z."
-        )
-    if target.timestamp() > now:
-        raise Failure(f"{text} is in the future. Hint: check the zone. It is now {shown(now)}.")
-    if target.timestamp() < 0:  # The year 1 may have no date in UTC.
-        raise Failure(f"No backup is as old as {text}. Hint: check the year.")
-    return target.astimezone(UTC)
+def full_backups_to_keep(backups: Sequence[Backup], days: int) -> int:
+    """Return how many full backups a restore needs to go back this many days.
+
+    The time between two backups counts as at most two days. A clock that has jumped ahead, or a
+    long outage, would otherwise expire nearly all backups at once.
+    """
+    count, covered, later = 0, 0, backups[-1]
+    for backup in reversed(backups):
+        covered += min(max(later.stop - backup.stop, 0), 2 * DAY)
+        later = backup
+        count += backup.is_full
+        if backup.is_full and not backup.has_damaged_pages and covered >= days * DAY:
+            break
+    return count
 
 
 def is_abandoned(

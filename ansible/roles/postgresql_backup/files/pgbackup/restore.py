@@ -13,22 +13,26 @@ Invariants:
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import shutil
 import subprocess
+import syslog
 import tempfile
 import time
 from collections.abc import Mapping
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
-from . import host, policy
-from .host import ARCHIVE, BIN, CONFIG, DATA, GAP, MB, PROGRAM, Backup, Failure
+from . import archive, host, policy, times, transfer
+from .host import BIN, DATA, GAP, MB, PROGRAM, Backup, Failure
 
 TEST = "keel-test"
 """The name of the test's copy. The operator may well have a cluster with the name `test`."""
 OWN_FILES = {"data", "tablespaces", "spool", "lock", "log", ".s.PGSQL.5432", ".s.PGSQL.5432.lock"}
+REPLAY = Path(__file__).parent.with_name("pgbackrest-replay")
 NO_ROOM = "The disk has no room"
 ENDS_AT_GAP = "Later commits are missing, because the archive has a gap there."
 ISOLATED = {
@@ -62,7 +66,7 @@ SET_BY_RESTORE = (
 def start(name: str, target: str) -> str:
     """Replace the copy of this name, and return the report. Needs root. Raises Failure."""
     # A mistyped time must not cost the previous copy.
-    moment = policy.parse_time(target, time.time())
+    moment = times.parse_time(target, time.time())
     policy.choose_backup(host.catalog().backups, moment)
     directory = DATA.with_name(name)
     discard(name)
@@ -105,80 +109,107 @@ def require_own(directory: Path) -> None:
 def recover(name: str, target: datetime | None) -> str:
     """Restore a backup, replay the log, and leave the server running. Raises Failure."""
     directory = DATA.with_name(name)
-    catalog = host.catalog()
-    histories = read_histories()
-    live = [one for one in catalog.backups if not policy.is_abandoned(one, histories, target)]
-    if target and catalog.backups and not live:
-        raise Failure(
-            "Only a deposed primary has made backups, and no later log fits them. "
-            "Hint: give no time, to restore that host's last state."
-        )
-    # Without a better backup, the newest state is restored as far as possible, and reports its gap.
-    backup = policy.choose_backup(live or catalog.backups, target)
+    catalog = transfer.repeat(host.catalog)
+    histories = transfer.repeat(archive.read_histories)
+    backup, timeline = archive.choose(catalog.backups, histories, target)
+    if backup.has_damaged_pages and name != TEST:
+        substitute = partial(archive.sound_substitute, backup, catalog.backups, histories)
+        backup = transfer.repeat(substitute)
     require_room(directory, backup)
-    timeline = policy.choose_timeline(backup, histories, target)
-    paths = [
-        f"--pg1-path={directory}/data",
-        f"--spool-path={directory}/spool",
-        f"--lock-path={directory}/lock",
-    ]
-    # PostgreSQL takes every exit status up to 125 for the end of the log. A failing repository must
-    # stop the recovery instead. Only the status 1 means that the file does not exist.
-    fetch = f"pgbackrest --config={CONFIG} --stanza=keel {' '.join(paths)} archive-get %f %p"
-    fetch += " || exit $(($? > 1 ? 255 : 1))"
-    until = ["--type=time", f"--target={target}", "--target-action=promote"] if target else []
     try:
-        host.pgbackrest(
-            "restore",
-            f"--set={backup.label}",
-            *until,
-            f"--target-timeline={'current' if timeline == backup.timeline else timeline}",
-            "--archive-mode=off",
-            f"--tablespace-map-all={directory}/tablespaces",
-            f"--recovery-option=restore_command={fetch}",
-            *paths,
-            seconds=None,
-        )
+        download(directory, backup, timeline, target)
         replay(directory)
     except Failure as failure:
         require_reserve(directory)  # After a short write, pgBackRest names no cause.
         raise Failure(with_hint(str(failure), name, backup)) from None
     commit = last_commit(messages(directory)) or "the end of that backup"
-    report = f"Restored the backup {backup.label}, with the commits up to {commit}."
+    report = [f"Restored the backup {backup.label}, with the commits up to {commit}."]
     reached = host.sql("select pg_walfile_name(pg_current_wal_insert_lsn())", directory)
     if not target and policy.ends_early(timeline, reached, catalog.last_segment):
-        return f"{report} {ENDS_AT_GAP}"
-    return report
+        report.append(ENDS_AT_GAP)
+    if name == TEST:
+        require_readable(directory)
+        return " ".join([*report, "All tables can be read."])
+    # After a disaster, a part of the data is better than a refusal.
+    if backup.has_damaged_pages:
+        report.append("Warning: that backup has damaged pages, and no sound one leads that far.")
+    if problem := missing_extensions(directory):
+        report.append(f"Warning: {problem}.")
+    return " ".join(report)
+
+
+def download(directory: Path, backup: Backup, timeline: int, target: datetime | None) -> None:
+    """Restore the backup's files. With --delta, another attempt keeps those that have arrived.
+
+    A good link may need several attempts too: pgBackRest leaves a file open on an SFTP server for
+    each piece of a bundle, until the server refuses to open more.
+    """
+    until = ["--type=time", f"--target={target}", "--target-action=promote"] if target else []
+    options = [
+        f"--set={backup.label}",
+        *until,
+        f"--target-timeline={'current' if timeline == backup.timeline else timeline}",
+        "--delta",
+        transfer.NO_OWN_RETRY,
+        "--archive-mode=off",
+        f"--tablespace-map-all={directory}/tablespaces",
+        f"--recovery-option=restore_command={REPLAY} {directory} %f %p",
+        f"--pg1-path={directory}/data",
+        f"--spool-path={directory}/spool",
+        f"--lock-path={directory}/lock",
+    ]
+
+    def arrived() -> int:
+        require_reserve(directory)
+        return int(host.run("du", "--summarize", "--bytes", directory, seconds=None).split()[0])
+
+    syslog.syslog(f"Downloading the backup {backup.label}, with {backup.size // MB} MB.")
+    transfer.repeat(lambda: host.pgbackrest("restore", *options, seconds=None), arrived)
+
+
+def missing_extensions(directory: Path) -> str:
+    """Return what the check postgresql-extensions objects to in the copy, or an empty text."""
+    argv = ("python3", "-I", host.LIBRARY / "extensions.py", "--quiet", directory)
+    return host.run(*argv, statuses=(0, 2, 3)).strip()
+
+
+def require_readable(directory: Path) -> None:
+    """Read every table and B-tree index. This changes the copy, so it is only for the test."""
+    if problem := missing_extensions(directory):
+        raise Failure(problem)
+    # A database may have settings of its own, which override the server's.
+    settings = "-c default_transaction_read_only=off -c event_triggers=off"
+    settings += " -c statement_timeout=0 -c transaction_timeout=0"
+    options = ("--all", "--install-missing", "--on-error-stop", f"--host={directory}")
+    connection = f"--maintenance-db=dbname=postgres options='{settings}'"
+    # With the status 2, the output names the damage.
+    found = host.run(BIN / "pg_amcheck", *options, connection, seconds=None, statuses=(0, 2))
+    if found:
+        raise Failure(
+            'The restored data is damaged. Hint: read "Damaged pages" in '
+            f"docs/postgresql-backup-checks.md. {' '.join(found[:500].split())}"
+        )
 
 
 def with_hint(error: str, name: str, backup: Backup) -> str:
+    """The hint is first, because keel cuts a check's line."""
     if "Hint:" in error:
         return error
+    if "could not access file" in error:
+        return f"A library is missing. Hint: add its package to postgresql_packages. {error}"
+    if not transfer.DAMAGE.search(error):
+        again = f"run `{PROGRAM} test`" if name == TEST else "run the restore again"
+        return f"The restore failed. Hint: remove the following cause, and {again}. {error}"
     if name == TEST:
-        # A differential backup would rely on the same damaged files. The error is last, because
-        # keel cuts a check's line.
+        # A differential backup would rely on the same damaged files.
         return (
-            f"The restore failed. Hint: if the repository works, run `{PROGRAM} backup --full` "
+            f"The backup or its log is damaged. Hint: run `{PROGRAM} backup --full` "
             f"on the primary, and then `{PROGRAM} test` here. {error}"
         )
     return (
-        f"{error} Hint: run the restore again. If the backup {backup.label} is damaged, "
-        f"give a time before that backup in `{PROGRAM} list`."
+        f"The backup {backup.label} or its log is damaged. "
+        f"Hint: give a time before that backup in `{PROGRAM} list`. {error}"
     )
-
-
-def read_histories() -> dict[int, list[policy.Fork]]:
-    """Return the timelines that have log. An interrupted restore leaves one without."""
-    names = host.archived()
-    files = names & {f"{name[:8]}.history" for name in names if "." not in name}
-    histories: dict[int, list[policy.Fork]] = {}
-    for file in sorted(files, reverse=True):
-        if (timeline := int(file[:8], 16)) not in histories:
-            history = policy.parse_history(host.pgbackrest("repo-get", f"{ARCHIVE}/{file}"))
-            histories[timeline] = history
-            # A history contains those of its ancestors, which saves a download for each.
-            histories |= {fork.timeline: history[:place] for place, fork in enumerate(history)}
-    return histories
 
 
 def require_room(directory: Path, backup: Backup) -> None:
@@ -211,6 +242,7 @@ def replay(directory: Path) -> None:
         "unix_socket_directories": str(directory),
     }
     options = [f"--{name}={value}" for name, value in settings.items()]
+    syslog.syslog("Replaying the log.")
     with (directory / "log").open("w") as log:
         server = subprocess.Popen([BIN / "postgres", "-D", data, *options], stdout=log, stderr=log)
     while server.poll() is None:
@@ -251,13 +283,14 @@ def adopt(passwords: Mapping[str, str]) -> None:
             "The database has tablespaces, which the playbook cannot place on the hosts. Hint: "
             f"save the copy with `runuser -u postgres -- pg_dumpall -h {directory}`."
         )
+    host.sql("\n".join(f"alter system reset {name};" for name in SET_BY_RESTORE), directory)
     # The backup has the passwords of the lost hosts. Every new host must know its passwords.
-    statements = [f"alter system reset {name};" for name in SET_BY_RESTORE]
-    statements += ["set log_statement = none;", "set standard_conforming_strings = on;"]
-    for role, key in (("postgres", "superuser"), ("replicator", "replication")):
-        literal = passwords[key].replace("'", "''")
-        statements.append(f"alter role {role} password '{literal}';")
-    host.sql("\n".join(statements), directory)
+    users = [
+        {"name": "postgres", "password": passwords["superuser"]},
+        {"name": "replicator", "password": passwords["replication"]},
+    ]
+    request = {"sockets": str(directory), "users": users, "databases": [], "dry_run": False}
+    host.run("python3", "-I", host.LIBRARY / "create_objects.py", stdin=json.dumps(request))
     host.run(BIN / "pg_ctl", "stop", "--mode=fast", "--timeout=3600", "-D", data, seconds=None)
     # The copy has archived nothing. Without the history of its timeline in the archive, another
     # restore would give the same number to a different timeline.

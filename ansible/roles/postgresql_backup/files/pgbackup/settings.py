@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 import sys
 import tempfile
 from collections.abc import Mapping
@@ -30,6 +31,10 @@ CHECKS_DIRECTORY = Path("/etc/keel/checks.d")
 FORMS = (
     "postgresql_backup_repository must be sftp://USER@HOST[:PORT]/PATH, "
     "s3://HOST[:PORT]/BUCKET/PATH, the absolute path of a mounted directory, or none."
+)
+S3_FORM = (
+    "In postgresql_backup_repository, the server's name stands before the bucket. "
+    "For AWS, write s3://s3.REGION.amazonaws.com/BUCKET/PATH."
 )
 COMMON = {
     "repo1-cipher-type": "aes-256-cbc",
@@ -90,6 +95,8 @@ def known_hosts(variables: Variables, server: str, port: int) -> str:
 
 def storage(variables: Variables, directory: Path) -> tuple[dict[str, str], dict[str, str]]:
     """Return the options for the kind of repository, and the files that those options name."""
+    if isinstance(variables["repository"], bool):  # YAML reads `no` and `off` in this way.
+        raise Failure(f"{FORMS} Hint: to have no backups, write the word none.")
     location = line(variables, "repository").rstrip("/")
     if location.startswith("/"):
         return {"repo1-path": location}, {}
@@ -98,6 +105,8 @@ def storage(variables: Variables, directory: Path) -> tuple[dict[str, str], dict
         port = url.port
     except ValueError:
         raise Failure(FORMS) from None
+    if url.scheme == "s3" and not url.path:
+        raise Failure(S3_FORM)
     if not url.hostname or not url.path or url.password or url.query or url.fragment:
         raise Failure(FORMS)
     if url.scheme == "sftp" and url.username:
@@ -136,7 +145,9 @@ def render(variables: Variables, directory: Path) -> dict[Path, str]:
     options |= COMMON
     options["repo1-cipher-pass"] = line(variables, "passphrase")
     options["repo1-retention-full"] = number(variables, "keep_days", 1)
-    number(variables, "queue_mb", 16)  # This value goes into Patroni's configuration.
+    # These two values go into Patroni's configuration.
+    number(variables, "queue_mb", 16)
+    number(variables, "archive_seconds", 1)
     extra = variables["options"]
     if not isinstance(extra, dict) or not all(f"{k}{v}".isprintable() for k, v in extra.items()):
         raise Failure("postgresql_backup_options must map pgBackRest's options to single lines.")
@@ -145,15 +156,20 @@ def render(variables: Variables, directory: Path) -> dict[Path, str]:
             "postgresql_backup_options limits the queue, so pgBackRest would drop log, and no "
             "check would report that gap. Hint: set postgresql_backup_queue_mb instead."
         )
-    lines = [f"{name}={value}" for name, value in (options | extra).items()]
-    files["test_days"] = number(variables, "test_days", 0)
+    lines = [f"{name}={spelled(value)}" for name, value in (options | extra).items()]
+    for name in ("test_days", "verify_days"):
+        files[name] = number(variables, name, 0)
     files[CONFIG.name] = "\n".join(["[global]", *lines, "", "[keel]", f"pg1-path={DATA}", ""])
     return {directory / name: content for name, content in files.items()}
 
 
+def spelled(value: object) -> str:
+    return ("y" if value else "n") if isinstance(value, bool) else str(value)
+
+
 def local_path(config: str) -> str:
     """Return the repository's directory in pgBackRest's file, or an empty text for a server."""
-    options = dict(re.findall(r"^([\w-]+)=(.*)", config, re.MULTILINE))
+    options = host.options_of(config)
     is_local = options.get("repo1-type", "posix") in ("posix", "cifs")
     return options["repo1-path"] if is_local else ""
 
@@ -175,6 +191,36 @@ def require_mounted(location: str) -> None:
         )
 
 
+def require_known_options(config: Path) -> None:
+    """pgBackRest only warns of an option that it does not know."""
+    for warning in host.warnings(host.pgbackrest("info", config=config)):
+        if "configuration file" in warning:
+            raise Failure(f"postgresql_backup_options has a mistake: pgBackRest's {warning}.")
+
+
+def require_s3_server(config: Path) -> None:
+    """The name may be that of a bucket, which pgBackRest would try to resolve for minutes."""
+    options = host.options_of(config.read_text())
+    if server := options.get("repo1-storage-host") or options.get("repo1-s3-endpoint"):
+        try:
+            socket.getaddrinfo(urlsplit(f"//{server.removeprefix('https://')}").hostname, None)
+        except (OSError, ValueError):
+            raise Failure(f"The name of the S3 server has no address. {S3_FORM}") from None
+
+
+def read_repository(variables: Variables, config: Path) -> host.Catalog:
+    try:
+        require_s3_server(config)
+        if variables["options"]:
+            require_known_options(config)
+        return host.catalog(config)
+    except Failure as failure:
+        raise Failure(
+            f"{failure} Hint: correct the inventory, or repair the repository. To go on "
+            "without backups, set postgresql_backup_repository to none."
+        ) from None
+
+
 def try_out(variables: Variables) -> None:
     """Refuse a repository that cannot be read, or that belongs to another database."""
     require_mounted(line(variables, "repository"))
@@ -182,15 +228,17 @@ def try_out(variables: Variables) -> None:
         Path(scratch).chmod(0o755)
         for path, content in render(variables, Path(scratch)).items():
             write(path, content)
-        try:
-            owner = host.catalog(Path(scratch, CONFIG.name)).database
-        except Failure as failure:
-            raise Failure(
-                f"{failure} Hint: correct the inventory, or repair the repository. To go on "
-                "without backups, set postgresql_backup_repository to none."
-            ) from None
+        found = read_repository(variables, Path(scratch, CONFIG.name))
+    owner = found.database
     if owner is None:
         return
+    if found.version != host.VERSION:
+        raise Failure(
+            f"The repository has backups of PostgreSQL {found.version}, and this host has "
+            f"{host.VERSION}. Hint: for a new database, put another path into "
+            "postgresql_backup_repository. To restore those backups, use hosts that can install "
+            f"postgresql-{found.version}, and set postgresql_major_version to {found.version}."
+        )
     if variables["is_new_database"]:
         raise Failure(
             "The repository has the backups of a database, and no host has that database. Hint: to "
@@ -242,6 +290,6 @@ def configure(variables: Variables, *, dry_run: bool) -> bool:
     for path in present.keys() - wanted.keys():
         path.unlink()
     # These records may describe another repository.
-    for name in ("repository.json", "test.json"):
+    for name in ("repository.json", "test.json", "verify.json"):
         (STATE / name).unlink(missing_ok=True)
     return True

@@ -1,0 +1,102 @@
+# Stories about keel-postgresql-import. The other server has the port 5433.
+
+import_from_server() {
+    start_other_server
+    sql "alter user postgres password 'own'"
+    address='postgresql://postgres@127.0.0.1:5433/Shop%20%22one%22'
+    fails_with 'every user of this host can see' keel-postgresql-import "${address/@/:x@}"
+    fails_with 'password authentication failed' keel-postgresql-import "$address" <<<wrong
+    keel-postgresql-import "$address" <<<'a:b\c' | tee /tmp/output
+    grep '3 tables and 1002 rows. Every table has as many rows as on the other server' /tmp/output
+    grep 'refuse them: legacy' /tmp/output
+    log_in postgres own
+    log_in "o'app;" secret
+    [ "$(sql "select pg_has_role('o''app;', 'readers', 'member')")" = t ]
+    whole=(as_postgres pg_dump --create --restrict-key same "$shop")
+    diff <("${whole[@]}") <("${whole[@]}" --port 5433)
+    fails_with 'never overwrites' keel-postgresql-import "$address"
+
+    # An application still writes.
+    as_postgres psql -Xq --port 5433 "$shop" <<<'insert into parts values (1) \watch 0.1' >/dev/null &
+    fails_with 'The row counts differ' import_errors "$address" --into second <<<'a:b\c'
+    [ "$(sql 'select count(*) from pg_database')" = 4 ]
+}
+
+import_from_dumps() {
+    start_other_server
+    cd /root # The user postgres cannot read this directory.
+    dump=(as_postgres pg_dump --port 5433 "$shop")
+    as_postgres pg_dumpall --port 5433 --roles-only >users
+    "${dump[@]}" --format custom >custom
+    "${dump[@]}" --format tar >tar
+    "${dump[@]}" >plain
+    gzip <plain >plain.gz
+    "${dump[@]}" --format directory --file /tmp/directory
+
+    fails_with 'give --users' import_errors custom
+    fails_with 'add `--into NAME`' import_errors plain
+    for file in custom tar plain plain.gz /tmp/directory; do
+        keel-postgresql-import "$file" --users users --into "$file" | grep '1002 rows. Every table'
+    done
+    "${dump[@]}" --inserts >inserts
+    keel-postgresql-import inserts --into inserts | grep '3 of the tables were not compared'
+
+    before=$(sql 'select datname from pg_database')
+    for file in custom plain plain.gz; do
+        head --bytes $(($(stat --format %s "$file") / 2)) "$file" >short
+        fails_with incomplete import_errors short --into short
+    done
+    as_postgres pg_dumpall --port 5433 --clean >all
+    fails_with 'could overwrite' import_errors all --into all
+    dpkg --remove postgresql-17-pgvector
+    if import_errors custom >/tmp/output; then return 1; fi
+    grep postgresql_packages /tmp/output
+    [ "$(sql 'select datname from pg_database')" = "$before" ]
+}
+
+interrupted_import() {
+    as_postgres pg_dump >/tmp/dump
+    { cat /tmp/dump && echo 'select pg_sleep(600);'; } >/tmp/slow
+    keel-postgresql-import /tmp/slow --into app &
+    until sql 'select wait_event from pg_stat_activity' | grep PgSleep; do sleep 0.2; done
+    fails_with 'Another import' import_errors /tmp/dump --into app
+    kill -KILL $!
+    wait $! || true
+
+    fallocate --length 1600M "${data%/*}/filler"
+    fails_with 'make room' import_errors /tmp/slow --into app
+    rm "${data%/*}/filler"
+    keel-postgresql-import /tmp/dump --into app
+    [ "$(sql 'select count(*) from orders' app)" = 1 ]
+    [ "$(sql 'select count(*) from pg_database')" = 4 ]
+}
+
+import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
+
+start_other_server() {
+    shop='Shop "one"'
+    as_postgres initdb --no-sync --auth-local peer --auth-host md5 -c password_encryption=scram-sha-256 /tmp/other
+    as_postgres pg_ctl start -D /tmp/other -l /tmp/other/log -o --port=5433
+    as_postgres psql -Xq --port 5433 --set ON_ERROR_STOP=1 --set "shop=$shop" <<'SQL'
+alter user postgres password 'a:b\c';
+create role readers;
+create user "o'app;" password 'secret' in role readers;
+comment on role readers is E'two;\n-- lines';
+create user legacy password 'md500000000000000000000000000000000';
+create database :"shop" owner "o'app;" template template0 encoding LATIN1 locale 'C';
+revoke connect on database :"shop" from public;
+comment on database :"shop" is 'the shop';
+alter database :"shop" set work_mem = '7MB';
+alter role legacy in database :"shop" set work_mem = '9MB';
+\connect :"shop"
+\encoding UTF8
+create extension vector;
+create table "Köln 100%" (id serial primary key, note text, point vector);
+insert into "Köln 100%" (note, point) select E'\\.\n' || md5(n::text), '[1,2]' from generate_series(1, 1000) n;
+alter table "Köln 100%" owner to "o'app;";
+create table parts (id integer) partition by list (id);
+create table first partition of parts for values in (1);
+create table rest partition of parts default;
+insert into parts values (1), (2);
+SQL
+}

@@ -1,0 +1,41 @@
+# Stories about a standby's repair.
+
+failed_rewind() {
+    render rewind.j2 >/tmp/rewind
+    as_postgres pg_ctl stop -D "$data"
+    cp -a "$data" "$copy"
+    touch "$copy/standby.signal"
+    as_postgres pg_ctl start -D "$copy" -l /tmp/standby -o --port=5433
+    as_postgres pg_ctl promote -D "$copy"
+    sql 'insert into orders values (2); checkpoint' --port 5433
+
+    # A rewind that has changed nothing leaves the data usable.
+    fails_with 'connection to server' as_postgres sh /tmp/rewind -D "$data" --source-server port=5434
+    as_postgres sh /tmp/rewind --check
+    as_postgres pg_ctl start -D "$data" -l /tmp/log -o --wal_keep_size=32MB
+    sql 'insert into orders values (3)'
+    as_postgres pg_ctl stop -D "$data"
+
+    chmod 400 "$data/pg_xact/0000"
+    fails_with 'needs a new copy' as_postgres sh /tmp/rewind -D "$data" --source-server port=5433
+    chmod 600 "$data/pg_xact/0000"
+    fails_with pg_control as_postgres postgres -D "$data"
+}
+
+lost_slot() {
+    render checks/slots.j2 >/tmp/check
+    install -m 644 "$source/ansible/roles/postgresql/files/drop-lost-slots" /tmp
+    sql "alter system set max_slot_wal_keep_size = '2MB'"
+    sql "select pg_reload_conf(), pg_create_physical_replication_slot('c', true)"
+    while sh /tmp/check; do sql 'select pg_current_xact_id(), pg_switch_wal(); checkpoint'; done
+
+    # A standby that was copied again streams through the useless slot.
+    as_postgres pg_basebackup --checkpoint fast --write-recovery-conf -D "$copy"
+    as_postgres pg_ctl start -D "$copy" -l /tmp/standby -o '--port=5433 --primary_slot_name=c'
+    until [ "$(sql 'select state from pg_stat_replication')" = streaming ]; do sleep 0.2; done
+    sql "select pg_create_physical_replication_slot('b', true)"
+    fails_with 'postgresql-slots --drop' sh /tmp/check
+    sh /tmp/check --drop
+    [ "$(sql 'select slot_name from pg_replication_slots')" = b ]
+    [ "$(grep -c 'authentication failed' /tmp/log)" = 0 ]
+}

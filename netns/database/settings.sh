@@ -1,0 +1,22 @@
+# Stories about the inventory's users and access rules.
+
+hashed_passwords() {
+    sql "create user old password 'secret'"
+    scram=$(sql "select rolpassword from pg_authid where rolname = 'old'")
+    md5=md5$(sql "select md5('secretlegacy')")
+    cat >/tmp/request <<JSON
+{"sockets": "/run/postgresql", "databases": [], "dry_run": false,
+ "users": [{"name": "app", "password": "$scram"}, {"name": "legacy", "password": "$md5"}]}
+JSON
+    as_postgres python3 "$programs/create_objects.py" </tmp/request
+    log_in app secret
+    log_in legacy secret
+    [ -z "$(as_postgres python3 "$programs/create_objects.py" </tmp/request)" ]
+}
+
+access_rules() {
+    printf '%s\n' 'host app app b.keel scram-sha-256' 'host app app all scram' 'host app app' |
+        as_postgres sh "$programs/check-access-rules" /usr/lib/postgresql/17/bin off | tee /tmp/objections
+    grep 'Rule 2: invalid authentication method "scram"' /tmp/objections
+    [ "$(cut -d : -f 1 /tmp/objections | xargs)" = 'Rule 2 Rule 3' ]
+}
