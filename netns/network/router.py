@@ -86,6 +86,12 @@ class Router:
         added = _FORWARD_PORT.format(outside=INTERFACE, port=port, private=self.node.private)
         self._within(["ip", "netns", "exec", self.node.namespace, "nft", "-f", "-"], input=added)
 
+    def forget_after(self, seconds: int) -> None:
+        """Forget idle TCP connections, and pick up none in the middle."""
+        prefix = "/proc/sys/net/netfilter/nf_conntrack_tcp"
+        script = f"echo {seconds} >{prefix}_timeout_established; echo 0 >{prefix}_loose"
+        self._within(["ip", "netns", "exec", self.node.namespace, "sh", "-ec", script])
+
     def delete(self) -> None:
         """Remove the namespace, if it exists."""
         if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.node.namespace}").exists():

@@ -14,6 +14,7 @@ from netns.steps.postgresql_backup import COPY, CRITICAL, OK, PROGRAM, SftpStore
 
 NAME = "postgresql_backup"
 LINK = "5ms,0ms,0%"
+IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 
 A, B, C, STORE = names(4)
@@ -27,7 +28,14 @@ def run(lab: Lab, report: Report) -> None:
     laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
     write_inventory(laptop, store)
     laptop.play("mesh")
-    faults = (dropped_table, interrupted_restore, damaged_backup, gap, all_machines_lost)
+    faults = (
+        dropped_table,
+        interrupted_restore,
+        damaged_backup,
+        damaged_page,
+        gap,
+        all_machines_lost,
+    )
     for step in (set_up, *faults, back_in_time):
         step(lab, report, laptop, store)
 
@@ -109,6 +117,24 @@ def damaged_backup(lab: Lab, report: Report, _: Laptop, store: SftpStore) -> Non
         lab.exec(primary, ["systemctl", "start", "postgresql-restore-test"], check=False)
         state, text = backup.check(lab, primary, "restore-test")
         report.expect(state == wanted, text)
+
+
+def damaged_page(lab: Lab, report: Report, _: Laptop, __: SftpStore) -> None:
+    """The manual's cure. Its example has the damage on a, and makes b the primary."""
+    postgresql.switch_over(lab, HOSTS, A)
+    file = backup.in_app(lab, A, "checkpoint; select pg_relation_filepath('orders')")
+    damage = ["dd", f"of={postgresql.DATA}/{file}", "bs=1", "seek=8184", "conv=notrunc"]
+    lab.exec(A, damage, input="evil")
+    lab.exec(A, [PROGRAM, "backup", "--full"], check=False)
+    report.expect(file in backup.wait_for_check(lab, A, "pages", CRITICAL), f"a names {file}")
+    page = backup.MANUAL.with_name("postgresql-backup-checks.md")
+    backup.type_manual(lab, B, "switchover", page)
+    postgresql.wait_for_primary(lab, HOSTS)
+    report.expect(backup.check(lab, A, "pages")[0] == CRITICAL, "a switchover alone cures nothing")
+    backup.type_manual(lab, B, "reinit", page)
+    for name in HOSTS:
+        backup.wait_for_check(lab, name, "pages", OK)
+    expect_orders(lab, report, B)
 
 
 def gap(lab: Lab, report: Report, _: Laptop, store: SftpStore) -> None:

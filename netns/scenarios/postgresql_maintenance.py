@@ -19,6 +19,7 @@ from netns.steps.postgresql_maintenance import expect_check, type_hint
 
 NAME = "postgresql_maintenance"
 LINK = "5ms,0ms,0%"
+IMAGE = postgresql.INSTALLED
 JOINED = True
 
 A, B, C = EVERYONE = names(3)

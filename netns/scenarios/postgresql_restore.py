@@ -20,6 +20,7 @@ from netns.steps.postgresql_faults import patroni
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
+IMAGE = postgresql.INSTALLED
 JOINED = True
 
 A, B, C = EVERYONE = names(3)

@@ -11,7 +11,7 @@ from typing import Any
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import names
+from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdoptions, postgresql, postgresql_faults
 from netns.steps.laptop import LOG, Laptop
@@ -19,6 +19,7 @@ from netns.steps.postgresql import AS_POSTGRES, PATRONICTL, Session
 
 NAME = "postgresql_settings"
 LINK = "5ms,0ms,0%"
+IMAGE = postgresql.INSTALLED
 JOINED = True
 
 A, B, C = EVERYONE = names(3)
@@ -62,10 +63,10 @@ def sql(lab: Lab, statement: str) -> str:
     return postgresql.sql(lab, A, statement)
 
 
-def can_write(lab: Lab, password: str) -> bool:
+def can_write(lab: Lab, password: str, name: Name = B) -> bool:
     argv = ["setsid", "--wait", "psql", "-W", "-h", "localhost", "-p", "5000", "-U", USER, DATABASE]
     argv += ["-c", "create table probe (); drop table probe"]
-    return lab.exec(B, argv, input=f"{password}\n", check=False).returncode == 0
+    return lab.exec(name, argv, input=f"{password}\n", check=False).returncode == 0
 
 
 def refusals(report: Report, laptop: Laptop) -> None:
@@ -84,10 +85,19 @@ def refusals(report: Report, laptop: Laptop) -> None:
 
 def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
     parameters = {"log_statement": "ddl", "max_connections": 50, "jit": False}
-    write_inventory(laptop, **OBJECTS, postgresql_parameters=parameters)
+    write_inventory(
+        laptop,
+        **OBJECTS,
+        postgresql_parameters=parameters,
+        postgresql_primary=C,
+        postgresql_access_rules=["local all all peer", "host all all b.keel scram-sha-256"],
+    )
     options = with_password(laptop, PASSWORD)
     output = laptop.play("postgresql", *options).output
     is_quiet = "PostgreSQL needs a restart" not in output and "share a site" not in output
+    report.expect("only in etcd" not in output, "the inventory describes a new database")
+    report.expect(postgresql.wait_for_primary(lab, EVERYONE) == C, "c is the primary, as named")
+    report.expect(not can_write(lab, PASSWORD, A), "the inventory's rule refuses the user on a")
     report.expect(is_quiet, "a new database needs no restart, and no site is shared")
     report.expect(can_write(lab, PASSWORD), "the user writes to its database")
     *values, buffers = sql(lab, "show max_connections; show jit; show shared_buffers").split()
@@ -112,13 +122,15 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
     report.expect(can_write(lab, MARK) and not can_write(lab, PASSWORD), "the password is new")
     report.expect(sql(lab, "show jit") == "on", "a setting that has left the inventory is reset")
     hint = "edit-config --pg synchronous_commit=null"
-    for text in ("needs a restart for max_connections", "b and c share a site", hint):
+    unlisted = "all machines: postgresql.parameters.synchronous_commit, postgresql.pg_hba."
+    for text in ("needs a restart for max_connections", "b and c share a site", hint, unlisted):
         report.expect(text in output, f"the run says: {text}")
     lab.exec(A, [*PATRONICTL, *hint.split(), "--force"])
     lab.wait(lambda: sql(lab, "show synchronous_commit") == "on", PATIENCE_SECONDS, "the hint")
 
     journals = "".join(map(lab.journal, EVERYONE))
     report.expect("create table probe" in journals, "the server logs statements")
+    report.expect("Peer authentication failed" not in journals, "no check is refused")
     is_shown = MARK in journals + laptop.path(LOG).read_text() or "SCRAM-SHA-256$" in journals
     report.expect(not is_shown, "no log has a password or its hash")
 

@@ -135,7 +135,9 @@ def broken_standby(story: Story) -> None:
 def update(story: Story) -> None:
     maintenance.offer_updates(story.lab, HOSTS)
     before = maintenance.processes(story.lab, HOSTS)
-    story.laptop.play("postgresql_update")
+    story.laptop.play("postgresql_update", postgresql_primary=A)
+    primary = postgresql.wait_for_primary(story.lab, HOSTS)
+    story.report.expect(primary == A, f"the update ends with the named primary: {primary}")
     kept = maintenance.processes(story.lab, HOSTS) & before
     story.report.expect(not kept, "PostgreSQL and Patroni have restarted on every host")
     for name in HOSTS:
@@ -144,11 +146,10 @@ def update(story: Story) -> None:
 
 def replaced_host(story: Story) -> None:
     """a is the signer and the primary. The new a becomes the primary too, so it has to archive."""
-    postgresql.switch_over(story.lab, HOSTS, A)
     exchange_machines(story, A)
     story.laptop.play("replace", keel_replace=A)
-    story.laptop.play("postgresql")
-    postgresql.switch_over(story.lab, HOSTS, A)
+    story.laptop.play("postgresql", postgresql_primary=A)
+    story.report.expect(postgresql.wait_for_primary(story.lab, HOSTS) == A, "the new a takes over")
 
 
 def all_machines_lost(story: Story) -> None:

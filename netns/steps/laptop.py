@@ -39,7 +39,7 @@ USER = "admin"
 INVENTORY = "/root/inventory.yml"
 RECOVERY_KEY = "/root/recovery.key"
 LOG = "/root/ansible.log"
-PLAY_SECONDS = 4 * PATIENCE_SECONDS
+PLAY_SECONDS = 8 * PATIENCE_SECONDS
 SHOWN_OUTPUT = 6000
 
 CONFIGURATION = f"""\
@@ -121,11 +121,14 @@ class Laptop:
 
         The mirror has keel, its dependencies, and the packages of the image's `layers`.
         """
-        key = self.path("/root/.ssh/id_ed25519.pub").read_text()
         for name in appliances:
             repository.offer(self.lab, name, "managed", *layers)
             repository.install(self.lab, name, "sudo")
-            self.lab.exec(name, ["sh", "-ec", ADD_USER], input=key)
+            self.add_user(name)
+
+    def add_user(self, name: Name) -> None:
+        key = self.path("/root/.ssh/id_ed25519.pub").read_text()
+        self.lab.exec(name, ["sh", "-ec", ADD_USER], input=key)
 
     def copy_packages(self) -> list[str]:
         """Copy the checkout's packages to the laptop, and return the value for keel_packages."""

@@ -24,6 +24,8 @@ from netns.steps import etcdcluster, repository
 MANUAL = CHECKOUT / "docs/postgresql.md"
 LAYERS = ("patroni", "database")
 """The layers with the packages that the playbook installs."""
+INSTALLED = "database"
+"""An image that has those packages already, which saves a third of the playbook's first run."""
 LOCAL_PORT = "host=localhost port=5000"
 """A client of the local port needs no timeouts of its own."""
 CLIENT = Path(inside.__file__).parent / "commits.py"

@@ -10,19 +10,20 @@ from __future__ import annotations
 import re
 import shutil
 from collections.abc import Sequence
+from pathlib import Path
 
 from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.steps import postgresql
-from netns.steps.laptop import Laptop, Played
+from netns.steps.laptop import PLAY_SECONDS, Laptop, Played
 
 MANUAL = CHECKOUT / "docs/postgresql-backup.md"
 PROGRAM = "keel-postgresql-backup"
 COPY = "/var/lib/postgresql/17/copy"
 PASSPHRASE = "Zq7passphrase #=;'\"\\ $HOME %p ü"
-CHECKS = ("backup", "archive", "archive-gap", "restore-test")
+CHECKS = ("backup", "archive", "archive-gap", "pages", "restore-test", "repository")
 OK, WARNING, CRITICAL = range(3)
 
 PORT = 2222
@@ -92,11 +93,11 @@ def wait_for_check(lab: Lab, name: Name, which: str, state: int) -> str:
     return check(lab, name, which)[1]
 
 
-def type_manual(lab: Lab, name: Name, text: str) -> str:
-    """Run the manual's only block of commands that has this text, and return the output."""
-    blocks = re.findall(r"^```\n(.*?)^```$", MANUAL.read_text(), re.M | re.S)
+def type_manual(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> str:
+    """Run the page's only block of commands that has this text, and return the output."""
+    blocks = re.findall(r"^```\n(.*?)^```$", page.read_text(), re.M | re.S)
     (script,) = (block for block in blocks if text in block)
-    return lab.exec(name, ["bash", "-o", "pipefail", "-ec", script]).stdout
+    return lab.exec(name, ["bash", "-o", "pipefail", "-ec", script], timeout=PLAY_SECONDS).stdout
 
 
 def now(lab: Lab, name: Name) -> str:
@@ -146,17 +147,20 @@ def wait_until_archived(lab: Lab, name: Name) -> float:
 
 
 def lose_machines(laptop: Laptop, names: Sequence[Name]) -> None:
+    reinstall(laptop.lab, names, laptop.lab.state().layers)
+    laptop.prepare(*names, layers=postgresql.LAYERS)
+
+
+def reinstall(lab: Lab, names: Sequence[Name], layers: Sequence[Path]) -> None:
     """Cut the power of these appliances, and boot them with new disks, as a provider would."""
-    lab = laptop.lab
     lab.kill(*names)
     for name in names:
         machine = lab.machine(name)
         machine.unmount()
         for part in ("upper", "work"):
             shutil.rmtree(machine.disk / part)
-        machine.create(lab.state().layers, lab.state().mode)
+        machine.create(layers, lab.state().mode, packaged_spec=True)
     lab.start(*names)
-    laptop.prepare(*names, layers=postgresql.LAYERS)
 
 
 def restore_cluster(laptop: Laptop, *options: str, check: bool = True) -> Played:

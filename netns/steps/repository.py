@@ -11,13 +11,13 @@ APT_SECONDS = 600
 """An installation can take 150 s on a loaded machine."""
 
 
-def offer(lab: Lab, name: Name, *layers: str) -> None:
+def offer(lab: Lab, name: Name, *layers: str, base: str = "appliance") -> None:
     """Make the checkout's packages, etcd and all dependencies installable with apt, offline.
 
     The packages of the image's `layers` are offered too. This replaces the appliance's
     /etc/apt/sources.list.
     """
-    sources = {"debian": image.layer("appliance") / "repo"}
+    sources = {"debian": image.layer(base) / "repo"}
     sources |= {layer: image.layer(layer) / "repo" for layer in layers}
     built = build.packages()
     if built:

@@ -1,0 +1,177 @@
+"""A database of 1 GB, with 4,000 tables and an extension, moves in, and outlasts all its machines.
+
+Its primary is behind a router that forgets idle connections. The repository is SFTP over a lossy
+link, which is cut once during the restore.
+
+With KEEL_PAIRS=N, the scenario also times N backups and restores beside plain pgBackRest.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from statistics import median
+
+from netns.machines.lab import Lab
+from netns.network.router import Router
+from netns.network.topology import Family, Name, Nat, names, parse_quality
+from netns.scenario import Report
+from netns.steps import postgresql, postgresql_backup as backup, repository
+from netns.steps.laptop import PLAY_SECONDS, Laptop
+from netns.steps.postgresql import AS_POSTGRES
+from netns.steps.postgresql_backup import COPY, PROGRAM
+
+A, B, C, STORE = names(4)
+HOSTS = (A, B, C)
+
+NAME = "postgresql_import"
+LINK = "2ms,0ms,0%"
+IMAGE = postgresql.INSTALLED
+MEMBERS = 4
+FAMILY = Family.IPV4
+NAT = {A: Nat.MASQUERADE}
+
+LOSSY = parse_quality("10ms,0ms,0.2%")
+IDLE_SECONDS = 35
+"""Shorter than the usual 90 s, so that the backup outlasts it on a fast machine too."""
+CUT_SECONDS = 45
+PAIRS = int(os.environ.get("KEEL_PAIRS", "0"))
+EXTENSION = "postgresql-17-pgvector"
+OLD_SERVER = """
+pg_createcluster 17 old -o listen_addresses='*' -o max_wal_size=128MB
+echo 'host all all all scram-sha-256' >>/etc/postgresql/17/old/pg_hba.conf
+pg_ctlcluster 17 old start
+"""
+CONTENT = r"""
+create user shop password 'secret';
+create database app owner shop;
+\connect app
+create extension vector;
+set role shop;
+create table points as select array[n, 1]::vector from generate_series(1, 1000) n;
+select format($$create table t%s as select n, repeat(md5(random()::text), 7) as note
+                from generate_series(1, %s) n$$, t, case when t <= 8 then 480000 else 40 end)
+from generate_series(1, 4000) t \gexec
+"""
+CHANGE = r"""
+set synchronous_commit = local;
+select format('insert into t%s values (0)', t) from generate_series(9, 4000, 2) t \gexec
+"""
+CHECKSUMS = r"""
+select format('select %L, count(*), sum(hashtextextended(t::text, 0)) from %1$I t', tablename)
+from pg_tables where schemaname = 'public' order by tablename \gexec
+"""
+PLAIN = f"pgbackrest --config /etc/{PROGRAM}/pgbackrest.conf --stanza keel"
+PLAIN_RESTORE = f"""
+data=/var/lib/postgresql/plain
+{PLAIN} restore --pg1-path $data --archive-mode off --spool-path $data.spool --lock-path $data.lock
+/usr/lib/postgresql/17/bin/pg_ctl start -D $data -l $data.log \\
+    -o '--port=5433 --listen_addresses= --shared_buffers=128MB'
+until [ "$(psql -p 5433 -Atc 'select pg_is_in_recovery()')" = f ]; do sleep 0.5; done
+/usr/lib/postgresql/17/bin/pg_ctl stop -D $data -m immediate
+rm -r $data*
+"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    laptop, store = Laptop(lab, report), backup.SftpStore(lab, STORE)
+    laptop.prepare(*HOSTS)
+    write_inventory(laptop)
+    new_mesh(lab, laptop)
+    laptop.play("postgresql")
+    move_in(lab, report)
+
+    lab.set_link(STORE, LOSSY)
+    Router(node=lab.machine(A).node, anchor_pid=lab.state().anchor_pid).forget_after(IDLE_SECONDS)
+    write_inventory(laptop, **store.variables())
+    laptop.play("postgresql")
+    report.note(lab.exec(A, [*AS_POSTGRES, *PLAIN.split(), "info"]).stdout)
+    if PAIRS:
+        compare_times(lab, report)
+    psql(lab, A, CHANGE)
+    lab.exec(A, [PROGRAM, "backup"], timeout=PLAY_SECONDS)
+    psql(lab, A, "delete from t9")
+    before = psql(lab, A, CHECKSUMS)
+    backup.wait_until_archived(lab, A)
+
+    backup.lose_machines(laptop, HOSTS)
+    new_mesh(lab, laptop)
+    restore_with_cut(lab, report, laptop)
+    for name in HOSTS:
+        is_same = psql(lab, name, CHECKSUMS) == before
+        report.expect(is_same, f"all {len(before)} tables have their checksums on {name}")
+
+
+def write_inventory(laptop: Laptop, **variables: str) -> None:
+    laptop.write_inventory(
+        {name: laptop.host(name, public=name != A) for name in HOSTS},
+        postgresql_packages=[EXTENSION],
+        postgresql_primary=A,
+        # The lab's disks are in memory too.
+        postgresql_parameters={"shared_buffers": "128MB", "max_wal_size": "256MB"},
+        postgresql_wait_minutes=30,
+        **variables,
+    )
+
+
+def new_mesh(lab: Lab, laptop: Laptop) -> None:
+    for name in HOSTS:
+        repository.offer(lab, name, "vector")
+    laptop.play("mesh")
+
+
+def psql(lab: Lab, name: Name, script: str, database: str = "app") -> list[str]:
+    argv = [*AS_POSTGRES, "psql", "-qAt", "--set=ON_ERROR_STOP=1", database]
+    return lab.exec(name, argv, input=script, timeout=PLAY_SECONDS).stdout.splitlines()
+
+
+def move_in(lab: Lab, report: Report) -> None:
+    """The source's user is no superuser, as at a hosted service."""
+    repository.offer(lab, STORE, "vector")
+    repository.install(lab, STORE, EXTENSION)
+    lab.exec(STORE, ["sh", "-ec", OLD_SERVER])
+    psql(lab, STORE, CONTENT, "postgres")
+    report.note("the old server has its database")
+    argv = ["keel-postgresql-import", f"postgresql://shop@{lab.address(STORE)}/app"]
+    output = lab.exec(A, argv, input="secret\n", timeout=PLAY_SECONDS).stdout
+    report.expect("with 4001 tables" in output, output.splitlines()[-1])
+    (size,) = psql(lab, A, "select pg_database_size('app')")
+    report.expect(int(size) >= 10**9, f"the database has {size} bytes")
+    report.expect(psql(lab, A, CHECKSUMS) == psql(lab, STORE, CHECKSUMS), "the checksums agree")
+    lab.exec(STORE, ["pg_dropcluster", "--stop", "17", "old"])
+
+
+def restore_with_cut(lab: Lab, report: Report, laptop: Laptop) -> None:
+    def megabytes() -> int:
+        return int(lab.exec(A, ["du", "-sm", COPY], check=False).stdout.partition("\t")[0] or 0)
+
+    with ThreadPoolExecutor(1) as pool:
+        restore = pool.submit(backup.restore_cluster, laptop)
+        lab.wait(lambda: restore.done() or megabytes() > 200, PLAY_SECONDS, "a part of the copy")
+        lab.cut(STORE)
+        report.note(f"the link is cut after {megabytes()} MB")
+        time.sleep(CUT_SECONDS)
+        lab.heal(STORE)
+        restore.result()
+    steps = lab.journal(A, "-u", "postgresql-copy", "-o", "short")
+    report.expect("will be repeated" in steps, f"the restore has resumed:\n{steps}")
+
+
+def compare_times(lab: Lab, report: Report) -> None:
+    def seconds(*argv: str) -> float:
+        begun = time.monotonic()
+        lab.exec(A, argv, timeout=PLAY_SECONDS)
+        return round(time.monotonic() - begun, 1)
+
+    rivals = {
+        "backup": (f"{PROGRAM} backup --full", f"{PLAIN} backup --type full"),
+        "restore": (f"{PROGRAM} restore latest; systemctl stop postgresql-copy", PLAIN_RESTORE),
+    }
+    for work, (own, plain) in rivals.items():
+        pairs = [
+            (seconds("sh", "-ec", own), seconds(*AS_POSTGRES, "sh", "-ec", plain))
+            for _ in range(PAIRS)
+        ]
+        ratio = median(first / second for first, second in pairs)
+        report.note(f"{work}: seconds of keel and of plain pgBackRest {pairs}, ratio {ratio:.2f}")
