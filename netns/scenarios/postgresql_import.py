@@ -8,6 +8,7 @@ With KEEL_PAIRS=N, the scenario also times N backups and restores beside plain p
 
 from __future__ import annotations
 
+import json
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -33,7 +34,7 @@ FAMILY = Family.IPV4
 NAT = {A: Nat.MASQUERADE}
 
 LOSSY = parse_quality("10ms,0ms,0.2%")
-IDLE_SECONDS = 35
+IDLE_SECONDS = 25
 """Shorter than the usual 90 s, so that the backup outlasts it on a fast machine too."""
 CUT_SECONDS = 45
 PAIRS = int(os.environ.get("KEEL_PAIRS", "0"))
@@ -86,9 +87,12 @@ def run(lab: Lab, report: Report) -> None:
     Router(node=lab.machine(A).node, anchor_pid=lab.state().anchor_pid).forget_after(IDLE_SECONDS)
     write_inventory(laptop, **store.variables())
     laptop.play("postgresql")
-    report.note(lab.exec(A, [*AS_POSTGRES, *PLAIN.split(), "info"]).stdout)
-    if PAIRS:
-        compare_times(lab, report)
+    (stanza,) = json.loads(
+        lab.exec(A, [*AS_POSTGRES, *PLAIN.split(), "info", "--output=json"]).stdout
+    )
+    span = stanza["backup"][0]["timestamp"]
+    seconds = span["stop"] - span["start"]
+    report.expect(seconds > IDLE_SECONDS, f"a backup of {seconds} s outlasts the router's memory")
     psql(lab, A, CHANGE)
     lab.exec(A, [PROGRAM, "backup"], timeout=PLAY_SECONDS)
     psql(lab, A, "delete from t9")
@@ -101,6 +105,8 @@ def run(lab: Lab, report: Report) -> None:
     for name in HOSTS:
         is_same = psql(lab, name, CHECKSUMS) == before
         report.expect(is_same, f"all {len(before)} tables have their checksums on {name}")
+    if PAIRS:
+        compare_times(lab, report)
 
 
 def write_inventory(laptop: Laptop, **variables: str) -> None:
@@ -110,6 +116,7 @@ def write_inventory(laptop: Laptop, **variables: str) -> None:
         postgresql_primary=A,
         # The lab's disks are in memory too.
         postgresql_parameters={"shared_buffers": "128MB", "max_wal_size": "256MB"},
+        postgresql_backup_test_days=0,
         postgresql_wait_minutes=30,
         **variables,
     )

@@ -28,6 +28,7 @@ COUNT = "select count(*) from orders"
 
 
 def run(lab: Lab, report: Report) -> None:
+    image.layer("nextdatabase")  # A failure of this download should come early.
     store = postgresql_faults.set_up(lab, report, postgresql_primary=A).store
     laptop = Laptop(lab, report)
     old_inventory = laptop.path(INVENTORY).read_text()
@@ -65,7 +66,7 @@ def new_cluster(lab: Lab, report: Report, laptop: Laptop, store: backup.SftpStor
     played = laptop.play("postgresql", check=False, postgresql_major_version=17)
     is_refused = played.status != 0 and "does not offer postgresql-17 on b, c, e" in played.output
     report.expect(is_refused and not played.changed, "the old version is refused without a change")
-    laptop.play("postgresql", keel_postgresql_databases=[])
+    laptop.play("postgresql", keel_postgresql_databases=[], keel_postgresql_users=[])
     version = postgresql.sql(lab, B, "show server_version", target=LOCAL_PORT)
     report.expect(int(version.split(".")[0]) > 17, f"the new cluster has PostgreSQL {version}")
 

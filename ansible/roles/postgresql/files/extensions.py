@@ -4,6 +4,7 @@ Runs as postgres, prints one line, and exits like a Monitoring Plugin.
 """
 
 import argparse
+import re
 import sys
 from contextlib import closing
 
@@ -30,7 +31,9 @@ def column(sockets: str, database: str, query: str) -> list[str]:
 def judge(sockets: str) -> tuple[int, str]:
     try:
         databases = column(sockets, "postgres", DATABASES)
-    except psycopg2.OperationalError:
+    except psycopg2.OperationalError as error:
+        if not re.search("Is the server running|the database system is", str(error)):
+            return UNKNOWN, f"The list of databases cannot be read: {error}"
         return OK, "No extension is in use, because PostgreSQL accepts no connections on this host"
     for database in databases:
         try:

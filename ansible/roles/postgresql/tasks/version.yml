@@ -19,6 +19,11 @@
     _keel_pg_version_refusal: "{{ _keel_pg_choice.refusal }}"
   run_once: true # noqa: run-once[task]
 
+# A check does not update apt's indexes, and a new machine may have none.
+- name: End the check of new hosts on which apt knows no version
+  ansible.builtin.meta: end_role
+  when: ansible_check_mode and _keel_pg_version_refusal.startswith('apt offers no')
+
 - name: Require that every host can run that version
   ansible.builtin.fail:
     msg: "{{ _keel_pg_version_refusal }}"

@@ -27,6 +27,7 @@ _keel_backup_paths:
   - /etc/systemd/system/postgresql-backup.timer
   - /etc/systemd/system/postgresql-restore-test.service
   - /etc/systemd/system/postgresql-restore-test.timer
+  - /etc/systemd/system/postgresql-verify.service
 _keel_backup_wanted: "{{ postgresql_backup_repository not in ['', 'none', none] }}"
 _keel_backup_repositories: >-
   {{ postgresql_hosts | map('extract', hostvars) | map(attribute='postgresql_backup_repository', default='')

@@ -98,7 +98,9 @@ def main() -> str | None:
     arguments = parser().parse_args()
     if os.getuid() != 0:
         return f"{PROGRAM} must run as root."
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:  # nohup has asked to go on.
+            signal.signal(number, signal.default_int_handler)
     try:
         text = arguments.source
         source = Server(text) if server.is_address(text) else Dump(Path(text))

@@ -40,6 +40,7 @@ class Known:
     newest_is_damaged: bool = False
     compared_timeline: str = ""
     backup_failed_at: float = 0
+    must_expire: bool = False
     error: str = ""
 
     @staticmethod
@@ -120,6 +121,7 @@ def has_work(known: Known, segment: str | None, gap: float, now: float) -> bool:
         return False
     return (
         bool(known.error)
+        or (known.must_expire and segment is not None)
         or not 0 <= now - known.read_at < HOUR
         or policy.is_due(known.newest_start, gap if segment else 0, now)
         or (segment is not None and segment[:8] != known.compared_timeline)
@@ -156,14 +158,20 @@ def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
         complete_archive(backups[-1], segment)
     known.compared_timeline = segment[:8]
     known.store()
-    if not force and not policy.is_due(known.newest_start, host.modified(GAP), time.time()):
-        return
+    if force or policy.is_due(known.newest_start, host.modified(GAP), time.time()):
+        kind = "full" if full else policy.next_type(backups, time.time())
+        back_up(known, segment, kind, force=force)
+    if known.must_expire and not known.newest_is_damaged:
+        expire()
+    known.must_expire = False
+
+
+def back_up(known: Known, segment: str, kind: str, *, force: bool) -> None:
     host.say("Making a backup.")
     if force and (error := host.archive_error()):
         host.say(f"The backup waits up to 15 minutes for archiving, which has failed: {error}")
     FAILED.unlink(missing_ok=True)  # The repository responds, so the archiver need not pause.
     time.sleep(1)  # The time of a backup's start is rounded down, and must lie after the gap.
-    kind = "full" if full else policy.next_type(backups, time.time())
     try:
         # A backup waits for its log, which may be at the end of a long queue.
         options = (f"--type={kind}", "--archive-timeout=900", "--no-expire-auto")
@@ -172,13 +180,12 @@ def work(known: Known, segment: str | None, *, force: bool, full: bool) -> None:
         known.backup_failed_at = time.time()
         raise
     known.backup_failed_at = 0
+    known.must_expire = True
     for warning in host.warnings(output):
         host.say(f"pgBackRest warns: {warning}")
     made = read(known, segment)[-1]
     host.say(f"Created the backup {made.label}.")
     pages.note(made)
-    if not made.has_damaged_pages:
-        expire()
 
 
 def expire() -> None:

@@ -36,6 +36,7 @@ S3_FORM = (
     "In postgresql_backup_repository, the server's name stands before the bucket. "
     "For AWS, write s3://s3.REGION.amazonaws.com/BUCKET/PATH."
 )
+LOCATION = re.compile("^repo1-(?:path|sftp-host|s3-endpoint|s3-bucket)=.*", re.MULTILINE)
 COMMON = {
     "repo1-cipher-type": "aes-256-cbc",
     "repo1-retention-full-type": "time",
@@ -290,6 +291,9 @@ def configure(variables: Variables, *, dry_run: bool) -> bool:
     for path in present.keys() - wanted.keys():
         path.unlink()
     # These records may describe another repository.
-    for name in ("repository.json", "test.json", "verify.json"):
+    for name in ("repository.json", "test.json"):
         (STATE / name).unlink(missing_ok=True)
+    # A verification takes hours, so its result stays as long as the repository does.
+    if LOCATION.findall(wanted.get(CONFIG, "")) != LOCATION.findall(present.get(CONFIG, "")):
+        (STATE / "verify.json").unlink(missing_ok=True)
     return True

@@ -2,7 +2,6 @@
 
 Invariants:
 * A download continues as long as it makes progress. Otherwise it ends after a bounded time.
-* The log ends only where a repository that responds lacks the next file.
 * A backup counts as damaged only if a file is missing, or its content is wrong.
 """
 
@@ -76,8 +75,9 @@ def fetch(name: str, destination: Path) -> bool:
         host.pgbackrest("archive-get", *options, name, destination, seconds=None, statuses=(0, 1))
         if not destination.exists():
             return False
-        if not name.endswith(".history") and destination.stat().st_size != MB:
-            raise Failure(f"The segment {name} has arrived with an invalid size.")
+        size = destination.stat().st_size
+        if size == 0 or (size != MB and not name.endswith(".history")):
+            raise Failure(f"{name} has arrived with an invalid size.")
         return True
 
     return repeat(attempt)

@@ -21,6 +21,10 @@ OPTIONS = ("--verbose", "--output=text", "--log-level-console=info", transfer.NO
 def examine() -> Result:
     """Raises Failure if the repository cannot be read."""
     if damaged := transfer.repeat(damaged_parts):
+        # On a dead SFTP connection, pgBackRest reports files as missing.
+        confirmed = set(transfer.repeat(damaged_parts))
+        damaged = [part for part in damaged if part in confirmed]
+    if damaged:
         more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""
         return WARNING, (
             f"The repository has damage in {damaged[-1]}{more}, so some times cannot be restored. "
