@@ -51,8 +51,8 @@ from netns.steps import memory, mesh, releases
 TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
-# The Ansible scenarios take over 25 minutes if they all run at once on two cores.
-LONGEST_SECONDS = 10 * PATIENCE_SECONDS
+# The database's longest scenarios take nearly an hour beside others, on two slow cores.
+LONGEST_SECONDS = 16 * PATIENCE_SECONDS
 WHY_CHARS = 600
 EXIT_SECONDS = 60  # How long a process may take to exit after it has sent its result.
 SPAWN = multiprocessing.get_context("spawn")
