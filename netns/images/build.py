@@ -62,7 +62,7 @@ def released_packages(release: Release) -> Path:
 
 
 def package_layer(base: str = "appliance") -> Path | None:
-    """Return the layer above `appliance` with the checkout's packages, or None without packages.
+    """Return the layer with the checkout's packages, or None without packages.
 
     If the base is the image of an earlier release, the layer has that release's packages.
     """
@@ -70,11 +70,11 @@ def package_layer(base: str = "appliance") -> Path | None:
     if debs is None:
         return None
     content = digest(debs, [Path(path.name) for path in sorted(debs.glob("*.deb"))])
-    key = hashlib.sha256(f"{content} {image.APPLIANCE.key()} {INSTALL}".encode()).hexdigest()
+    # The layer hides dpkg's records of any other base, but the playbooks look for PostgreSQL's.
+    below = image.DATABASE if base == image.DATABASE.name else image.APPLIANCE
+    key = hashlib.sha256(f"{content} {below.key()} {INSTALL}".encode()).hexdigest()
     target = image.cache() / "layers" / f"packages-{key[:12]}"
-    return image.made_once(
-        target, lambda scratch: _install(debs, image.roots("appliance"), scratch)
-    )
+    return image.made_once(target, lambda scratch: _install(debs, image.roots(below.name), scratch))
 
 
 def appliance_layers(base: str, *, packages: bool) -> list[Path]:
