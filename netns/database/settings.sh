@@ -1,4 +1,4 @@
-# Stories about the inventory's users and access rules.
+# Stories about the inventory's users and access rules, and the major version.
 
 hashed_passwords() {
     sql "create user old password 'secret'"
@@ -19,4 +19,14 @@ access_rules() {
         as_postgres sh "$programs/check-access-rules" /usr/lib/postgresql/17/bin off | tee /tmp/objections
     grep 'Rule 2: invalid authentication method "scram"' /tmp/objections
     [ "$(cut -d : -f 1 /tmp/objections | xargs)" = 'Rule 2 Rule 3' ]
+}
+
+offered_versions() {
+    python3 "$programs/describe_versions.py" keep | grep -F '"cluster": [17]'
+    mv "$data" "$data.away"
+    mkdir /tmp/mirror
+    printf 'Package: %s\nVersion: %s\nArchitecture: all\n\n' postgresql 18+293 postgresql-18 18.1-1 \
+        postgresql-19-pgvector 1 >/tmp/mirror/Packages
+    echo 'deb [trusted=yes] file:/tmp/mirror ./' >/etc/apt/sources.list
+    [ "$(python3 "$programs/describe_versions.py" refresh)" = '{"cluster": [], "available": [17, 18], "defaults": [18]}' ]
 }

@@ -16,7 +16,7 @@ STORIES = {
     ),
     "imports": ("import_from_server", "import_from_dumps", "interrupted_import"),
     "repairs": ("failed_rewind", "lost_slot"),
-    "settings": ("hashed_passwords", "access_rules"),
+    "settings": ("hashed_passwords", "access_rules", "offered_versions"),
 }
 
 

@@ -34,7 +34,9 @@ def main() -> None:
     if not cluster or cluster[0] not in available:
         if sys.argv[1] == "refresh":
             output("apt-get", "update", "-q")
-        offers = output("apt-cache", "madison", "^postgresql(-[0-9]+)?$")
+        # apt also knows the name of a package that no source offers any more.
+        known = numbers(r"^postgresql-(\d+)$", output("apt-cache", "pkgnames", "postgresql-"))
+        offers = output("apt-cache", "madison", "postgresql", *map("postgresql-{}".format, known))
         available += numbers(r"^ *postgresql-(\d+) \|", offers)
         defaults = numbers(r"^ *postgresql \| +(\d+)", offers)
     json.dump({"cluster": cluster, "available": available, "defaults": defaults}, sys.stdout)
