@@ -26,7 +26,7 @@ etcd-test: image-deps venv ## test keel's settings, certificates and client with
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: database-test
-database-test: image-deps venv ## test backups and slots with real PostgreSQL, pgBackRest and an S3 server
+database-test: image-deps venv ## test backups, imports and repairs with real PostgreSQL and pgBackRest
 	$(PY) -m pytest netns/database
 
 .PHONY: image-test

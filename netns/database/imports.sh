@@ -71,6 +71,28 @@ interrupted_import() {
     [ "$(sql 'select count(*) from pg_database')" = 4 ]
 }
 
+unusual_databases() {
+    as_postgres psql -Xq --set ON_ERROR_STOP=1 <<'SQL'
+create database odd template template0 encoding SQL_ASCII locale 'C' is_template true;
+\connect odd
+create table "größe" (id integer);
+create materialized view summary as select 1;
+create function audit() returns event_trigger language plpgsql as 'begin insert into public."größe" values (1); end';
+create event trigger audit on ddl_command_end execute function audit();
+alter database odd set default_transaction_read_only = on;
+SQL
+    keel-postgresql-import dbname=odd --into even | grep 'is read-only'
+
+    # A killed import has left a template, and the host has got a locale since initdb.
+    sql 'alter database even rename to "keel: unfinished import"'
+    cp -r /usr/lib/locale/{C,xx_XX}.utf8
+    sql "select pg_import_system_collations('pg_catalog'); create table words (word text collate \"xx_XX.utf8\")"
+    as_postgres pg_dump --format custom --schema public >/tmp/dump
+    keel-postgresql-import /tmp/dump --into words
+    gzip /tmp/dump
+    fails_with gunzip import_errors /tmp/dump.gz
+}
+
 import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
 
 start_other_server() {

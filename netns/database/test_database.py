@@ -14,7 +14,12 @@ STORIES = {
         *("many_tables", "dropped_connections", "damaged_page", "older_backups", "clock_ahead"),
         *("first_run", "missing_extension", "new_passwords"),
     ),
-    "imports": ("import_from_server", "import_from_dumps", "interrupted_import"),
+    "imports": (
+        "import_from_server",
+        "import_from_dumps",
+        "interrupted_import",
+        "unusual_databases",
+    ),
     "repairs": ("failed_rewind", "lost_slot"),
     "settings": ("hashed_passwords", "access_rules", "offered_versions"),
 }

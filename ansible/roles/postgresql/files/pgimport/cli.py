@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg2
+from psycopg2.extensions import quote_ident
 
 from . import server, target, users
 from .dump import Dump
@@ -84,12 +85,18 @@ def import_database(cursor: Any, source: Server | Dump, name: str | None, roles:
         users.create(cursor, roles)
     say(f"Loading {sum(contents.rows.values())} rows.")
     with target.unfinished(definition):
+        target.prepare(contents)
         target.load(cursor, dump)
         say("Comparing the row counts.")
         other = source.connect().cursor() if isinstance(source, Server) else None
         result = target.compare(contents, other)
         say("Waiting until a standby has the database.")
         target.publish(cursor, name)
+    if target.is_read_only(cursor, name):
+        say(
+            "Warning: the database is read-only, as it was on the old server. Hint: in psql, run "
+            f"`alter database {quote_ident(name, cursor)} reset default_transaction_read_only;`."
+        )
     say(f"Imported {name}, with {result}")
 
 

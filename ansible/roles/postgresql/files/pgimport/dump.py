@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import IO, cast
 
@@ -23,6 +24,7 @@ NAME = r'(?:"(?:[^"]|"")+"|\w+)'
 COPY = re.compile(rf"COPY ({NAME}(?:\.{NAME})?) .*FROM stdin;\r?\n".encode())
 ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
 OTHER_DATABASE = re.compile(rb"\\c(onnect)? |DROP DATABASE |-- PostgreSQL database cluster dump")
+ARCHIVES = (b"PGDMP", b"toc.dat\0")
 LAST_LINE = b"-- PostgreSQL database dump complete"
 DUMP_AGAIN = "Hint: make the dump with `pg_dump --format custom --file FILE DATABASE`."
 RESTORE = ("pg_restore", "--no-tablespaces", "--no-subscriptions")
@@ -34,6 +36,8 @@ class Contents:
     rows: dict[bytes, int] = field(default_factory=dict)
     """The number of rows for each table's name, which is in the dump's encoding."""
     is_complete: bool = False
+    names_databases: bool = False
+    creates_public_schema: bool = False
 
 
 def unquoted(name: str) -> str:
@@ -50,7 +54,7 @@ def beginnings(stream: IO[bytes]) -> Iterator[bytes]:
 
 
 def scan(lines: Iterable[bytes]) -> Contents:
-    """Count the rows in the SQL of a dump. Raises Failure."""
+    """Count the rows in the SQL of a dump."""
     found, table = Contents(), b""
     for line in lines:
         if table and line not in (b"\\.\n", b"\\.\r\n"):
@@ -64,11 +68,10 @@ def scan(lines: Iterable[bytes]) -> Contents:
             found.encoding = encoding[1].decode()
         elif line.startswith(LAST_LINE):
             found.is_complete = True
+        elif line.startswith(b"CREATE SCHEMA public;"):
+            found.creates_public_schema = True
         elif OTHER_DATABASE.match(line):
-            raise Failure(
-                "The file is from pg_dumpall or `pg_dump --create`, and could overwrite "
-                f"existing databases. {DUMP_AGAIN}"
-            )
+            found.names_databases = True
     return found
 
 
@@ -88,13 +91,19 @@ class Dump:
     """A file is opened at once, so that the user postgres need not be able to open it."""
 
     def __init__(self, path: Path) -> None:
-        if path.exists() and not (path.is_dir() or path.is_file()):
+        if not path.exists():
+            raise Failure(f"{path} does not exist.")
+        if path.is_dir() and not (path / "toc.dat").exists():
+            raise Failure(
+                f"pg_dump has not written the directory {path}. Hint: name the dump's file."
+            )
+        if not (path.is_dir() or path.is_file()):
             raise Failure(
                 f"{path} is no regular file. Hint: save the dump first, as it is read twice."
             )
         self.directory = [path.resolve()] if path.is_dir() else []
         self.file = (path / "toc.dat" if self.directory else path).open("rb", buffering=0)
-        self.is_archive = self.file.read(8).startswith((b"PGDMP", b"toc.dat\0"))
+        self.is_archive = self.file.read(8).startswith(ARCHIVES)
 
     def require_readable(self) -> None:
         for directory in self.directory:
@@ -117,10 +126,22 @@ class Dump:
             yield cast("IO[bytes]", process.stdout)
 
     def contents(self) -> Contents:
-        with self.sql("--data-only") as stream:
-            found = scan(beginnings(stream))
+        with self.sql() as stream:
+            lines = beginnings(stream)
+            first = next(lines, b"")
+            if first.startswith(ARCHIVES):
+                raise Failure("The file is a compressed archive. Hint: unpack it with gunzip.")
+            found = scan(chain([first], lines))
+        if found.names_databases and not self.is_archive:
+            raise Failure(
+                "The file is from pg_dumpall or `pg_dump --create`, and could overwrite "
+                f"existing databases. {DUMP_AGAIN}"
+            )
         if not found.is_complete:
-            raise Failure(f"The file is incomplete, or in no format of pg_dump. {DUMP_AGAIN}")
+            raise Failure(
+                "The file is incomplete, compressed other than with gzip, or in no format of "
+                f"pg_dump. {DUMP_AGAIN}"
+            )
         return found
 
     def definition(self, new_name: str) -> tuple[str, bytes]:

@@ -32,6 +32,10 @@ HINTS = {
     "version mismatch": "use a cluster whose PostgreSQL is at least as new as that server's",
     "end of file": "the dump is incomplete, so copy or make it again",
     'tablespace "': "make the dump with `pg_dump --format custom`, whose tablespaces are ignored",
+    'ERROR:  collation "': "add locales-all to postgresql_packages, and run the playbook",
+    "permission denied for": "connect as a superuser, or as a member of pg_read_all_data",
+    "row-level security": "connect as a superuser, or as a user with BYPASSRLS",
+    'ERROR:  relation "': "dump the whole database, without --clean and --data-only",
 }
 """The advice for a text in a program's error."""
 

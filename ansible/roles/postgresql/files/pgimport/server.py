@@ -38,7 +38,7 @@ class Server:
         try:
             fields = parse_dsn(address)
         except psycopg2.Error:  # Its message may quote a password.
-            raise Failure(f"The server's address is invalid. {FORM}") from None
+            raise Failure(f"The source is neither a file nor a valid address. {FORM}") from None
         if "password" in fields:
             raise Failure(
                 "The address has a password, which every user of this host can see. "
@@ -50,7 +50,7 @@ class Server:
         self.address: str = make_dsn(**DEADLINES | fields)
 
     def connect(self) -> Any:
-        connection = psycopg2.connect(self.address)
+        connection = psycopg2.connect(self.address, client_encoding="UTF8")
         connection.autocommit = True
         connection.cursor().execute("set search_path = pg_catalog; set statement_timeout = 0")
         return connection

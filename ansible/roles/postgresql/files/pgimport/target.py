@@ -32,6 +32,7 @@ SESSION = (
     # These override the settings that the database brings along.
     *("search_path=pg_catalog", "role=none", "default_transaction_read_only=off"),
     *("statement_timeout=0", "transaction_timeout=0", "client_min_messages=warning"),
+    "event_triggers=off",
 )
 # An extension fills its own tables, and a dump has only the rows that were added.
 TABLES = """
@@ -103,6 +104,8 @@ def require_free(cursor: Any, name: str) -> None:
 def drop_unfinished() -> None:
     with cursor_in("postgres") as cursor:
         cursor.execute("set synchronous_commit = local")
+        if rows(cursor, "select from pg_database where datname = %s and datistemplate", UNFINISHED):
+            cursor.execute(SQL("alter database {} is_template off").format(Identifier(UNFINISHED)))
         cursor.execute(SQL("drop database if exists {} (force)").format(Identifier(UNFINISHED)))
 
 
@@ -117,6 +120,14 @@ def unfinished(definition: bytes) -> Iterator[None]:
     finally:
         with suppress(psycopg2.Error):  # After a failover, the next import drops it.
             drop_unfinished()
+
+
+def prepare(contents: Contents) -> None:
+    with cursor_in(UNFINISHED) as cursor:
+        # The template knows only the locales that the first host had when the cluster was created.
+        cursor.execute("select pg_import_system_collations('pg_catalog')")
+        if contents.creates_public_schema:  # `pg_dump --schema public` does that.
+            cursor.execute("drop schema public")
 
 
 def load(cursor: Any, dump: Dump) -> None:
@@ -194,3 +205,10 @@ def publish(cursor: Any, name: str) -> None:
     rows(cursor, end, UNFINISHED)
     rename = SQL("alter database {} rename to {}").format(Identifier(UNFINISHED), Identifier(name))
     cursor.execute(rename)
+
+
+def is_read_only(cursor: Any, name: str) -> bool:
+    query = """select from pg_db_role_setting join pg_database on setdatabase = pg_database.oid
+        where datname = %s and setrole = 0
+        and setconfig::text ~* 'default_transaction_read_only=(on|true|yes|1)'"""
+    return bool(rows(cursor, query, name))

@@ -8,6 +8,7 @@ Invariants:
 from __future__ import annotations
 
 import re
+import sys
 import syslog
 import time
 from collections.abc import Callable
@@ -43,8 +44,16 @@ def repeat(attempt: Callable[[], Result], progress: Callable[[], int] = lambda: 
             reached = max(reached, amount)
             if failures == ATTEMPTS:
                 raise
-            syslog.syslog(f"The transfer will be repeated. {failure}")
+            note(f"The transfer will be repeated. {failure}")
         wait_for_repository()
+
+
+def note(text: str) -> None:
+    """Without a terminal, the output is the report of a restore."""
+    if sys.stdout.isatty():
+        host.say(text)
+    else:
+        syslog.syslog(text)
 
 
 def wait_for_repository() -> None:
