@@ -26,6 +26,7 @@ from netns.benches import (
     bootstrap,
     cuts,
     database,
+    database_backup,
     database_upkeep,
     failover,
     footprint,
@@ -73,6 +74,7 @@ class Part(StrEnum):
     POSTGRESQL = "postgresql"
     POSTGRESQL_FAST = "postgresql-fast"
     POSTGRESQL_UPKEEP = "postgresql-upkeep"
+    POSTGRESQL_BACKUP = "postgresql-backup"
     ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
@@ -104,6 +106,8 @@ parts:
              the same over the link of `failover`, and at its short timeout
   postgresql-upkeep
              pause in an update, commits lost with all machines, and the cost of port and archiving
+  postgresql-backup
+             duration of a backup and of a restore of 1 GB, compared with plain pgBackRest
   alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
@@ -374,6 +378,9 @@ def databases(asked: Wanted) -> Iterator[Row]:
     if Part.POSTGRESQL_UPKEEP in asked.parts:
         with BenchLab(f"{_instance()}-postgresql") as lab:
             yield from database_upkeep.measure(lab, asked.rounds, out)
+    if Part.POSTGRESQL_BACKUP in asked.parts:
+        with BenchLab(f"{_instance()}-postgresql") as lab:
+            yield from database_backup.measure(lab, asked.rounds, out)
 
 
 def alerted(asked: Wanted) -> list[Row]:

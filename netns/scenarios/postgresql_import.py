@@ -2,17 +2,13 @@
 
 Its primary is behind a router that forgets idle connections. The repository is SFTP over a lossy
 link, which is cut once during the restore.
-
-With KEEL_PAIRS=N, the scenario also times N backups and restores beside plain pgBackRest.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import time
 from concurrent.futures import ThreadPoolExecutor
-from statistics import median
 
 from netns.machines.lab import Lab
 from netns.network.router import Router
@@ -37,7 +33,6 @@ LOSSY = parse_quality("10ms,0ms,0.2%")
 IDLE_SECONDS = 25
 """Shorter than the usual 90 s, so that the backup outlasts it on a fast machine too."""
 CUT_SECONDS = 45
-PAIRS = int(os.environ.get("KEEL_PAIRS", "0"))
 EXTENSION = "postgresql-17-pgvector"
 OLD_SERVER = """
 pg_createcluster 17 old -o listen_addresses='*' -o max_wal_size=128MB
@@ -64,15 +59,6 @@ select format('select %L, count(*), sum(hashtextextended(t::text, 0)) from %1$I 
 from pg_tables where schemaname = 'public' order by tablename \gexec
 """
 PLAIN = f"pgbackrest --config /etc/{PROGRAM}/pgbackrest.conf --stanza keel"
-PLAIN_RESTORE = f"""
-data=/var/lib/postgresql/plain
-{PLAIN} restore --pg1-path $data --archive-mode off --spool-path $data.spool --lock-path $data.lock
-/usr/lib/postgresql/17/bin/pg_ctl start -D $data -l $data.log \\
-    -o '--port=5433 --listen_addresses= --shared_buffers=128MB'
-until [ "$(psql -p 5433 -Atc 'select pg_is_in_recovery()')" = f ]; do sleep 0.5; done
-/usr/lib/postgresql/17/bin/pg_ctl stop -D $data -m immediate
-rm -r $data*
-"""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -105,8 +91,6 @@ def run(lab: Lab, report: Report) -> None:
     for name in HOSTS:
         is_same = psql(lab, name, CHECKSUMS) == before
         report.expect(is_same, f"all {len(before)} tables have their checksums on {name}")
-    if PAIRS:
-        compare_times(lab, report)
 
 
 def write_inventory(laptop: Laptop, **variables: str) -> None:
@@ -163,22 +147,3 @@ def restore_with_cut(lab: Lab, report: Report, laptop: Laptop) -> None:
         restore.result()
     steps = lab.journal(A, "-u", "postgresql-copy", "-o", "short")
     report.expect("will be repeated" in steps, f"the restore has resumed:\n{steps}")
-
-
-def compare_times(lab: Lab, report: Report) -> None:
-    def seconds(*argv: str) -> float:
-        begun = time.monotonic()
-        lab.exec(A, argv, timeout=PLAY_SECONDS)
-        return round(time.monotonic() - begun, 1)
-
-    rivals = {
-        "backup": (f"{PROGRAM} backup --full", f"{PLAIN} backup --type full"),
-        "restore": (f"{PROGRAM} restore latest; systemctl stop postgresql-copy", PLAIN_RESTORE),
-    }
-    for work, (own, plain) in rivals.items():
-        pairs = [
-            (seconds("sh", "-ec", own), seconds(*AS_POSTGRES, "sh", "-ec", plain))
-            for _ in range(PAIRS)
-        ]
-        ratio = median(first / second for first, second in pairs)
-        report.note(f"{work}: seconds of keel and of plain pgBackRest {pairs}, ratio {ratio:.2f}")
