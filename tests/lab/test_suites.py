@@ -45,7 +45,9 @@ def test_the_shards_are_numbered_from_one_and_one_is_selected():
 def test_the_shards_have_recorded_times_and_are_balanced():
     assert [name for one in SHARDS.values() for name, took in LISTED[one].items() if not took] == []
     totals = {one: sum(LISTED[one].values()) for one in SHARDS.values()}
-    assert max(totals.values()) <= 1.5 * min(totals.values()), totals
+    # A shard with a single scenario cannot be made shorter.
+    divisible = [total for one, total in totals.items() if len(LISTED[one]) > 1]
+    assert max(divisible) <= 1.5 * min(totals.values()), totals
 
 
 @cases(
