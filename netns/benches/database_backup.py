@@ -39,6 +39,7 @@ runuser -u postgres -- {BIN}/initdb --data-checksums --wal-segsize 1 {DATA} \\
 systemd-run --uid postgres --service-type notify {BIN}/postgres -D {DATA}
 """
 ARCHIVE = f"""
+reset role;
 vacuum analyze;
 alter system set archive_command = '{LIBRARY}/pgbackrest-push %p 4096';
 select pg_reload_conf();
