@@ -5,7 +5,7 @@ import_from_server() {
     sql "alter user postgres password 'own'"
     address='postgresql://postgres@127.0.0.1:5433/Shop%20%22one%22'
     fails_with 'every user of this host can see' keel-postgresql-import "${address/@/:x@}"
-    fails_with 'password authentication failed' keel-postgresql-import "$address" <<<wrong
+    fails_with 'does not accept the user or the password' keel-postgresql-import "$address" <<<wrong
     keel-postgresql-import "$address" <<<'a:b\c' | tee /tmp/output
     grep '3 tables and 1002 rows. Every table has as many rows as on the other server' /tmp/output
     grep 'refuse them: legacy' /tmp/output

@@ -25,7 +25,11 @@ PROGRAM = "keel-postgresql-import"
 
 
 def parser() -> argparse.ArgumentParser:
-    top = argparse.ArgumentParser(prog=PROGRAM, description=__doc__)
+    top = argparse.ArgumentParser(
+        prog=PROGRAM,
+        description=__doc__,
+        epilog="It asks for a server's password, or reads it from standard input.",
+    )
     add = top.add_argument
     add("source", metavar="SOURCE", help="postgresql://USER@HOST:PORT/DATABASE, or pg_dump's file")
     add("--into", metavar="NAME", help="the database's name here (default: its old name)")
@@ -83,7 +87,7 @@ def import_database(cursor: Any, source: Server | Dump, name: str | None, roles:
     target.require_free(cursor, name)
     if roles:
         users.create(cursor, roles)
-    say(f"Loading {sum(contents.rows.values())} rows.")
+    say(f"Loading {target.amount(sum(contents.rows.values()), 'row')}.")
     with target.unfinished(definition):
         target.prepare(contents)
         target.load(cursor, dump)

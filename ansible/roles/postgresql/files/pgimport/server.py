@@ -21,6 +21,7 @@ from . import programs
 from .programs import MB, WORK, Failure, say
 
 FORM = "Hint: write it like postgresql://USER@HOST:PORT/DATABASE."
+BAD_PASSWORD = re.compile("no password supplied|password retrieved from file")
 DEADLINES = {
     "connect_timeout": 20,
     "keepalives_idle": 15,
@@ -60,13 +61,26 @@ class Server:
             self.connect().close()
         except psycopg2.OperationalError as error:
             # This host's .pgpass may have a line for the same address, such as that of a tunnel.
-            if not re.search("no password supplied|password retrieved from file", str(error)):
+            if not BAD_PASSWORD.search(str(error)):
                 raise
             prompt = "Password for the other server: "
             password = getpass.getpass(prompt) if sys.stdin.isatty() else sys.stdin.readline(MB)
             escaped = re.sub(r"([\\:])", r"\\\1", password.rstrip("\r\n"))
             (WORK / "password").write_text(f"*:*:*:*:{escaped}\n")
             self.address = make_dsn(self.address, passfile=WORK / "password")
+            self.require_password()
+
+    def require_password(self) -> None:
+        """libpq's own message names the temporary file, as if the password had been stored."""
+        try:
+            self.connect().close()
+        except psycopg2.OperationalError as error:
+            if not BAD_PASSWORD.search(str(error)):
+                raise
+            raise Failure(
+                "The other server does not accept the user or the password. "
+                "Hint: type the password at the prompt, or give it on standard input."
+            ) from None
 
     def ask(self, query: str) -> Any:
         with closing(self.connect()) as connection:

@@ -169,6 +169,10 @@ def require_equal(here: Mapping[str, int], there: Mapping[str, int], where: str,
         raise Failure("\n".join(["The row counts differ:", *lines[:SHOWN_TABLES], hint]))
 
 
+def amount(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
 def compare(contents: Contents, server: Any | None) -> str:
     """Compare with the dump, and with a server's cursor. Return the result. Raises Failure."""
     with cursor_in(UNFINISHED) as cursor:
@@ -183,7 +187,8 @@ def compare(contents: Contents, server: Any | None) -> str:
         ordinary = {name for name in tables.values() if name.startswith("only ")}
         here = count(cursor, ordinary | dumped.keys())
     require_equal(here, dumped, "in the dump", "Hint: make the dump again.")
-    total = f"{len(ordinary)} tables and {sum(here[name] for name in ordinary)} rows"
+    row_count = sum(here[name] for name in ordinary)
+    total = f"{amount(len(ordinary), 'table')} and {amount(row_count, 'row')}"
     if server:
         there = count(
             server, (name for _, name in rows(server, TABLES) if name.startswith("only "))

@@ -60,7 +60,7 @@ def create(cursor: Any, script: str) -> None:
     new = wanted - {name for (name,) in cursor.fetchall()}
     if new:
         cursor.execute(";\n".join(statements_for(script, new)))
-        say(f"Created the users {', '.join(sorted(new))}.")
+        say(f"New users: {', '.join(sorted(new))}.")
     if wanted - new:
         say(f"These users exist, and stay as they are: {', '.join(sorted(wanted - new))}.")
     cursor.execute(
