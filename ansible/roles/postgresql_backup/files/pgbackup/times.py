@@ -54,7 +54,7 @@ def moment_of(text: str) -> datetime | None:
 
 
 def in_named_zone(local: datetime, name: str) -> datetime | None:
-    """Resolve an abbreviation such as CET. Some, such as IST, belong to several zones."""
+    """Resolve an abbreviation such as CET. Some, such as CST, belong to several zones."""
     # `fold` selects the second occurrence of the hour that the end of summer time repeats.
     moments = (
         local.replace(tzinfo=ZoneInfo(zone), fold=fold)
