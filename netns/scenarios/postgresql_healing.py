@@ -86,6 +86,17 @@ def both_broken(database: Database) -> None:
     wait_for_line(database, name, "because the new copy works")
 
 
+def wait_for_timeline(database: Database, name: Name, timeline: int) -> None:
+    """Patroni lists a host as the leader before its server has finished the promotion."""
+    lab, text = database.lab, f"{name} to begin timeline {timeline}"
+    lab.wait(
+        lambda: postgresql.api(lab, name, "primary").get("timeline") == timeline,
+        PATIENCE_SECONDS,
+        text,
+    )
+    database.report.note(f"{name} has begun timeline {timeline}")
+
+
 def wrong_order(database: Database) -> None:
     """The last standby is promoted, and stops before etcd or another host knows its timeline."""
     lab, report = database.lab, database.report
@@ -94,17 +105,16 @@ def wrong_order(database: Database) -> None:
     patroni(lab, "stop", first)
     # That moment is short. To prolong it, the scenario takes back what the standby tells etcd.
     keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in ("sync", "history")}
+    timeline = postgresql.api(lab, primary, "patroni")["timeline"] + 1
     patroni(lab, "stop", primary)
-    postgresql.wait_for_primary(lab, [last])
-    timeline = postgresql.api(lab, last, "patroni")["timeline"]
+    wait_for_timeline(database, last, timeline)
     patroni(lab, "stop", last)
     for key, value in keys.items():
         etcdcluster.query(lab, A, "put", f"/service/keel/{key}", value or "[]")
     etcdcluster.query(lab, A, "del", "/service/keel/failsafe")
     patroni(lab, "start", primary, first)
     leader = postgresql.wait_for_primary(lab, [primary, first])
-    is_reused = postgresql.api(lab, leader, "patroni")["timeline"] == timeline
-    report.expect(is_reused, f"{last} and {leader} have each begun timeline {timeline}")
+    wait_for_timeline(database, leader, timeline)
     postgresql.sql(lab, leader, "insert into commits select 'filler', generate_series(1, 1000)")
     patroni(lab, "start", last)
     expect_new_row(database, "order")
