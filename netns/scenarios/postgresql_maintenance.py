@@ -205,14 +205,15 @@ def hanging_standbys(lab: Lab, report: Report, _: Laptop) -> None:
 
 
 def paused(lab: Lab, report: Report, _: Laptop) -> None:
+    """A replay stays paused only while Patroni is paused too."""
     standby = roles(lab)[1]
+    lab.exec(A, [*PATRONICTL, "pause", "--wait"])
     postgresql.sql(lab, standby, "select pg_wal_replay_pause()", target="postgres")
+    expect_check(lab, report, A, "primary", "warning", "config.yml resume")
     line = expect_check(lab, report, A, "standbys", "warning", "paused the replay")
-    type_hint(lab, standby, line, "restart")
-    expect_check(lab, report, A, "standbys", "ok")
-    lab.exec(A, [*PATRONICTL, "pause"])
-    type_hint(lab, A, expect_check(lab, report, A, "primary", "warning", "paused"), "resume")
+    type_hint(lab, A, line, "resume")
     expect_check(lab, report, A, "primary", "ok")
+    expect_check(lab, report, A, "standbys", "ok")
 
 
 def full_disk(lab: Lab, report: Report, _: Laptop) -> None:

@@ -110,7 +110,8 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
     if states.get(name) != "streaming" or status.get("replication_state") != "streaming":
         return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))
     if status["xlog"]["paused"]:
-        hint = f"run `systemctl restart patroni` on {name}"
+        # Unless Patroni is paused too, it resumes the replay within seconds.
+        hint = f"run `{PATRONICTL} resume`"
         return Problem(WARNING, f"{name} has paused the replay of the log", hint)
     lag = primary["xlog"]["location"] - status["xlog"]["replayed_location"]
     if lag > MAX_LAG:
