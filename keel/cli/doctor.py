@@ -8,15 +8,17 @@ from keel.cli.command_types import Report, changes, flag, report
 from keel.errors import Exit
 from keel.mesh.doctor import examination
 from keel.mesh.doctor.examination import Diagnosis
-from keel.mesh.doctor.findings import FROM_STATUS, Finding
+from keel.mesh.doctor.findings import FROM_STATUS
 from keel.mesh.doctor.summary import Summary, summarize
-from keel.mesh.monitoring import stories
-from keel.mesh.monitoring.stories import Story
+from keel.mesh.monitoring.deciding import stories
+from keel.mesh.monitoring.deciding.stories import Story
+from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
 from keel.record_types import fields_of
 
 NOT_IN_MESH = "This node is not in a mesh, so only the local checks ran."
+FINDING_FIELDS = ("code", "text", "evidence", "remedy", "next", "caused_by", "is_advice")
 
 
 @changes(
@@ -47,8 +49,8 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
         lines.append(f"Accepted {accepted} as the correct time.")
         changed.append(f"clock {accepted} accepted")
     diagnosis = examination.examine(host)
-    summary = summarize(diagnosis.checks, diagnosis.advice, diagnosis.local_cause)
-    findings = [{"check": topic, **fields_of(finding)} for topic, finding in summary.findings]
+    summary = summarize(diagnosis.checks, diagnosis.advice)
+    findings = [{"check": topic, **_fields(finding)} for topic, finding in summary.findings]
     return report(
         "keel.doctor/1",
         "\n".join((*lines, diagnosis_text(diagnosis, summary))),
@@ -61,9 +63,13 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
             for each in diagnosis.checks
         ],
         findings=findings,
-        advice=[fields_of(finding) for finding in summary.advice],
+        advice=[_fields(finding) for finding in summary.advice],
         exit=Exit.DIFFERS if check and findings else Exit.DONE,
     )
+
+
+def _fields(finding: Problem) -> dict[str, object]:
+    return {name: getattr(finding, name) for name in FINDING_FIELDS}
 
 
 def diagnosis_text(diagnosis: Diagnosis, summary: Summary) -> str:
@@ -86,7 +92,7 @@ def _verdict(problems: int, *, has_advice: bool) -> str:
     return "Found no problem. See the advice below." if has_advice else "Found no problem."
 
 
-def _story_lines(label: str, story: Story[Finding]) -> Iterator[str]:
+def _story_lines(label: str, story: Story) -> Iterator[str]:
     """Lines are not wrapped, so that a command can be copied."""
     for number, cause in enumerate(story.causes):
         yield f"{'  ' if number else label} {cause.text} ({cause.code})"

@@ -21,7 +21,7 @@ from keel.mesh.lifecycle import (
 )
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring import command_log, notify
+from keel.mesh.monitoring.alerting import command_log, notify
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.recovery import first_key, key as recovery_keys, rollout

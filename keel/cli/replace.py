@@ -20,7 +20,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import accept
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.monitoring import unreachable
+from keel.mesh.monitoring.deciding import unreachable
 from keel.mesh.node import spec_file, store
 from keel.mesh.recovery.consent import MAX_DEAD
 from keel.mesh.replace import next_commands, replace as replace_flow, survey as replace_survey

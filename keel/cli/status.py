@@ -22,9 +22,10 @@ from keel.cli.command_types import (
 from keel.cli.status_text import status_lines
 from keel.errors import Exit, UsageError
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import readiness, status as status_flow
-from keel.mesh.monitoring.status_document import ClusterStatus, Status, summarize, to_json
-from keel.mesh.monitoring.verdict import Health
+from keel.mesh.monitoring.deciding import readiness
+from keel.mesh.monitoring.deciding.status_document import ClusterStatus, Status, summarize, to_json
+from keel.mesh.monitoring.deciding.verdict import Health
+from keel.mesh.monitoring.observing import status as status_flow
 from keel.mesh.node import self_record, spec_file
 from keel.ports import Host, attempts
 from keel.record_types import replace

@@ -6,9 +6,14 @@ from keel import codec
 from keel.cli import render
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
-from keel.mesh.monitoring.etcd_status import ClusterPhase
-from keel.mesh.monitoring.notes import LIMIT_HINT, limit_text
-from keel.mesh.monitoring.status_document import EtcdMemberRow, EtcdSummary, MemberRow, Status
+from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase
+from keel.mesh.monitoring.deciding.notes import limited_tolerance
+from keel.mesh.monitoring.deciding.status_document import (
+    EtcdMemberRow,
+    EtcdSummary,
+    MemberRow,
+    Status,
+)
 
 _SOURCES = {
     Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
@@ -59,7 +64,8 @@ def cluster_paragraphs(found: Status) -> Iterator[str]:
     etcd = found.etcd
     yield _etcd_text(etcd)
     if etcd.fault_tolerance_limited_by is not None:
-        yield f"advice: {limit_text(etcd.fault_tolerance_limited_by)}\n  hint: {LIMIT_HINT}"
+        limit = limited_tolerance(etcd.fault_tolerance_limited_by)
+        yield f"advice: {limit.text}\n  hint: {limit.remedy}"
     if found.rotation is not None:
         # Without a signer, the warning signer-lost has the next step.
         hint = f"\n  hint: {rotation_hint(etcd.signer)}" if etcd.signer else ""

@@ -11,9 +11,9 @@ from itertools import combinations
 from keel.cli import render, status_details
 from keel.cli.command_types import Color, Line, Span
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring import stories
-from keel.mesh.monitoring.status_document import Status
-from keel.mesh.monitoring.verdict import (
+from keel.mesh.monitoring.deciding import stories
+from keel.mesh.monitoring.deciding.status_document import Status
+from keel.mesh.monitoring.deciding.verdict import (
     EtcdState,
     Health,
     MemberState,
@@ -21,7 +21,7 @@ from keel.mesh.monitoring.verdict import (
     health_text,
     verdict_text,
 )
-from keel.mesh.monitoring.warning_catalog import Note, Severity
+from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
 
 COLUMNS = 80
@@ -177,7 +177,7 @@ def _problem_lines(found: Status) -> Iterator[Line]:
     yield from _note_lines("problem", found.problems_elsewhere, Color.YELLOW)
 
 
-def _note_lines(label: str, notes: Iterable[Note], color: Color | None = None) -> Iterator[Line]:
+def _note_lines(label: str, notes: Iterable[Problem], color: Color | None = None) -> Iterator[Line]:
     for note in notes:
         yield from _labeled(label, note.text, color)
         yield from _plain(_hint(note.remedy))

@@ -134,7 +134,7 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
         return
     if status in UNCHANGED or "INVOCATION_ID" in os.environ or not host.machine.is_root():
         return
-    from keel.mesh.monitoring import command_log  # The passes and --help do not need it.
+    from keel.mesh.monitoring.alerting import command_log  # The passes and --help do not need it.
 
     try:
         user = os.getlogin()  # This is the user who logged in, even after sudo or su.

@@ -28,7 +28,7 @@ from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle.inviter import TokenEtcdInfo
 from keel.mesh.lifecycle.join_report import JoinOutcome
 from keel.mesh.lifecycle.joiner import Joined
-from keel.mesh.monitoring import etcd_status
+from keel.mesh.monitoring.observing import etcd_status
 from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import tend

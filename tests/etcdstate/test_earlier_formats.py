@@ -28,8 +28,8 @@ from keel.mesh.invite.files import PendingJoin
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.trust_store import TrustStore
-from keel.mesh.monitoring.alert_state import Alerts
-from keel.mesh.monitoring.liveness import Samples
+from keel.mesh.monitoring.alerting.alert_state import Alerts
+from keel.mesh.monitoring.deciding.liveness import Samples
 from keel.mesh.node import (
     clock_skew,
     clone_watch,

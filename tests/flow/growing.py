@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status
-from keel.mesh.monitoring.etcd_status import EtcdReport
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.observing import status
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Cluster
 from tests.flow.arranged import arranged

@@ -7,7 +7,7 @@ from keel.mesh.etcdpki import crls
 from keel.mesh.etcdpki.crls import Crl
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
-from keel.mesh.monitoring.status_document import to_json
+from keel.mesh.monitoring.deciding.status_document import to_json
 from keel.ports import Host
 from tests.flow.world import World
 from tests.records import replace

@@ -35,7 +35,7 @@ from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import notify
+from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node

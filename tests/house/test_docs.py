@@ -8,8 +8,7 @@ import re
 import pytest
 
 from keel import errors
-from keel.mesh.monitoring import alert_state
-from keel.mesh.monitoring.warning_catalog import KINDS
+from keel.mesh.monitoring.problems.catalog import WARNINGS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
 from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
@@ -52,7 +51,7 @@ def reasons_in(source):
 def in_code():
     modules = sorted((REPOSITORY / "keel").rglob("*.py"))
     reasons = {reason for path in modules for reason in reasons_in(path.read_text())}
-    return reasons | set(KINDS) | {error.code for error in error_classes(errors.KeelError)}
+    return reasons | set(WARNINGS) | {error.code for error in error_classes(errors.KeelError)}
 
 
 def chapters():
@@ -65,7 +64,7 @@ def test_every_warning_has_a_chapter_and_no_chapter_is_stale():
     """A refusal has a chapter only if its hint is not enough."""
     names = [name for name, _ in chapters()]
     assert sorted(set(names)) == sorted(names)
-    missing = sorted(set(KINDS) - set(names))
+    missing = sorted(set(WARNINGS) - set(names))
     stale = sorted(set(names) - in_code())
     assert not missing, f"docs/trouble.md lacks ### {', ### '.join(missing)}"
     assert not stale, f"the code no longer says ### {', ### '.join(stale)} of docs/trouble.md"
@@ -116,8 +115,8 @@ def test_the_reference_has_every_setting_with_its_default():
 def test_the_manual_lists_exactly_the_alerts_that_are_raised_immediately():
     told = re.search(r"alerts at once:\s(.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
     assert told
-    assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == alert_state.AT_ONCE
-    assert set(KINDS) >= alert_state.AT_ONCE
+    at_once = {code for code, entry in WARNINGS.items() if not entry.delay}
+    assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == at_once
 
 
 def test_the_manual_names_every_gauge_and_no_other():

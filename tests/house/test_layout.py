@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,7 @@ GROUND = {
     "keel.__main__",
     "keel.mesh",
     "keel.mesh.etcd",
+    "keel.mesh.monitoring",
     "keel.spec",
     "keel.cli",
     "keel.system",
@@ -97,6 +99,14 @@ def test_the_contracts_hold(copy):
     assert done.returncode == 0, done.stdout
 
 
+def test_every_module_that_calls_itself_pure_is_in_a_contract_of_purity():
+    contracts = PYPROJECT["tool"]["importlinter"]["contracts"]
+    patterns = [name for contract in contracts for name in contract.get("source_modules", ())]
+    claimed = [path for path in MODULES if re.search(r"\bPure\.", path.read_text())]
+    names = (name_of(path) for path in claimed if path.name != "__init__.py")
+    assert [name for name in names if not any(fnmatch(name, one) for one in patterns)] == []
+
+
 def test_no_contract_has_an_exception():
     contracts = PYPROJECT["tool"]["importlinter"]["contracts"]
     assert not [contract["name"] for contract in contracts if "ignore_imports" in contract]
@@ -131,6 +141,11 @@ VIOLATIONS = {
         "layers",
     ),
     "flow-imports-the-gateway": ("keel.mesh.etcd_hooks", "import keel.mesh.etcdclient", "adapters"),
+    "a-decision-reads-the-disk": (
+        "keel.mesh.monitoring.deciding.causes",
+        "import keel.mesh.node.store",
+        "pure",
+    ),
     "pure-reads-the-disk": (
         "keel.mesh.etcd.rotation.phases",
         "import keel.mesh.node.store",

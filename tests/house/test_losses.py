@@ -8,6 +8,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+from keel.mesh.monitoring.problems.codes import Code
 from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY
 
 LIST = Path(__file__).with_name("losses.txt")
@@ -57,9 +58,9 @@ def texts(node, place):
         if name in DEFINES:
             return
         place = next(map(text_of, node.args[REASONS.get(name, len(node.args)) :]), "") or place
-    elif isinstance(node, ast.Dict) and place.endswith(" KINDS"):
+    elif isinstance(node, ast.Dict) and place.endswith(" ENTRIES"):
         for key, value in zip(node.keys, node.values, strict=True):
-            yield from texts(value, text_of(key) if key else place)
+            yield from texts(value, Code[key.attr].value)
         return
     for child in ast.iter_child_nodes(node):
         yield from texts(child, place)

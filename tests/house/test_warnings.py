@@ -3,7 +3,10 @@ critical warning by a scenario in the lab, any other warning by a test on whole 
 
 import pytest
 
-from keel.mesh.monitoring.warning_catalog import KINDS, Severity
+from keel.mesh.monitoring.problems import doctor_entries, etcd_entries, mesh_entries, note_entries
+from keel.mesh.monitoring.problems.catalog import WARNINGS
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Severity
 from tests.house.docs_kit import REPOSITORY
 
 SCENARIOS, FLOW_TESTS = REPOSITORY / "netns/scenarios", REPOSITORY / "tests/flow"
@@ -95,14 +98,19 @@ CAUSES = {
 }
 
 
+def test_every_code_has_one_entry():
+    parts = (mesh_entries, etcd_entries, note_entries, doctor_entries)
+    assert sorted(code for part in parts for code in part.ENTRIES) == sorted(Code)
+
+
 def test_every_warning_has_a_cause_and_no_entry_is_stale():
-    assert sorted(CAUSES) == sorted(KINDS)
+    assert sorted(CAUSES) == sorted(WARNINGS)
 
 
 @pytest.mark.parametrize("code", CAUSES)
 def test_the_module_that_causes_a_warning_checks_for_its_code(code):
     module, _ = CAUSES[code]
-    directory = SCENARIOS if KINDS[code].severity is Severity.CRITICAL else FLOW_TESTS
+    directory = SCENARIOS if WARNINGS[code].severity is Severity.CRITICAL else FLOW_TESTS
     path = directory / f"{module}.py"
     assert path.exists(), f"{code} must be caused by a module in {directory}"
     assert f'"{code}"' in path.read_text()

@@ -1,7 +1,7 @@
 """The history of joins and removals, derived from the signed records."""
 
 from keel.mesh.membership.members import view
-from keel.mesh.monitoring.command_log import events
+from keel.mesh.monitoring.alerting.command_log import events
 from tests.factories_mesh import Mesh
 
 MESH = Mesh()

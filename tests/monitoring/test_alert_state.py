@@ -2,9 +2,9 @@
 
 from datetime import UTC, datetime, timedelta
 
-from keel.mesh.monitoring import alert_state
-from keel.mesh.monitoring.alert_state import MAX_OPEN, Alerts, Event
-from keel.mesh.monitoring.warning_catalog import warn
+from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.alerting.alert_state import MAX_OPEN, Alerts, Event
+from keel.mesh.monitoring.problems.catalog import warn
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOLD, REMIND = timedelta(minutes=5), timedelta(days=1)

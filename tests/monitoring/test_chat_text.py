@@ -5,15 +5,15 @@ from datetime import UTC, datetime
 import pytest
 
 from keel import codec
-from keel.mesh.monitoring import alert_state, chat_text
-from keel.mesh.monitoring.alert_state import MAX_HISTORY, MAX_OPEN, Alerts, Event, Notice
-from keel.mesh.monitoring.warning_catalog import Severity, StatusWarning
+from keel.mesh.monitoring.alerting import alert_state, chat_text
+from keel.mesh.monitoring.alerting.alert_state import MAX_HISTORY, MAX_OPEN, Alerts, Event, Notice
+from keel.mesh.monitoring.problems.problem import Problem, Severity
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def notice(text, remedy="fix it", severity=Severity.WARNING, event=Event.RAISED):
-    warning = StatusWarning(code="x", severity=severity, text=text, remedy=remedy)
+    warning = Problem(code="x", severity=severity, text=text, remedy=remedy)
     return Notice(event, alert_state.new_alert(warning, NOW))
 
 

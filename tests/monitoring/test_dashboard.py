@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 import keel
-from keel.mesh.monitoring import notify
+from keel.mesh.monitoring.alerting import notify
 from tests.flow.world import World
 from tests.monitoring.textfile import exporter_on, gauges
 

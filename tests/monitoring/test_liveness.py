@@ -4,7 +4,7 @@ import itertools
 
 from hypothesis import given, strategies as st
 
-from keel.mesh.monitoring.liveness import (
+from keel.mesh.monitoring.deciding.liveness import (
     DOWN_SECONDS,
     Liveness,
     PeerSample,

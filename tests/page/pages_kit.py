@@ -9,11 +9,11 @@ from msgspec import Struct, structs
 from keel.cli.page import backups, html
 from keel.cli.status import collect_status
 from keel.mesh.etcd.backup.copies import Copied
-from keel.mesh.etcd.cluster.etcd_package import Versions
+from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
-from keel.mesh.monitoring.status_document import FailureRow, PathRow, WaitRow, WarningRow
-from keel.mesh.monitoring.verdict import MemberState
-from keel.mesh.monitoring.warning_catalog import Note, Severity
+from keel.mesh.monitoring.deciding.status_document import FailureRow, PathRow, WaitRow
+from keel.mesh.monitoring.deciding.verdict import MemberState
+from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
 from keel.record_types import replace
 
@@ -74,14 +74,21 @@ def page_with_markup(world, name):
         waiting=(WaitRow(what="wait-what", waiting_for="wait-for", since=now, why="wait-why"),),
         failures=(FailureRow(code="failure-code", text="failure-text", since=now),),
     )
-    warning = WarningRow(
+    warning = Problem(
         code="warning-code", severity=Severity.CRITICAL, text="warning-text", remedy="its-remedy"
     )
     status = replace(
         status,
         etcd=etcd,
         warnings=(warning,),
-        advice=(Note(code="advice-code", text="advice-text", remedy="advice-remedy"),),
+        advice=(
+            Problem(
+                code="advice-code",
+                severity=Severity.ADVICE,
+                text="advice-text",
+                remedy="advice-remedy",
+            ),
+        ),
         rotation=RotationSummary(phase=RotationPhase.SWITCHING, since=now, waits_for=("lagging",)),
         recovery=replace(status.recovery, recoverable=False, why="not-why", remedy="not-remedy"),
     )

@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli.page import drawing, timeline
 from keel.cli.status import collect_status
-from keel.mesh.monitoring.status_document import PathRow
+from keel.mesh.monitoring.deciding.status_document import PathRow
 from keel.mesh.reach.tolerance import LinkKind
 from keel.record_types import replace
 from tests.flow.growing import three_voters

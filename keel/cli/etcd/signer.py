@@ -14,7 +14,7 @@ from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands, members
-from keel.mesh.monitoring import signer_view
+from keel.mesh.monitoring.observing import signer_view
 from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.ports import Host

@@ -13,7 +13,8 @@ from keel.mesh.etcd.cluster import (
 )
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import heartbeat, notify
+from keel.mesh.monitoring.alerting import notify
+from keel.mesh.monitoring.observing import heartbeat
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import etcd_client, tend
 from keel.outcome import Plan, Waiting

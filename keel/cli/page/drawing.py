@@ -11,8 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import Struct
 
-from keel.mesh.monitoring.status_document import PathRow
-from keel.mesh.monitoring.verdict import MemberState, OverviewRow
+from keel.mesh.monitoring.deciding.status_document import PathRow
+from keel.mesh.monitoring.deciding.verdict import MemberState, OverviewRow
 from keel.mesh.reach.tolerance import LinkKind
 
 MAX_CARDS = 9

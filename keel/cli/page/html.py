@@ -21,9 +21,9 @@ import keel
 from keel.cli import render
 from keel.cli.page import backups, drawing, timeline
 from keel.errors import KeelError, Refused, StateCorrupt
-from keel.mesh.monitoring import stories, verdict
-from keel.mesh.monitoring.site_status import SiteRow
-from keel.mesh.monitoring.status_document import Status
+from keel.mesh.monitoring.deciding import stories, verdict
+from keel.mesh.monitoring.deciding.site_status import SiteRow
+from keel.mesh.monitoring.deciding.status_document import Status
 from keel.ports import Host
 from keel.ports.page_server import Page
 

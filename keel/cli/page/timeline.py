@@ -10,7 +10,7 @@ from typing import Literal
 from msgspec import Struct
 
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.monitoring.status_document import EtcdSummary
+from keel.mesh.monitoring.deciding.status_document import EtcdSummary
 
 DAY = timedelta(days=1)
 YEAR = 365 * DAY

@@ -34,7 +34,7 @@ class Hello(Struct, frozen=True, kw_only=True):
 
 
 class HelloAnswer(Struct, frozen=True, kw_only=True):
-    """The answer to a ping. `etcd` is the member's role (keel.mesh.monitoring.etcd_status)."""
+    """The answer to a ping. `etcd` is the member's role in the etcd cluster, as a `Role`."""
 
     digest: str
     etcd: str = "none"

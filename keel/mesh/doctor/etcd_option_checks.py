@@ -3,14 +3,17 @@
 import math
 from collections.abc import Iterator, Mapping
 
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.cluster import election_timeout
 from keel.mesh.etcd.cluster.election_timeout import Timeout
 from keel.mesh.etcd.local import ipv4_loopback
 from keel.mesh.etcdconf.envfile import HEARTBEAT_MS, IPV4_LISTENER
-from keel.mesh.monitoring.etcd_status import EtcdReport
-from keel.mesh.monitoring.liveness import Liveness
-from keel.mesh.monitoring.status import MeshReport
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
+from keel.mesh.monitoring.problems.catalog import finding, warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports import Host
 from keel.spec.model import DEFAULT_ELECTION_MS, Spec
 from keel.unit_names import ETCD_UNIT
@@ -18,7 +21,6 @@ from keel.unit_names import ETCD_UNIT
 ROUND_TRIPS = 10  # etcd's documentation asks for this many in an election timeout.
 CHANGE_SECONDS = 15 * 60
 """The timeouts may differ for this long after a start of etcd, while the operator changes them."""
-APPLY = "in the spec of every member, and run `keel spec apply` on one member at a time"
 
 
 def election(host: Host, mesh: MeshReport, etcd: EtcdReport) -> Check | None:
@@ -42,30 +44,24 @@ def election(host: Host, mesh: MeshReport, etcd: EtcdReport) -> Check | None:
     return Check(Topic.ELECTION, f"{own.election_ms} ms on every member")
 
 
-def _too_short(election_ms: int, round_trips: Mapping[str, float]) -> Iterator[Finding]:
+def _too_short(election_ms: int, round_trips: Mapping[str, float]) -> Iterator[Problem]:
     """The default is the largest value, so it is never too short."""
     seconds, name = max(((time, name) for name, time in round_trips.items()), default=(0.0, ""))
     heartbeats = math.ceil(ROUND_TRIPS * seconds * 1000 / HEARTBEAT_MS)
     advised = min(heartbeats * HEARTBEAT_MS, DEFAULT_ELECTION_MS)
     if election_ms < min(ROUND_TRIPS * seconds * 1000, DEFAULT_ELECTION_MS):
-        yield Finding(
-            code="election-short",
-            text=f"etcd's election timeout of {election_ms} ms is shorter than ten round trips",
-            evidence=(f"the round trip to {name} takes {seconds * 1000:.0f} ms",),
-            remedy=f"set etcd.election_ms to {advised} {APPLY}",
+        yield finding(
+            Code.ELECTION_SHORT,
+            f"the round trip to {name} takes {seconds * 1000:.0f} ms",
+            subject=str(election_ms),
+            detail=str(advised),
         )
 
 
-def _different(timeouts: Mapping[str, Timeout]) -> Iterator[Finding]:
+def _different(timeouts: Mapping[str, Timeout]) -> Iterator[Problem]:
     ages = [timeout.age_seconds for timeout in timeouts.values() if timeout.age_seconds is not None]
     if _differ(timeouts) and all(age >= CHANGE_SECONDS for age in ages):
-        yield Finding(
-            code="election-differs",
-            text="the members of etcd run with different election timeouts",
-            evidence=(_listed(timeouts),),
-            remedy=f"set the same etcd.election_ms {APPLY}. keel 0.3 and older must be upgraded"
-            " first",
-        )
+        yield finding(Code.ELECTION_DIFFERS, _listed(timeouts))
 
 
 def _differ(timeouts: Mapping[str, Timeout]) -> bool:
@@ -82,19 +78,17 @@ def loopback(host: Host, spec: Spec) -> Check:
         return Check(Topic.IPV4_LOOPBACK, "etcd is not running", is_known=False)
     if ipv4_loopback.is_loaded(host):
         return Check(Topic.IPV4_LOOPBACK, f"etcd was started with {IPV4_LISTENER}")
-    text = f"etcd does not listen on {IPV4_LISTENER}, although etcd.ipv4_loopback is on"
     if program := ipv4_loopback.competitor(host, spec):
-        finding = Finding(
-            code=ipv4_loopback.TAKEN,
-            text=text,
-            evidence=(f"{program} uses that port",),
+        found = finding(
+            Code.ETCD_PORT_TAKEN,
+            f"{program} uses that port",
+            text=warn(Code.ETCD_IPV4_OFF, subject=IPV4_LISTENER).text,
             remedy=ipv4_loopback.FREE_THE_PORT,
         )
     else:
-        finding = Finding(
-            code="etcd-ipv4-off",
-            text=text,
-            evidence=("the port is free, and etcd was not started with that address",),
-            remedy="run `keel spec apply`, which restarts etcd",
+        found = finding(
+            Code.ETCD_IPV4_OFF,
+            "the port is free, and etcd was not started with that address",
+            subject=IPV4_LISTENER,
         )
-    return Check(Topic.IPV4_LOOPBACK, SEE_BELOW, (finding,))
+    return Check(Topic.IPV4_LOOPBACK, SEE_BELOW, (found,))

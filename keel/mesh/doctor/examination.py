@@ -9,6 +9,7 @@ Invariants:
 
 from collections.abc import Callable, Iterable
 from functools import cached_property
+from itertools import islice
 
 from msgspec import Struct
 
@@ -25,7 +26,7 @@ from keel.mesh.doctor import (
     recovery_checks,
     route_check,
 )
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.doctor.machine_checks import ClockFacts, Listener
 from keel.mesh.doctor.reach_checks import Nat, NatKind
 from keel.mesh.doctor.route_check import Address, Network, Route, Routes
@@ -35,13 +36,17 @@ from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring import notes, status, status_warnings
-from keel.mesh.monitoring.etcd_status import EtcdReport
-from keel.mesh.monitoring.liveness import Liveness
-from keel.mesh.monitoring.status import MeshReport
-from keel.mesh.monitoring.warning_catalog import Note, StatusWarning, warn
+from keel.mesh.monitoring.deciding import notes, status_warnings
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport, fault_tolerance
+from keel.mesh.monitoring.observing import status
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.node import clock_check, etcd_proxy, self_record, spec_file, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.node.unit_states import MASKED, unmask_hint
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
@@ -62,8 +67,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     clock: ClockFacts
     nat: Nat
     checks: tuple[Check, ...]
-    advice: tuple[Note, ...]  # The advice of the status.
-    local_cause: str | None  # The code of the finding to which the remedy FIX_EARLIER refers.
+    advice: tuple[Problem, ...]  # The advice of the status.
 
 
 def examine(host: Host) -> Diagnosis:
@@ -79,9 +83,7 @@ class _Examination:
         self.spec = Spec()
         self.device: WgDevice | None = None
         self.mesh: MeshReport | None = None
-        self.warnings: list[StatusWarning] = []
-        self.advice: tuple[Note, ...] = ()
-        self.local_cause: str | None = None
+        self.of_status: list[Problem] = []
         self.nat = Nat(kind=NatKind.UNKNOWN, seen={})
         self.checks: dict[Topic, Check] = {}
 
@@ -103,14 +105,14 @@ class _Examination:
             del self.checks[Topic.STATUS], self.checks[Topic.UNITS]
         elif self.mesh and etcd:
             self._check_mesh(self.mesh, etcd)
-        checks = findings.combine(self.checks.values(), self._remaining_warnings())
+        shown = self._explain(self.mesh, etcd) if self.mesh and etcd else []
+        checks = findings.combine(self.checks.values(), (p for p in shown if not p.is_advice))
         return Diagnosis(
             in_mesh=self.node is not None,
             clock=clock,
             nat=self.nat,
             checks=checks,
-            advice=self.advice,
-            local_cause=self.local_cause,
+            advice=tuple(problem for problem in shown if problem.is_advice),
         )
 
     def _run(self, topic: Topic, check: Callable[[], Check | None]) -> None:
@@ -121,14 +123,19 @@ class _Examination:
         except KeelError as error:  # D3
             self.checks[topic] = findings.of_error(topic, error)
 
-    def _remaining_warnings(self) -> list[StatusWarning]:
-        """Leave out the warnings that a finding already covers."""
-        codes = {finding.code for check in self.checks.values() for finding in check.findings}
-        if "udp-silent" in codes:
-            codes |= {"member-down", "member-suspect"}
-        if self.mesh and self.mesh.removed:
-            return [warning for warning in self.warnings if warning.code == "node-removed"]
-        return [warning for warning in self.warnings if warning.code not in codes]
+    def _explain(self, mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:
+        """Mark the causes among all problems. Return the status's problems that add something."""
+        now = self.host.clock.now()
+        own = [one for check in self.checks.values() for one in check.findings]
+        problems = (*own, *self.of_status)
+        marked = iter(status_warnings.explain(problems, mesh, etcd, now, is_doctor=True))
+        for topic, check in self.checks.items():
+            self.checks[topic] = replace(check, findings=tuple(islice(marked, len(check.findings))))
+        return [
+            findings.with_evidence(reach_checks.with_peer(problem, mesh, now))
+            for problem in marked
+            if problem.implied_by in (None, Code.ALL_SILENT)  # Each member has its own evidence.
+        ]
 
     @property
     def is_set_up(self) -> bool:
@@ -172,13 +179,13 @@ class _Examination:
         if wanted.port not in self.host.links().udp_ports():
             return Check(Topic.SETUP, f"the spec is valid, and UDP port {wanted.port} is free")
         error = PortTaken(wanted.port)
-        finding = Finding(
-            code=error.code,
-            text=error.summary(),
-            evidence=(f"a socket has the port, and {wanted.interface} does not exist",),
+        found = finding(
+            Code.PORT_TAKEN,
+            f"a socket has the port, and {wanted.interface} does not exist",
+            detail=error.summary(),
             remedy=f"{error.remedy()}. If the port belongs to a wg0, see docs/adopt.md",
         )
-        return Check(Topic.SETUP, SEE_BELOW, (finding,))
+        return Check(Topic.SETUP, SEE_BELOW, (found,))
 
     def _collect_status(self) -> EtcdReport | None:
         if not self.is_set_up:
@@ -190,13 +197,9 @@ class _Examination:
         except KeelError as error:
             self.checks[Topic.STATUS] = findings.of_error(Topic.STATUS, error)
             return None
-        self.warnings += status_warnings.warnings(self.spec, self.mesh, etcd, host.clock.now())
-        others = sum(findings.topic_of(warning) is Topic.STATUS for warning in self.warnings)
-        self.advice = tuple(notes.advice(self.mesh, etcd, self.warnings))
-        elsewhere = notes.problems_elsewhere(self.mesh, etcd, self.warnings)
-        found = tuple(map(findings.of_note, elsewhere))
-        detail = SEE_BELOW if others or found else "no other warning"
-        self.checks[Topic.STATUS] = Check(Topic.STATUS, detail, found)
+        warnings = status_warnings.detect(self.spec, self.mesh, etcd, host.clock.now())
+        self.of_status = [*notes.detect(self.mesh, etcd, warnings), *warnings]
+        self.checks[Topic.STATUS] = Check(Topic.STATUS, "no other warning")
         return etcd
 
     def _routes(self) -> Check:
@@ -293,13 +296,14 @@ class _Examination:
         if self.mesh:
             is_faulty = own.wrong or not own.listens or etcd_proxy.is_down(self.host)
             return Check(Topic.UNITS, SEE_BELOW if is_faulty else "keel's units are running")
-        masked = [unit for unit, why in own.wrong.items() if why == units.MASKED]
+        masked = [unit for unit, why in own.wrong.items() if why == MASKED]
         found = (
-            Finding(
-                code="unit-idle",
-                text=warn("unit-idle", subject=unit, detail=units.MASKED).text,
-                evidence=(f"systemd reports the unit as {own.states[unit].enabled}",),
-                remedy=units.unmask_hint(unit, own.states[unit]),
+            finding(
+                Code.UNIT_IDLE,
+                f"systemd reports the unit as {own.states[unit].enabled}",
+                subject=unit,
+                detail=MASKED,
+                remedy=unmask_hint(unit, own.states[unit]),
             )
             for unit in masked
         )
@@ -334,28 +338,14 @@ class _Examination:
                 self._run(
                     Topic.IPV4_LOOPBACK, lambda: etcd_option_checks.loopback(self.host, self.spec)
                 )
-        network = (*self.checks[Topic.ROUTES].findings, *self.checks[Topic.FIREWALL].findings)
-        causes = {finding.code for finding in network}
-        if causes:  # The usual hint would suggest that the other voters may be lost.
-            self._refer_to_earlier_findings("etcd-no-quorum", network[0].code)
-        is_disk_full = any(one.code == "disk-space" for one in self.checks[Topic.DISK].findings)
-        if causes or is_disk_full:
-            self.local_cause = network[0].code if network else "disk-space"
-            self._refer_to_earlier_findings("etcd-down", self.local_cause)
         if not mesh.members:
             return
-        silent = [warning for warning in self.warnings if findings.topic_of(warning) is Topic.UDP]
-        cause = self.local_cause if causes - {firewall_check.LOOPBACK} else None
+        found = {one.code for check in self.checks.values() for one in check.findings}
+        is_blocked = not found.isdisjoint(BLOCKED_TRAFFIC)
         now = self.host.clock.now()
-        self.checks[Topic.UDP] = reach_checks.udp(mesh, silent, now, local_cause=cause)
+        self.checks[Topic.UDP] = reach_checks.udp(mesh, now, is_blocked_here=is_blocked)
         self.checks[Topic.PACKET_SIZE] = reach_checks.packet_size(mesh)
         self._run(Topic.NAT, lambda: self._nat(mesh, etcd))
-
-    def _refer_to_earlier_findings(self, code: str, cause: str) -> None:
-        self.warnings = [
-            reach_checks.deferred(warning, cause) if warning.code == code else warning
-            for warning in self.warnings
-        ]
 
     def _nat(self, mesh: MeshReport, etcd: EtcdReport) -> Check:
         wanted = self.spec.network.wireguard
@@ -366,7 +356,7 @@ class _Examination:
         own = [at.host for at in seen.values() if links.interface_for(at.host) == "lo"]
         own += [at.host for at in self.host.machine.underlay_endpoints(wanted.port)]
         self.nat = reach_checks.classify(seen, own, wanted.port)
-        is_limited = status.fault_tolerance(mesh, etcd).limited_by is not None
+        is_limited = fault_tolerance(mesh, etcd).limited_by is not None
         published = () if wanted.host_names else wanted.endpoints
         return reach_checks.nat(self.nat, mesh, published, limits_tolerance=is_limited)
 

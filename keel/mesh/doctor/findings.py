@@ -1,72 +1,21 @@
 """The results of the checks, and their order. Pure."""
 
 from collections.abc import Iterable
-from enum import StrEnum
 
 from msgspec import Struct
 
 from keel.errors import KeelError, Refused
-from keel.mesh.monitoring.warning_catalog import Note, StatusWarning
-from keel.remedy import NextCommand
+from keel.mesh.monitoring.problems.catalog import entry_of
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Origin, Problem, Severity, Topic
+from keel.record_types import replace
 
 SEE_BELOW = "see below"
 FROM_STATUS = "`keel mesh status` shows this"
 
 
-class Topic(StrEnum):
-    """The checks, in the order of the output. A cause comes before the faults that it can cause."""
-
-    SETUP = "setup"
-    ROUTES = "routes"
-    FIREWALL = "firewall"
-    CLOCK = "clock"
-    DISK = "disk"
-    MEMORY = "memory"
-    FOREIGN_ETCD = "foreign-etcd"
-    UNITS = "units"
-    UDP = "udp"
-    PACKET_SIZE = "packet-size"
-    STATUS = "status"
-    ELECTION = "election"
-    IPV4_LOOPBACK = "ipv4-loopback"
-    NAT = "nat"
-    PROXY = "proxy"
-    RECOVERY_KEY = "recovery-key"
-    COPIES = "copies"
-
-
-_WARNINGS = {
-    Topic.SETUP: (
-        *("node-removed", "spec-invalid", "clone", "wireguard-key-twice"),
-        *("interface-missing", "interface-changed"),
-    ),
-    Topic.FIREWALL: ("firewall-saved", "firewall-unloaded"),
-    Topic.CLOCK: ("clock-off",),
-    Topic.DISK: ("disk-space",),
-    Topic.UNITS: ("unit-idle", "channel-down"),
-    Topic.UDP: ("member-down", "member-suspect", "all-silent"),
-    Topic.PACKET_SIZE: ("path-mtu",),
-    Topic.RECOVERY_KEY: ("recovery-outdated", "signer-unexported"),
-    Topic.COPIES: (
-        *("copies-ended", "snapshot-unreadable"),
-        *("snapshot-not-copied", "snapshot-copy-unencrypted"),
-    ),
-}
-"""The warnings of `keel mesh status` that belong to a check. All others belong to STATUS."""
-_SOUNDS_HEALTHY = (Topic.SETUP, Topic.FIREWALL)
+_SOUNDS_HEALTHY = (Topic.SETUP, Topic.FIREWALL, Topic.STATUS)
 """Without a finding, these checks have a `detail` that a warning would contradict."""
-
-
-class Finding(Struct, frozen=True, kw_only=True):
-    """A problem, or advice. `text` and `evidence` have only what was observed, never a guess."""
-
-    code: str
-    text: str
-    evidence: tuple[str, ...]
-    remedy: str
-    next: tuple[NextCommand, ...] = ()  # The commands of `remedy`, unless it is only text.
-    caused_by: str | None = None  # The code of the finding that explains this finding.
-    is_advice: bool = False  # Nothing has failed, and the status does not need attention.
 
 
 class Check(Struct, frozen=True):
@@ -74,7 +23,7 @@ class Check(Struct, frozen=True):
 
     topic: Topic
     detail: str
-    findings: tuple[Finding, ...] = ()
+    findings: tuple[Problem, ...] = ()
     is_known: bool = True  # False if there was nothing to observe.
     has_failed: bool = False  # An error has stopped the check.
 
@@ -91,40 +40,12 @@ class Check(Struct, frozen=True):
         return "advice" if is_advice else self.result
 
 
-def topic_of(warning: StatusWarning) -> Topic:
-    topics = (topic for topic, codes in _WARNINGS.items() if warning.code in codes)
-    return next(topics, Topic.STATUS)
-
-
-def of_warning(warning: StatusWarning) -> Finding:
-    """The text of a warning already has the measured values."""
-    kind = "critical warning" if warning.severity == "critical" else "warning"
-    return Finding(
-        code=warning.code,
-        text=warning.text,
-        evidence=(f"{FROM_STATUS} {kind}",),
-        remedy=warning.remedy,
-        next=warning.next,
-        caused_by=warning.caused_by,
-    )
-
-
-def of_note(note: Note, *, is_advice: bool = False) -> Finding:
-    evidence = f"{FROM_STATUS} {'advice' if is_advice else 'problem'}"
-    return Finding(
-        code=note.code,
-        text=note.text,
-        evidence=(evidence,),
-        remedy=note.remedy,
-        next=note.next,
-        is_advice=is_advice,
-    )
-
-
 def of_error(topic: Topic, error: KeelError) -> Check:
     """Turn an error into a finding, so that the other checks still run."""
-    finding = Finding(
+    finding = Problem(
         code=error.rule if isinstance(error, Refused) else error.code,
+        severity=Severity.WARNING,
+        origin=Origin.FINDING,
         text=error.summary(),
         evidence=(f"this error stopped the check {topic}",),
         remedy=error.remedy(),
@@ -133,18 +54,26 @@ def of_error(topic: Topic, error: KeelError) -> Check:
     return Check(topic, "the check failed", (finding,), has_failed=True)
 
 
-def combine(checks: Iterable[Check], warnings: Iterable[StatusWarning]) -> tuple[Check, ...]:
-    """Sort the checks, and append each warning to the findings of its check."""
+def with_evidence(problem: Problem) -> Problem:
+    """The text of a problem of the status already has the measured values."""
+    kind = "advice" if problem.is_advice else "problem"
+    if problem.origin is Origin.WARNING:
+        kind = "critical warning" if problem.severity is Severity.CRITICAL else "warning"
+    return replace(problem, evidence=problem.evidence or (f"{FROM_STATUS} {kind}",))
+
+
+def combine(checks: Iterable[Check], of_status: Iterable[Problem]) -> tuple[Check, ...]:
+    """Sort the checks, and append each problem of the status to the findings of its check."""
     by_topic = {check.topic: check for check in checks}
-    for warning in warnings:
-        topic = topic_of(warning)
+    for problem in of_status:
+        topic = entry_of(problem.code).topic
         check = by_topic.get(topic, Check(topic, SEE_BELOW))
         detail = SEE_BELOW if topic in _SOUNDS_HEALTHY and not check.findings else check.detail
-        by_topic[topic] = Check(topic, detail, (*check.findings, of_warning(warning)))
+        by_topic[topic] = Check(topic, detail, (*check.findings, problem))
     return tuple(by_topic[topic] for topic in Topic if topic in by_topic)
 
 
-def in_order(checks: Iterable[Check]) -> list[tuple[Topic, Finding]]:
+def in_order(checks: Iterable[Check]) -> list[tuple[Topic, Problem]]:
     """A wrong clock is a cause, but an unconfirmed clock is a consequence of silent members."""
     findings = [(check.topic, finding) for check in checks for finding in check.findings]
-    return sorted(findings, key=lambda pair: pair[1].code == "clock-unconfirmed")
+    return sorted(findings, key=lambda pair: pair[1].code == Code.CLOCK_UNCONFIRMED)

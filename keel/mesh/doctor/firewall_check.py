@@ -16,17 +16,17 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.mesh.doctor import firewall_remedies, nft_rules
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.doctor.firewall_remedies import Match
 from keel.mesh.doctor.nft_rules import Drop, Packet, Table
 from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports import CHANNEL_PORT
 from keel.ports.packets import Count, Flow
 from keel.record_types import replace
 
-UDP = "firewall-udp"
-MESH = "firewall-mesh"
-LOOPBACK = "firewall-loopback"  # This finding explains no silent member.
 OWN_TABLES = ("keel", "keel-counters")
 DIRECTIONS = {"input": "incoming", "output": "outgoing"}
 WAYS = {"input": "in", "output": "out"}
@@ -123,7 +123,7 @@ def _tcp_kind(hook: str, port: int, interface: str, *, is_reply: bool = False) -
     return Flow(hook=hook, protocol="tcp", port=port, is_source_port=is_reply, interface=interface)
 
 
-def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Finding]:
+def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
     """Counted packets do not overrule the rules here, because they belong to open connections."""
     port, interface, way = needs.udp_port, needs.interface, WAYS[hook]
     is_input = hook == "input"
@@ -144,7 +144,7 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Findi
             ufw=f"{port}/udp" if is_input else f"out proto udp from any port {port}",
             firewalld=f"--add-port={port}/udp" if is_input else "",
         )
-        yield _finding(firewall, UDP, f"{DIRECTIONS[hook]} {traffic}", loss, match)
+        yield _finding(firewall, Code.FIREWALL_UDP, f"{DIRECTIONS[hook]} {traffic}", loss, match)
         return  # The remedy accepts relayed packets too.
     relayed = [replace(first, interface=interface)]
     if loss := _loss(firewall, [_udp_kind(needs, hook, interface)], relayed):
@@ -155,10 +155,10 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Findi
             firewalld=_trust(interface, hook),
         )
         traffic = f"{DIRECTIONS[hook]} relayed {traffic} on {interface}"
-        yield _finding(firewall, UDP, traffic, loss, match)
+        yield _finding(firewall, Code.FIREWALL_UDP, traffic, loss, match)
 
 
-def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Finding]:
+def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
     interface, way = needs.interface, WAYS[hook]
     on_interface = f"{way[0]}ifname {interface}"
     blocked = [port for port in needs.tcp_ports if _tcp_loss(firewall, hook, [port], interface)]
@@ -173,7 +173,11 @@ def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Findi
         noun = "port" if len(ports) == 1 else "ports"
         traffic = f"{DIRECTIONS[hook]} connections to TCP {noun} {join_names(ports)} on {interface}"
         yield _finding(
-            firewall, MESH, traffic, _tcp_loss(firewall, hook, blocked, interface), match
+            firewall,
+            Code.FIREWALL_MESH,
+            traffic,
+            _tcp_loss(firewall, hook, blocked, interface),
+            match,
         )
     replies = [_tcp_kind(hook, port, interface, is_reply=True) for port in needs.tcp_ports]
     if loss := _loss(firewall, replies, ()):
@@ -184,10 +188,10 @@ def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Findi
             firewalld=_trust(interface, hook),
         )
         traffic = f"{DIRECTIONS[hook]} replies to TCP connections on {interface}"
-        yield _finding(firewall, MESH, traffic, loss, match)
+        yield _finding(firewall, Code.FIREWALL_MESH, traffic, loss, match)
 
 
-def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Finding]:
+def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
     """The remedy accepts all loopback traffic, because the replies pass the same chains."""
     way = WAYS[hook]
     match = Match(
@@ -202,7 +206,7 @@ def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[
         loss = _tcp_loss(firewall, hook, [port], "lo") or _loss(firewall, [reply], ())
         if loss := loss or _loss(firewall, (), [ipv4] if needs.has_ipv4_loopback else ()):
             traffic = f"{DIRECTIONS[hook]} packets for TCP port {port} on the loopback interface"
-            yield _finding(firewall, LOOPBACK, traffic, loss, match)
+            yield _finding(firewall, Code.FIREWALL_LOOPBACK, traffic, loss, match)
 
 
 def _trust(interface: str, hook: str) -> str:
@@ -242,15 +246,16 @@ def _version(flow: Flow) -> int:
     return flow.remote.version if flow.remote else 4
 
 
-def _finding(firewall: Firewall, code: str, traffic: str, loss: _Loss, match: Match) -> Finding:
+def _finding(firewall: Firewall, code: Code, traffic: str, loss: _Loss, match: Match) -> Problem:
     places = (
         f"nftables chain {drop.table.family} {drop.table.name} {drop.chain}: {drop.rule}"
         for drop in loss.drops
     )
-    return Finding(
-        code=code,
-        text=f"this node's firewall drops {traffic}",
-        evidence=(*_describe_counts(loss.counts), *dict.fromkeys(places)),
+    return finding(
+        code,
+        *_describe_counts(loss.counts),
+        *dict.fromkeys(places),
+        detail=traffic,
         remedy=firewall_remedies.remedy(loss.drops, match, ufw_drops_ipv6=firewall.ufw_drops_ipv6),
     )
 

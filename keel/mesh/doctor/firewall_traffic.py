@@ -9,8 +9,8 @@ from keel.mesh.doctor.firewall_check import Needs
 from keel.mesh.handlers import call_back
 from keel.mesh.handlers.call_back import CallBack
 from keel.mesh.membership.records import CALL_BACK
-from keel.mesh.monitoring.liveness import Liveness
-from keel.mesh.monitoring.status import MemberReport, MeshReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.ports import Host

@@ -8,9 +8,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel.mesh.channel.worker_api import DiskCheck
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.form import preflight
 from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.local_etcd import ForeignEtcd
 from keel.types import NAME_DOMAIN
 
@@ -52,17 +55,15 @@ def clock(facts: ClockFacts) -> Check:
     detail = f"{facts.now}, {ntp}"
     if facts.why is None:
         return Check(Topic.CLOCK, detail)
-    finding = Finding(
-        code="clock-unconfirmed" if facts.right else "clock-wrong",
-        text=facts.why,
-        evidence=(
-            f"the clock shows {facts.now}, and is {ntp}",
-            f"latest confirmed time: {facts.highest or '<none>'}",
-            f"members compared: {facts.heard}, with a different time: {facts.differ}",
-        ),
+    found = finding(
+        Code.CLOCK_UNCONFIRMED if facts.right else Code.CLOCK_WRONG,
+        f"the clock shows {facts.now}, and is {ntp}",
+        f"latest confirmed time: {facts.highest or '<none>'}",
+        f"members compared: {facts.heard}, with a different time: {facts.differ}",
+        detail=facts.why,
         remedy=facts.remedy or "",
     )
-    return Check(Topic.CLOCK, detail, (finding,))
+    return Check(Topic.CLOCK, detail, (found,))
 
 
 def disk(state: Path, state_free: int, data: Path, etcd: DiskCheck | None) -> Check:
@@ -79,21 +80,20 @@ def disk(state: Path, state_free: int, data: Path, etcd: DiskCheck | None) -> Ch
     if sync.remedy:
         limit = f"{preflight.SYNC_SECONDS * 1000:.0f} ms"
         findings.append(
-            Finding(
-                code="disk-slow",
-                text="the disk is too slow for etcd",
-                evidence=(f"a small durable write in {data} takes {sync.value}, limit {limit}",),
-                remedy=f"run `vmstat 1 5` to see whether the disk is busy. Then {sync.remedy}",
+            finding(
+                Code.DISK_SLOW,
+                f"a small durable write in {data} takes {sync.value}, limit {limit}",
+                detail=sync.remedy,
             )
         )
     return Check(Topic.DISK, f"{free.value} free, sync time {sync.value}", tuple(findings))
 
 
-def _disk_full(directory: Path, free_bytes: int, least_bytes: int, user: str) -> Finding:
-    return Finding(
-        code="disk-space",
+def _disk_full(directory: Path, free_bytes: int, least_bytes: int, user: str) -> Problem:
+    return finding(
+        Code.DISK_SPACE,
+        f"{directory} has {free_bytes >> 20} MiB free",
         text=f"the disk has too little free space for {user}",
-        evidence=(f"{directory} has {free_bytes >> 20} MiB free",),
         remedy=(
             f"run `df -h {directory}` to find the file system, and free at least"
             f" {least_bytes >> 20} MiB on it"
@@ -108,45 +108,26 @@ def memory(total_bytes: int, quota_mb: int) -> Check:
     detail = f"{total_mb} MiB"
     if total_mb >= needed_mb:
         return Check(Topic.MEMORY, detail)
-    finding = Finding(
-        code="memory-low",
-        text="this node has too little memory for a full etcd database",
-        evidence=(
-            f"it has {total_mb} MiB, and etcd.quota_mb: {quota_mb} needs about {needed_mb} MiB",
-        ),
-        remedy=(
-            "add memory. Or lower etcd.quota_mb in /etc/keel/spec.yaml on every voter, but not"
-            " below the size of the database, and run `keel spec apply` there"
-        ),
-        is_advice=True,
+    found = finding(
+        Code.MEMORY_LOW,
+        f"it has {total_mb} MiB, and etcd.quota_mb: {quota_mb} needs about {needed_mb} MiB",
     )
-    return Check(Topic.MEMORY, detail, (finding,))
+    return Check(Topic.MEMORY, detail, (found,))
 
 
 def foreign_etcd(foreign: ForeignEtcd, listeners: Sequence[Listener]) -> Check:
     findings = []
     if step := preflight.FOREIGN.get(foreign):
-        findings.append(
-            Finding(
-                code="etcd-foreign",
-                text="this node has an etcd that keel does not manage",
-                evidence=(_FOREIGN[foreign],),
-                remedy=f"run `systemctl status etcd`. If that etcd is not needed, {step}",
-            )
-        )
+        findings.append(finding(Code.ETCD_FOREIGN, _FOREIGN[foreign], detail=step))
     if listeners:
         findings.append(
-            Finding(
-                code="etcd-port-taken",
-                text="another program listens on a port that keel's etcd needs",
-                evidence=tuple(
+            finding(
+                Code.ETCD_PORT_TAKEN,
+                *(
                     f"{one.program} (process {one.pid}) listens on [{one.address}]:{one.port}"
                     for one in listeners
                 ),
-                remedy=(
-                    f"run `systemctl status {listeners[0].pid}` to find the program's unit. Stop"
-                    " the program, or make it listen only on other addresses"
-                ),
+                detail=str(listeners[0].pid),
             )
         )
     return Check(Topic.FOREIGN_ETCD, SEE_BELOW if findings else "none", tuple(findings))
@@ -167,20 +148,8 @@ def proxy(places: Mapping[str, Mapping[str, str]], prefix: IPv6Network | None) -
             )
     if not evidence:
         return Check(Topic.PROXY, "no_proxy exempts the mesh" if is_set else "no proxy is set")
-    finding = Finding(
-        code="proxy-set",
-        text=(
-            "programs that use the proxy variables send their requests for the mesh to the proxy."
-            " keel and etcd ignore these variables"
-        ),
-        evidence=tuple(evidence),
-        remedy=(
-            f'in a shell, run `export no_proxy="$no_proxy,{",".join(missing)}"`. Add the same'
-            " entries to no_proxy and NO_PROXY wherever the proxy is set"
-        ),
-        is_advice=True,
-    )
-    return Check(Topic.PROXY, "a proxy is set", (finding,))
+    found = finding(Code.PROXY_SET, *evidence, detail=",".join(missing))
+    return Check(Topic.PROXY, "a proxy is set", (found,))
 
 
 def _not_exempt(variables: Mapping[str, str], prefix: IPv6Network | None) -> Iterator[str]:

@@ -7,20 +7,19 @@ from ipaddress import IPv4Address, IPv6Address
 
 from msgspec import Struct
 
-from keel.mesh.doctor.findings import Check, Finding, Topic, of_warning
+from keel.mesh.doctor.findings import Check
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring import disaster_advice, path_warnings, unreachable
-from keel.mesh.monitoring.liveness import Liveness
-from keel.mesh.monitoring.status import MemberReport, MeshReport
-from keel.mesh.monitoring.warning_catalog import StatusWarning
+from keel.mesh.monitoring.deciding import path_warnings, unreachable
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.reach import relay_addresses
-from keel.mesh.reach.endpoints import published_endpoints
 from keel.record_types import replace
-from keel.remedy import Remedy
 from keel.types import Endpoint
 
-FIX_EARLIER = "fix the findings above first, then run `keel mesh doctor` again"
 FORWARD_PORT = (
     "a new path can take two minutes to become direct. If the finding remains, forward a UDP port"
     " to this node, add the public address and port to network.wireguard.endpoints in the spec, and"
@@ -61,69 +60,33 @@ class Nat(Struct, frozen=True, kw_only=True):
     seen: Mapping[str, Endpoint]
 
 
-def deferred(warning: StatusWarning, cause: str) -> StatusWarning:
-    """Return the warning as a consequence of a fault that only the doctor finds."""
-    return replace(warning, remedy=FIX_EARLIER, next=(), caused_by=warning.caused_by or cause)
-
-
-def udp(
-    mesh: MeshReport, warnings: Sequence[StatusWarning], now: datetime, *, local_cause: str | None
-) -> Check:
-    """`warnings` are those about silent members. `local_cause` is the code of a finding about this
-    node's routes or firewall."""
+def udp(mesh: MeshReport, now: datetime, *, is_blocked_here: bool) -> Check:
+    """`is_blocked_here` means that there is a finding about this node's routes or firewall."""
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
     relayed = [member.display for member in up if path_warnings.relay_name(mesh, member)]
     detail = f"{len(up)} of {len(mesh.members)} other members respond"
     if relayed:
         detail += f", {join_names(relayed)} through a relay"
-    reports = {report.member.display: report for report in mesh.members}
-    findings = []
     is_silent = not any(report.heard or report.state is Liveness.UP for report in mesh.members)
-    is_explained = local_cause or unreachable.members(mesh)
-    if is_silent and len(reports) > 1 and mesh.device and not is_explained:
-        findings.append(_no_packets(mesh, now))
-        warnings = [warning for warning in warnings if warning.code == "all-silent"]
-    for warning in warnings:
-        finding = of_warning(deferred(warning, local_cause) if local_cause else warning)
-        report = reports.get(warning.subject)
-        if report is not None:
-            finding = replace(finding, evidence=(_describe_peer(mesh, report, now),))
-        if report is not None and report.heard and mesh.device and not local_cause:
-            remedy = (
-                f"run `keel mesh doctor` on {warning.subject}. If that shows no cause, check the"
-                " routers and firewalls between the two machines"
-                f"{_other_endpoint(mesh, report)}"
-            )
-            finding = replace(finding, remedy=remedy, next=())
-        findings.append(finding)
-    return Check(Topic.UDP, detail, tuple(findings))
+    is_explained = is_blocked_here or unreachable.members(mesh)
+    if is_silent and len(mesh.members) > 1 and mesh.device and not is_explained:
+        return Check(Topic.UDP, detail, (_no_packets(mesh, now),))
+    return Check(Topic.UDP, detail)
 
 
-def _other_endpoint(mesh: MeshReport, report: MemberReport) -> str:
-    """The way back to the source of a member's packets may be broken, while another way works."""
-    current = report.peer.endpoint if report.peer else None
-    others = [at for at in published_endpoints(mesh.node, report.member) if at != current]
-    if not others:
-        return ""
-    command = f"keel mesh sync --at {report.member.display}={others[0]}"
-    return f". To try another endpoint, run `{command}`"
+def with_peer(problem: Problem, mesh: MeshReport, now: datetime) -> Problem:
+    """Add WireGuard's view as evidence, if the problem is a silent member."""
+    for report in mesh.members:
+        if problem.code in SILENT_MEMBER and problem.subject == report.member.display:
+            return replace(problem, evidence=(_describe_peer(mesh, report, now),))
+    return problem
 
 
-def _no_packets(mesh: MeshReport, now: datetime) -> Finding:
-    remedy = Remedy.of(
-        "run `keel mesh status` on another member. If the other members are running, check whether"
-        f" this node's router or provider blocks UDP. {path_warnings.needs(mesh)}",
-        disaster_advice.if_moved(mesh),
-    )
-    return Finding(
-        code="udp-silent",
-        text="no UDP packet arrived from any other member during the check",
-        evidence=(
-            *(_describe_peer(mesh, report, now) for report in mesh.members),
-            "the checks of this node's routes and firewall found no cause",
-        ),
-        remedy=str(remedy),
-        next=remedy.commands,
+def _no_packets(mesh: MeshReport, now: datetime) -> Problem:
+    return finding(
+        Code.UDP_SILENT,
+        *(_describe_peer(mesh, report, now) for report in mesh.members),
+        "the checks of this node's routes and firewall found no cause",
     )
 
 
@@ -182,12 +145,12 @@ def nat(
     paths = [f"this node reaches {name} through {relay}" for name, relay in relays.items() if relay]
     if paths and limits_tolerance:
         findings.append(
-            Finding(
-                code="path-relayed",
+            finding(
+                Code.PATH_RELAYED,
+                *paths,
+                *seen,
                 text="this node needs a relay, and the paths limit etcd's fault tolerance",
-                evidence=(*paths, *seen),
                 remedy=LEAVE_HUB if _uses_hub(mesh) else FORWARD_PORT,
-                is_advice=True,
             )
         )
     endpoints = list(found.seen.values())
@@ -210,19 +173,12 @@ def _uses_hub(mesh: MeshReport) -> bool:
 
 def _wrong_endpoint(
     found: Nat, published: Sequence[Endpoint], seen: tuple[str, ...]
-) -> Iterator[Finding]:
+) -> Iterator[Problem]:
     """Compare only addresses, because a router may forward one port and send from another."""
     actual = {endpoint.host for endpoint in public(found.seen.values())}
     versions = {host.version for host in actual}
     stated = [endpoint for endpoint in public(published) if endpoint.host.version in versions]
     if stated and actual.isdisjoint(endpoint.host for endpoint in published):
-        yield Finding(
-            code="endpoint-differs",
-            text="no member sees this node at an address that the spec publishes",
-            evidence=(f"the spec publishes {join_names(map(str, stated))}", *seen),
-            remedy=(
-                "if this node is not reachable at the published address, correct"
-                " network.wireguard.endpoints in /etc/keel/spec.yaml, and run `keel spec apply`"
-            ),
-            is_advice=True,
+        yield finding(
+            Code.ENDPOINT_DIFFERS, f"the spec publishes {join_names(map(str, stated))}", *seen
         )

@@ -4,16 +4,18 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
 from keel import codec
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
 from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.backup.copies import Copied
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import COPIES_SNAPSHOTS
-from keel.mesh.monitoring.recovery_status import RecoverySummary
+from keel.mesh.monitoring.deciding.mesh_report import RecoverySummary
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.types import EtcdClusterId
 
 OLD_COPY = timedelta(days=2)  # A member takes a snapshot every day.
-COPY_NOW = "run `keel mesh etcd backup now` to take a snapshot and copy it"
 
 
 def recovery_key(recovery: RecoverySummary) -> Check:
@@ -21,14 +23,12 @@ def recovery_key(recovery: RecoverySummary) -> Check:
     if recovery.recipient is not None:
         detail = "ready" if recovery.recoverable else f"not ready, because {recovery.why}"
         return Check(Topic.RECOVERY_KEY, detail, is_known=recovery.recoverable)
-    finding = Finding(
-        code="recovery-key-missing",
-        text="the mesh has no recovery key, with which any member could replace dead members",
-        evidence=("the list of members names no recovery key",),
+    found = finding(
+        Code.RECOVERY_KEY_MISSING,
+        "the list of members names no recovery key",
         remedy=recovery.remedy or "",
-        is_advice=True,
     )
-    return Check(Topic.RECOVERY_KEY, "the mesh has no recovery key", (finding,))
+    return Check(Topic.RECOVERY_KEY, "the mesh has no recovery key", (found,))
 
 
 def own_copies(
@@ -48,38 +48,34 @@ def _is_of_earlier_cluster(last: Copied, cluster: EtcdClusterId | None) -> bool:
 
 def _judge_copy(
     place: str, last: Copied | None, cluster: EtcdClusterId | None, now: datetime
-) -> Finding | None:
+) -> Problem | None:
     if last is None:
-        return Finding(
-            code="copy-missing",
-            text=f"no snapshot of etcd has been copied to {place} yet",
-            evidence=("backup.copies names this destination, and keel has recorded no attempt",),
-            remedy=COPY_NOW,
-            is_advice=True,
+        return finding(
+            Code.COPY_MISSING,
+            "backup.copies names this destination, and keel has recorded no attempt",
+            detail=f"no snapshot of etcd has been copied to {place} yet",
         )
     if last.problem:
-        return Finding(
-            code="snapshot-not-copied",
+        return finding(
+            Code.SNAPSHOT_NOT_COPIED,
+            f"the attempt at {codec.time_text(last.tried)} ended with: {last.problem}",
             text=f"the last copy of etcd's snapshot to {place} failed",
-            evidence=(f"the attempt at {codec.time_text(last.tried)} ended with: {last.problem}",),
             remedy=copies.REMEDY,
         )
     if _is_of_earlier_cluster(last, cluster):
         time = codec.time_text(last.taken)
-        return Finding(
-            code="copy-missing",
-            text=f"this node has copied no snapshot of the current etcd cluster to {place} yet",
-            evidence=(f"the last copied snapshot is from {time}, and is of an earlier cluster",),
-            remedy=COPY_NOW,
-            is_advice=True,
+        return finding(
+            Code.COPY_MISSING,
+            f"the last copied snapshot is from {time}, and is of an earlier cluster",
+            detail=f"this node has copied no snapshot of the current etcd cluster to {place} yet",
         )
     if now - last.taken < OLD_COPY:
         return None
-    return Finding(
-        code="copy-old",
-        text=f"the newest copy of etcd's data at {place} is {_age(now - last.taken)} old",
-        evidence=(f"the last copied snapshot is from {codec.time_text(last.taken)}",),
-        remedy=COPY_NOW,
+    return finding(
+        Code.COPY_OLD,
+        f"the last copied snapshot is from {codec.time_text(last.taken)}",
+        subject=place,
+        detail=_age(now - last.taken),
     )
 
 
@@ -89,17 +85,16 @@ def copies_elsewhere(others: Sequence[Member]) -> Check:
         return Check(
             Topic.COPIES, f"made by {join_names(names)}; run this command there for the age"
         )
-    finding = Finding(
-        code="copy-missing",
-        text="no member copies etcd's snapshots to a place outside the mesh",
-        evidence=("no member announces a destination in backup.copies",),
+    found = finding(
+        Code.COPY_MISSING,
+        "no member announces a destination in backup.copies",
+        detail="no member copies etcd's snapshots to a place outside the mesh",
         remedy=(
             "set backup.copies in the spec on a member that runs etcd. Then run `keel mesh sync`"
             " and `keel mesh etcd backup now` there. See docs/backup.md"
         ),
-        is_advice=True,
     )
-    return Check(Topic.COPIES, "no member makes copies", (finding,))
+    return Check(Topic.COPIES, "no member makes copies", (found,))
 
 
 def _age(age: timedelta) -> str:

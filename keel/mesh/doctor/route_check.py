@@ -6,7 +6,10 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from keel.mesh.doctor.findings import SEE_BELOW, Check, Finding, Topic
+from keel.mesh.doctor.findings import SEE_BELOW, Check
+from keel.mesh.monitoring.problems.catalog import finding
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.links import MAIN_TABLE, Rule
 
 Address = IPv4Address | IPv6Address
@@ -73,13 +76,13 @@ def check_rules(network: IPv6Network, rules: Sequence[Rule], table: int | None) 
     if not in_the_way:
         return Check(Topic.ROUTES, "no routing rule overrides the route to a mesh")
     meaning = "which contains every mesh" if network == ALL_MESHES else "the mesh's prefix"
-    finding = Finding(
-        code="route-diverted",
-        text=f"a routing rule overrides the routes to {network}, {meaning}",
-        evidence=tuple(map(_describe_rule, in_the_way)),
+    found = finding(
+        Code.ROUTE_DIVERTED,
+        *map(_describe_rule, in_the_way),
+        detail=f"a routing rule overrides the routes to {network}, {meaning}",
         remedy=_prefer_own_route(network, in_the_way),
     )
-    return Check(Topic.ROUTES, SEE_BELOW, (finding,))
+    return Check(Topic.ROUTES, SEE_BELOW, (found,))
 
 
 def _is_in_the_way(route: Route, routes: Routes) -> bool:
@@ -91,7 +94,7 @@ def _is_in_the_way(route: Route, routes: Routes) -> bool:
     )
 
 
-def _diverted(network: Network, route: Route, routes: Routes) -> Finding:
+def _diverted(network: Network, route: Route, routes: Routes) -> Problem:
     rules = _added_rules(routes.rules, route.address)
     if rules:
         remedy = f"{_prefer_own_route(network, rules)}. If the finding remains, run `keel mesh up`"
@@ -101,10 +104,11 @@ def _diverted(network: Network, route: Route, routes: Routes) -> Finding:
             f"run `{_ip(network)} route show match {route.address}` to find the route that"
             " overrides keel's route, and remove it"
         )
-    return Finding(
-        code="route-diverted",
-        text=f"this node does not send its packets for {network} to {routes.interface}",
-        evidence=(_describe_route(route), *map(_describe_rule, rules)),
+    return finding(
+        Code.ROUTE_DIVERTED,
+        _describe_route(route),
+        *map(_describe_rule, rules),
+        detail=f"this node does not send its packets for {network} to {routes.interface}",
         remedy=remedy,
     )
 
@@ -115,7 +119,7 @@ def _prefer_own_route(network: Network, rules: Sequence[Rule]) -> str:
     return f"run `{command}`. {UNTIL_BOOT}"
 
 
-def _endpoint_diverted(name: str, chosen: Sequence[Route], rules: Sequence[Rule]) -> Finding:
+def _endpoint_diverted(name: str, chosen: Sequence[Route], rules: Sequence[Rule]) -> Problem:
     added = {route.address: _added_rules(rules, route.address) for route in chosen}
     commands = [
         _add_rule(ip_network(address), earlier, "lookup main")
@@ -133,10 +137,12 @@ def _endpoint_diverted(name: str, chosen: Sequence[Route], rules: Sequence[Rule]
     if any(route.interface for route in chosen):
         problem = f"sends its packets for {name} into another tunnel"
     described = dict.fromkeys(_describe_rule(rule) for each in added.values() for rule in each)
-    return Finding(
-        code="route-to-endpoint",
-        text=f"this node has no direct path to {name}, and {problem}",
-        evidence=(*map(_describe_route, chosen), *described),
+    return finding(
+        Code.ROUTE_TO_ENDPOINT,
+        *map(_describe_route, chosen),
+        *described,
+        subject=name,
+        detail=problem,
         remedy=remedy,
     )
 

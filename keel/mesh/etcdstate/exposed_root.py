@@ -10,9 +10,9 @@ from itertools import chain
 from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.remedies import if_stolen as if_stolen, replace_root as replace_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerRecord, SigningRecord
-from keel.remedy import Case, Remedy, run, when
 from keel.types import SigningKey
 
 
@@ -31,13 +31,3 @@ def had_key(state: State, subject: SigningKey) -> bool:
 def holders(state: State, removed: Iterable[SigningKey]) -> tuple[str, ...]:
     """Return the names of those removed machines that had the key."""
     return tuple(sorted({state.node.name_of(key) for key in removed if had_key(state, key)}))
-
-
-def replace_root(signer_name: str, why: str) -> Remedy:
-    command = f"keel mesh etcd replace-ca-now --confirm {signer_name} --follow"
-    return run(command, why, on=signer_name)
-
-
-def if_stolen(holder: str, signer_name: str) -> Remedy:
-    why = "to replace the root certificate, because the thief has its key"
-    return when(Case.STOLEN, [holder], replace_root(signer_name, why))

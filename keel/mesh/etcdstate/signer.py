@@ -67,11 +67,6 @@ def revive_or_replace(view: View, signer: Member, dead: Iterable[Member] = ()) -
     return Remedy.of(f"bring {signer.display} online", if_lost)
 
 
-def trust_signer(name: str) -> Remedy:
-    """Return the remedy for a node that cannot verify that this member is the signer."""
-    return when(Case.SIGNER, [name], run(f"keel mesh trust add --root {name}"))
-
-
 def candidates(state: State) -> tuple[Member, ...]:
     """Return the members to ask for a grant.
 

@@ -49,7 +49,7 @@ from keel.mesh.membership.records import (
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
-from keel.mesh.monitoring.command_log import AlertLog, TypedAnswer, alert_log
+from keel.mesh.monitoring.alerting.command_log import AlertLog, TypedAnswer, alert_log
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange

@@ -11,7 +11,7 @@ from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import refused_clients
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.monitoring import command_log
+from keel.mesh.monitoring.alerting import command_log
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT

@@ -1,16 +1,12 @@
 """Enables, starts, stops and inspects keel's own systemd units."""
 
-from collections.abc import Mapping
 from ipaddress import IPv6Address
-
-from msgspec import Struct
 
 from keel import unit_names
 from keel.errors import ProcFailed, Refused
 from keel.mesh.node import last_pass
+from keel.mesh.node.unit_states import MASKED, OwnUnits, unmask_hint
 from keel.ports import CHANNEL_PORT, Host, UnitState
-
-MASKED = "is masked"
 
 
 def install_channel_address(host: Host, address: IPv6Address) -> None:
@@ -40,15 +36,6 @@ def _reload_if_stale(host: Host) -> None:
         host.units.reload_configuration()
 
 
-class OwnUnits(Struct, frozen=True, kw_only=True):
-    """The state of keel's units and of etcd.service. `wrong` describes each faulty unit."""
-
-    listens: bool
-    wrong: Mapping[str, str]
-    states: Mapping[str, UnitState]
-    etcd: UnitState
-
-
 def inspect_units(host: Host) -> OwnUnits:
     names = (*unit_names.ENABLED_UNITS, *unit_names.PASSES)
     etcd, *own = host.units.states(unit_names.ETCD_UNIT, *names)
@@ -74,12 +61,6 @@ def _fault(unit: str, state: UnitState) -> str:
     if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled, so it will not start at boot"
     return "is not running" if unit in unit_names.TIMERS and state.active == "inactive" else ""
-
-
-def unmask_hint(unit: str, state: UnitState) -> str:
-    """Return the remedy for a masked unit. keel never removes an operator's mask."""
-    option = " --runtime" if state.enabled == "masked-runtime" else ""
-    return f"run `systemctl unmask{option} {unit}`, then `keel spec apply`"
 
 
 def refuse_masked(host: Host) -> None:

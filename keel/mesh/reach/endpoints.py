@@ -6,12 +6,16 @@ Invariants:
      itself.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
-from keel.mesh.membership.members import Member
 from keel.mesh.node import resolved_names, store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file
+from keel.mesh.reach.usable_endpoints import (
+    is_usable as is_usable,
+    published_endpoints as published_endpoints,
+    usable,
+)
 from keel.ports import Host
 from keel.types import Endpoint, SigningKey
 
@@ -33,7 +37,7 @@ def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoi
             *resolved_names.endpoints_of(host, known.host_names),
             *known.seen.values(),
         )
-        endpoints[member.key] = _usable(node, candidates)
+        endpoints[member.key] = usable(node, candidates)
     return endpoints
 
 
@@ -47,19 +51,5 @@ def advertised_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[En
     for member in store.others(node):
         known = hints.of(member.key)
         resolved = resolved_names.endpoints_of(host, known.host_names)
-        endpoints[member.key] = _usable(node, (known.manual, *member.endpoints, *resolved))
+        endpoints[member.key] = usable(node, (known.manual, *member.endpoints, *resolved))
     return endpoints
-
-
-def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:
-    """Return the usable endpoints in a member's self record."""
-    return _usable(node, member.endpoints)
-
-
-def is_usable(node: Node, endpoint: Endpoint) -> bool:
-    """Whether the endpoint may be the direct endpoint of a member (E1)."""
-    return not endpoint.is_special() and endpoint.host not in node.prefix
-
-
-def _usable(node: Node, endpoints: Iterable[Endpoint | None]) -> tuple[Endpoint, ...]:
-    return tuple(dict.fromkeys(each for each in endpoints if each and is_usable(node, each)))

@@ -7,21 +7,10 @@ do without the file, so a damaged file counts as empty.
 from collections.abc import Mapping
 
 from keel.mesh.node import store
+from keel.mesh.reach.tolerance import LastPath
 from keel.ports import Host
 from keel.record_types import StateRecord
-from keel.types import Endpoint, SigningKey
-
-
-class LastPath(StateRecord, frozen=True, kw_only=True):
-    """How this node reached a member when that member last responded.
-
-    This node can find the member again only while one of the members in `needs` is running. That is
-    the relay of a `relayed` path, or any member with a public address for a direct path between two
-    NAT routers. `needs` is empty for every other path.
-    """
-
-    relayed: bool = False
-    needs: tuple[SigningKey, ...] = ()
+from keel.types import Endpoint
 
 
 class MemberHints(StateRecord, frozen=True, kw_only=True):

@@ -22,8 +22,9 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file
-from keel.mesh.reach.hints import Hints, LastPath
+from keel.mesh.reach.hints import Hints
 from keel.mesh.reach.messages import MemberPath, PathKind
+from keel.mesh.reach.tolerance import LastPath
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import Endpoint, SigningKey

@@ -19,7 +19,6 @@ from keel.mesh.reach.sites import Site
 from keel.mesh.reach.tolerance import Keys, Topology
 from keel.remedy import Place, Remedy, run
 
-CODE = "site-stops-etcd"
 NEEDED_SITES = 3  # Of two sites, one always has at least half of the votes.
 
 

@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Mapping
 from keel.errors import ProcFailed
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import Member
-from keel.mesh.node.store import Node
+from keel.mesh.node.snapshot import Node
 from keel.mesh.reach.endpoints import advertised_endpoints
 from keel.mesh.reach.path_policy import CHECK_SECONDS, Track
 from keel.ports import Host

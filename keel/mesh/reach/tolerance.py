@@ -26,6 +26,7 @@ from itertools import combinations
 from msgspec import Struct
 
 from keel.mesh.reach.messages import MemberPath, PathKind
+from keel.record_types import StateRecord
 from keel.types import SigningKey
 
 MAX_EXACT_VOTERS = 9  # The cost of the exact search grows exponentially.
@@ -162,3 +163,15 @@ def _working_quorum(
         if apart.isdisjoint(pairs):
             return Keys(group) | {min(remaining[pair]) for pair in pairs if pair in remaining}
     return None
+
+
+class LastPath(StateRecord, frozen=True, kw_only=True):
+    """How this node reached a member when that member last responded.
+
+    This node can find the member again only while one of the members in `needs` is running. That is
+    the relay of a `relayed` path, or any member with a public address for a direct path between two
+    NAT routers. `needs` is empty for every other path.
+    """
+
+    relayed: bool = False
+    needs: tuple[SigningKey, ...] = ()

@@ -15,7 +15,8 @@ from keel.mesh.etcd.local import (
 )
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import etcd_status
+from keel.mesh.monitoring.deciding.etcd_report import ROOT
+from keel.mesh.monitoring.observing import etcd_status
 from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store, units
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
@@ -58,7 +59,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
     certificates = etcd_status.certificates(State(host))
     expiries = {kind: certificate.not_valid_after_utc for kind, certificate in certificates}
-    expiries.pop(etcd_status.ROOT, None)  # No pass renews a root. Status warns of its expiry.
+    expiries.pop(ROOT, None)  # No pass renews a root. Status warns of its expiry.
     return (
         *diff.differences(spec, _observe(host, spec, node)),
         *diff.etcd_differences(_etcd_plan(host, spec, node)),

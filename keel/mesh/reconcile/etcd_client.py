@@ -18,7 +18,7 @@ from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.trust_store import may_ask
-from keel.mesh.monitoring.etcd_status import Role
+from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.node import self_record, store
 from keel.outcome import Waiting
 from keel.ports import Host

@@ -18,8 +18,9 @@ from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
-from keel.mesh.monitoring import alert_watch, checks, liveness_file, slow_disk
-from keel.mesh.monitoring.liveness import PeerSample
+from keel.mesh.monitoring.alerting import alert_watch
+from keel.mesh.monitoring.deciding.liveness import PeerSample
+from keel.mesh.monitoring.observing import checks, liveness_file, slow_disk
 from keel.mesh.node import (
     clock_check,
     clone_watch,

@@ -36,7 +36,7 @@ from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import notify
+from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import last_pass, self_record, store
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node

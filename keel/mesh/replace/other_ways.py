@@ -14,7 +14,7 @@ from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcdstate.signer import revive_or_replace
 from keel.mesh.membership import commands, record_builder, succession
 from keel.mesh.membership.members import Member, View, join_names, list_names
-from keel.mesh.node.store import Node
+from keel.mesh.node.snapshot import Node
 from keel.record_types import replace
 from keel.remedy import Case, Place, Remedy, run, when
 from keel.types import SigningKey

@@ -23,7 +23,7 @@ from keel.mesh.membership.members import Member, join_names, short_list
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import last_paths, reach_exchange
-from keel.mesh.reach.hints import LastPath
+from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.replace.targets import Target
 from keel.ports import Host
 from keel.types import SigningKey

@@ -26,7 +26,7 @@ from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy
 from keel.mesh.node import removed, self_record, store
 from keel.mesh.node.store import Node
-from keel.mesh.reach.hints import LastPath
+from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover
 from keel.mesh.recovery.key import Unlocked
 from keel.mesh.replace import lost_signer, other_ways, successor_first, targets as replace_targets

@@ -13,8 +13,8 @@ from keel import codec
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.token import encode_token
 from keel.mesh.membership.trust_store import with_block
-from keel.mesh.monitoring import alert_state, notify
-from keel.mesh.monitoring.warning_catalog import Severity
+from keel.mesh.monitoring.alerting import alert_state, notify
+from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
 from keel.ports import WgPeer
 from keel.types import SigningKey, WgKey

@@ -16,7 +16,7 @@ from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import files
 from keel.mesh.lifecycle.removal_policy import Mode
-from keel.mesh.monitoring import notify
+from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
 from tests.fakes.etcd import UNIT

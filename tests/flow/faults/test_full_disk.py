@@ -10,7 +10,7 @@ import pytest
 
 from keel.errors import DiskTrouble, LockHeld
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring.status import collect
+from keel.mesh.monitoring.observing.status import collect
 from keel.outcome import Done, Result
 from keel.unit_names import ALERT_UNIT
 from tests.fakes.host import VOLATILE

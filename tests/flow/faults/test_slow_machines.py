@@ -7,8 +7,8 @@ import pytest
 from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError, ProcFailed
 from keel.mesh.channel.exchange import ETCD_PATH, JOIN_PATH
 from keel.mesh.etcdstate import Failure
-from keel.mesh.monitoring import alert_state
-from keel.mesh.monitoring.warning_catalog import of_failure
+from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.unit_names import FAST_TIMER

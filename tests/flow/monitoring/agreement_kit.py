@@ -5,8 +5,8 @@ import re
 
 from keel.cli import doctor
 from keel.cli.status import collect_status
-from keel.mesh.monitoring import stories, verdict
-from keel.mesh.monitoring.verdict import Health
+from keel.mesh.monitoring.deciding import stories, verdict
+from keel.mesh.monitoring.deciding.verdict import Health
 from tests.flow.steady import status_text
 from tests.page.pages_kit import page_of
 

@@ -7,7 +7,9 @@ import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate import files
-from keel.mesh.monitoring import alert_watch, notify, status, status_warnings
+from keel.mesh.monitoring.alerting import alert_watch, notify
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing import status
 from keel.mesh.node import last_pass
 from keel.outcome import Done, Result
 from keel.unit_names import ALERT_UNIT

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from keel.errors import Exit
-from keel.mesh.monitoring.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
+from keel.mesh.monitoring.observing.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
 from keel.ports import Completed
 from keel.unit_names import CHECKS_UNIT
 from tests.flow.arranged import given

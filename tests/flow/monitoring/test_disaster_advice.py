@@ -10,11 +10,17 @@ from datetime import timedelta
 import pytest
 
 from keel.codec import to_json
+from keel.mesh.doctor.examination import examine
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import alert_watch, status_warnings
-from keel.mesh.monitoring.disaster_advice import TABLE, advise, row_for
-from keel.mesh.monitoring.situation import situations
-from keel.mesh.monitoring.status import collect_all
+from keel.mesh.membership.records import SELF
+from keel.mesh.monitoring.alerting import alert_watch
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.deciding.disaster_advice import TABLE, advise, row_for
+from keel.mesh.monitoring.deciding.situation import situations
+from keel.mesh.monitoring.observing.status import collect_all
+from keel.mesh.monitoring.problems.problem import Origin
+from keel.mesh.node import store
+from keel.record_types import replace
 from keel.remedy import Case, Place
 from keel.unit_names import ETCD_UNIT
 from tests.flow.commands import document, typed
@@ -29,6 +35,10 @@ pytestmark = pytest.mark.lives
 
 SCENES = {}
 READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl")
+DOCTOR = ("fix_earlier_findings", "examine_there", "check_udp")
+"""These rows apply only while the doctor runs."""
+NO_DATA = ("restore_own_key", "join_with_new_keys", "examine_there")
+"""The exceptions to N4."""
 
 
 def scene(function):
@@ -312,10 +322,50 @@ def recover_or_leave(scratch):
     return world, "c"
 
 
+@scene
+def restore_own_key(scratch):
+    world = three(scratch)
+    key_file = world.host("c").paths.wireguard_key
+    key_file.write_bytes(world.host("b").paths.wireguard_key.read_bytes())
+    return world, "c"
+
+
+@scene
+def join_with_new_keys(scratch):
+    """Like a release that did not notice the copy, c publishes b's key as its own."""
+    world = three(scratch)
+    node = world.loaded("c")
+    last = node.me.self_record
+    copied = world.loaded("b").identity.wireguard.public
+    since = world.net.clock.now()
+    claim = replace(last, wireguard=copied, wireguard_since=since, counter=last.counter + 1)
+    store.merge_into(world.host("a"), world.loaded("a"), [node.seal(SELF, claim)])
+    return world, "a"
+
+
+@scene
+def fix_earlier_findings(scratch):
+    world = three(scratch)
+    world.net.nodes["a"].machine.free_bytes = lambda _: 0
+    return stop_etcd(world, "a"), "a"
+
+
+@scene
+def examine_there(scratch):
+    world = three(scratch)
+    world.net.shut.add("b")
+    return world, "a"
+
+
+@scene
+def check_udp(scratch):
+    return lose(three(scratch), "bc", "a")
+
+
 def assert_invariants(seen):
     warning, node = advise(seen), seen.node
     assert warning.remedy
-    if row_for(seen) is None:
+    if row_for(seen) is None or row_for(seen).remedy.__name__ in NO_DATA:
         return
     members = {member.display for member in node.view.members}
     typed_here = [step.command for step in warning.next]
@@ -336,7 +386,11 @@ def test_the_row_is_reached_and_keeps_the_invariants(row, tmp_path):
     world, name = SCENES[row.remedy.__name__](tmp_path)
     mesh, etcd = collect_all(State(world.host(name)))
     now = world.host(name).clock.now()
-    found = situations(status_warnings.detect(world.spec(name), mesh, etcd, now), mesh, etcd, now)
+    problems = list(status_warnings.detect(world.spec(name), mesh, etcd, now))
+    if is_doctor := row.remedy.__name__ in DOCTOR:
+        findings = (one for check in examine(world.host(name)).checks for one in check.findings)
+        problems += [one for one in findings if one.origin is Origin.FINDING]
+    found = situations(problems, mesh, etcd, now, is_doctor=is_doctor)
     assert row in map(row_for, found), [seen.warning.text for seen in found]
     for seen in found:
         assert_invariants(seen)

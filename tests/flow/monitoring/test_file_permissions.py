@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from keel.mesh.monitoring import status
+from keel.mesh.monitoring.observing import status
 from keel.system.files import DurableFiles
 from tests.flow.held import status_json
 from tests.flow.world import World

@@ -5,7 +5,8 @@ from functools import partial
 
 import pytest
 
-from keel.mesh.monitoring.alert_watch import ELECTION_SECONDS, NO_QUORUM
+from keel.mesh.monitoring.alerting.alert_watch import ELECTION_SECONDS
+from keel.mesh.monitoring.problems.codes import Code
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import typed
@@ -64,7 +65,7 @@ def test_a_lost_quorum_is_alerted_within_two_minutes(world, name, cause):
     # noticed any loss that came before that start.
     world.net.clock.sleep(UNNOTICED_SECONDS - (10 if cause == "links" else 0))
     sync(world, name)
-    assert sent(world, name) == [("raised", NO_QUORUM)]
+    assert sent(world, name) == [("raised", Code.ETCD_NO_QUORUM)]
     assert world.net.clock.monotonic() - lost <= GOAL_SECONDS
 
 
@@ -76,7 +77,7 @@ def test_the_alert_is_sent_once_and_the_next_sync_resolves_it(world):
     assert not world.kicks
     world.net.heal()
     sync(world, "b")
-    assert sent(world, "b") == [("raised", NO_QUORUM), ("closed", NO_QUORUM)]
+    assert sent(world, "b") == [("raised", Code.ETCD_NO_QUORUM), ("closed", Code.ETCD_NO_QUORUM)]
 
 
 def test_a_check_that_ended_after_the_sync_does_not_delay_the_alert(world):
@@ -88,7 +89,7 @@ def test_a_check_that_ended_after_the_sync_does_not_delay_the_alert(world):
     world.sync("b")
     checked.write_bytes(recent)
     world.settle()
-    assert sent(world, "b") == [("raised", NO_QUORUM)]
+    assert sent(world, "b") == [("raised", Code.ETCD_NO_QUORUM)]
 
 
 def start_etcd(world, names):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.monitoring.alert_watch import load_alerts
+from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import LogSyncs
 from tests.cases import cases
 from tests.flow.arranged import given

@@ -8,7 +8,8 @@ import pytest
 from keel.cli import status as cli, status_details
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import validation
-from keel.mesh.monitoring import status, status_warnings
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing import status
 from keel.mesh.node import store
 from tests.cases import cases
 from tests.flow.held import codes, says, status_json, warned

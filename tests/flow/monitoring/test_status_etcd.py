@@ -14,7 +14,8 @@ from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcdstate import Failure, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import liveness_file, status, status_warnings
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing import liveness_file, status
 from keel.mesh.node import store
 from keel.outcome import Waiting
 from keel.types import LOCALHOST

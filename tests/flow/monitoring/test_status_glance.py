@@ -12,8 +12,14 @@ from keel.cli import render, status as cli
 from keel.entrypoints.command import main
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import REACH
-from keel.mesh.monitoring.status import SILENT_PING_SECONDS, collect_all
-from keel.mesh.monitoring.verdict import ClusterState, Health, Verdict, overview, verdict_text
+from keel.mesh.monitoring.deciding.verdict import (
+    ClusterState,
+    Health,
+    Verdict,
+    overview,
+    verdict_text,
+)
+from keel.mesh.monitoring.observing.status import SILENT_PING_SECONDS, collect_all
 from keel.mesh.node import store
 from tests.cases import cases
 from tests.cli.typed import Typed

@@ -8,8 +8,8 @@ import pytest
 from keel.cli import status as cli
 from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.membership.records import REACH
-from keel.mesh.monitoring import notify
-from keel.mesh.monitoring.notes import limit_text
+from keel.mesh.monitoring.alerting import notify
+from keel.mesh.monitoring.deciding.notes import limited_tolerance
 from keel.mesh.wireguard import firewall
 from keel.ports import Completed
 from tests.cases import cases
@@ -110,7 +110,7 @@ def test_a_relayed_path_lowers_the_fault_tolerance_on_every_member_without_a_war
     },
 )
 def test_the_text_names_what_limits_the_fault_tolerance(names, sentence):
-    assert f"{limit_text(names)}.".endswith(sentence)
+    assert f"{limited_tolerance(names).text}.".endswith(sentence)
 
 
 def test_a_relay_address_is_never_shown(world):

@@ -1,7 +1,7 @@
 """`keel mesh status --wait` returns once the mesh is ready, and exits with 4 otherwise."""
 
 from keel.cli import status as cli
-from keel.mesh.monitoring import readiness
+from keel.mesh.monitoring.deciding import readiness
 from keel.mesh.reach.tolerance import LinkKind
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed

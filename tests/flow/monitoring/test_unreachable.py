@@ -5,8 +5,10 @@ import re
 import pytest
 
 from keel.cli.status import collect_status
-from keel.mesh.monitoring import alert_watch, liveness_file
+from keel.mesh.monitoring.alerting import alert_watch
+from keel.mesh.monitoring.observing import liveness_file
 from keel.mesh.reach import hints as hint_file
+from keel.mesh.reach.tolerance import LastPath
 from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import arranged, given
@@ -69,7 +71,7 @@ def test_every_survivor_has_the_one_next_step_to_replace_the_relay(world):
 
 def remember_relay(world, name, *, to, relay):
     host, key = world.host(name), world.loaded(to).key
-    path = hint_file.LastPath(relayed=True, needs=(world.loaded(relay).key,))
+    path = LastPath(relayed=True, needs=(world.loaded(relay).key,))
     hints = hint_file.load(host)
     members = {**hints.members, key: replace(hints.of(key), last_path=path)}
     hint_file.save(host, replace(hints, members=members))

@@ -6,9 +6,9 @@ import pytest
 
 from keel.mesh.etcdstate import Failure
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status
-from keel.mesh.monitoring.status_warnings import warnings
-from keel.mesh.monitoring.warning_catalog import of_failure
+from keel.mesh.monitoring.deciding.status_warnings import warnings
+from keel.mesh.monitoring.observing import status
+from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.commands import typed

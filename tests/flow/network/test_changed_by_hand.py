@@ -7,8 +7,8 @@ import pytest
 
 from keel.errors import ProcFailed
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status_warnings
-from keel.mesh.monitoring.status import collect_all
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.reconcile import apply
 from keel.types import Secret
 from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER

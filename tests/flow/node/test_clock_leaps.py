@@ -10,8 +10,8 @@ from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import files
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
-from keel.mesh.monitoring import status
-from keel.mesh.monitoring.liveness import Liveness, PeerSample
+from keel.mesh.monitoring.deciding.liveness import Liveness, PeerSample
+from keel.mesh.monitoring.observing import status
 from keel.mesh.reconcile import sync
 from keel.ports import WgPeerState
 from keel.types import WgKey

@@ -24,7 +24,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
-from keel.mesh.monitoring import alert_state
+from keel.mesh.monitoring.alerting import alert_state
 from keel.mesh.node import clock_skew, last_pass, net_settings, store
 from keel.mesh.reach import hints
 from keel.mesh.reconcile import apply

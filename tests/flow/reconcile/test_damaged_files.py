@@ -11,7 +11,7 @@ from keel.errors import StateCorrupt
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, load_pending_join
-from keel.mesh.monitoring import status
+from keel.mesh.monitoring.observing import status
 from keel.mesh.node import self_record, store
 from keel.ports import Files, Host
 from tests.flow.arranged import arranged, given

@@ -4,9 +4,9 @@ import pytest
 
 from keel.cli.status import collect_status
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import notes
-from keel.mesh.monitoring.status import collect_all
-from keel.mesh.monitoring.warning_catalog import warn
+from keel.mesh.monitoring.deciding import notes, status_warnings
+from keel.mesh.monitoring.observing.status import collect_all
+from keel.mesh.monitoring.problems.catalog import warn
 from keel.unit_names import ETCD_UNIT
 from tests.flow.commands import document, typed
 from tests.flow.held import status_json, warned
@@ -124,8 +124,9 @@ def test_a_member_that_waits_for_etcd_is_sent_to_the_voters(tmp_path):
     world = successor_joined(tmp_path)
     for code, has_note in (("etcd-waits", True), ("member-down", False)):
         mesh, etcd = collect_all(State(world.host("x")))
-        found = notes.problems_elsewhere(mesh, etcd, [warn(code)])
-        assert ("etcd-not-serving" in [note.code for note in found]) == has_note
+        problems = (warn(code), *notes.detect(mesh, etcd, ()))
+        found = status_warnings.explain(problems, mesh, etcd, world.net.clock.now())
+        assert ("etcd-not-serving" in [one.code for one in found if not one.implied_by]) == has_note
 
 
 def test_the_wait_for_an_interrupted_command_names_its_member_at_once(tmp_path):

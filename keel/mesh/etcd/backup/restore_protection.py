@@ -19,6 +19,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
+from keel.mesh.etcdstate.remedies import (
+    BEFORE_A_RESET as BEFORE_A_RESET,
+    PATRONI_STEPS as PATRONI_STEPS,
+)
 from keel.ports.etcd import KeyValue
 
 if TYPE_CHECKING:  # The status imports this module, and compares no keys.
@@ -27,9 +31,6 @@ if TYPE_CHECKING:  # The status imports this module, and compares no keys.
 DECLARATIONS = b"/keel/protected/"
 PLAYBOOK = b"/service/keel/"
 MAX_PREFIX_BYTES = 4096
-PATRONI_STEPS = '"When etcd goes back in time" in docs/postgresql.md'
-BEFORE_A_RESET = f"If you use Patroni, first follow {PATRONI_STEPS}"
-"""A reset cannot protect a prefix, because the newer values are lost."""
 DURING_A_RESET = f"If Patroni is running, stop it on every host now, and follow {PATRONI_STEPS}"
 
 

@@ -21,13 +21,8 @@ from keel.mesh.etcd.ca import signing
 from keel.mesh.etcdmsg import Enroll, EnrollAnswer, Grant, TakeGrant, TakeGrantAnswer, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Queued, Wanted, entry_of, files, reservationfile
-from keel.mesh.etcdstate.signer import (
-    candidates,
-    is_published,
-    signer_member,
-    trust_signer,
-    why_no_signer,
-)
+from keel.mesh.etcdstate.remedies import trust_signer
+from keel.mesh.etcdstate.signer import candidates, is_published, signer_member, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import Claim
 from keel.mesh.membership import members

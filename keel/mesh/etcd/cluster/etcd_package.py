@@ -18,6 +18,7 @@ from msgspec import Struct
 from keel.errors import DeadlinePassed, ProcFailed
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
+from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.state import State
@@ -31,14 +32,6 @@ from keel.record_types import StateRecord
 from keel.unit_names import ETCD_UNIT
 
 SERVER = "etcd-server"
-
-
-class Versions(Struct, frozen=True, kw_only=True):
-    """Whole package versions. `available` is set only if apt offers a newer version."""
-
-    running: str
-    installed: str
-    available: str | None = None
 
 
 class PackageRecord(StateRecord, frozen=True, kw_only=True):

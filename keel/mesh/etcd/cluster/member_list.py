@@ -16,14 +16,19 @@ Invariants:
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
-from enum import StrEnum
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.ca.health_probe import Answers
-from keel.mesh.etcd.cluster import learner_plan, quorum_policy
+from keel.mesh.etcd.cluster import quorum_policy
+from keel.mesh.etcd.cluster.listing import (
+    REFUSALS,
+    MemberList as MemberList,
+    Members as Members,
+    Source as Source,
+)
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.errors import NAMELESS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.ids import id_text, member_id, peer_url
@@ -43,41 +48,9 @@ from keel.types import LOCALHOST, EtcdMemberId
 MOST_ASKED = 2  # How many voters `best_known` tries when this node's etcd gives no list.
 SLOW_SECONDS = 20.0  # etcd itself gives up on a read after 15 s.
 NEXT_ATTEMPT = "the next attempt"
-REFUSALS = {
-    Cause.UNHEALTHY: "etcd requires every voter to have been connected for five seconds",
-    Cause.NOT_IN_SYNC: "etcd reports that the learner has not caught up",
-    Cause.TOO_MANY_LEARNERS: learner_plan.ONE_AT_A_TIME,
-}
 
 Etcds = Iterable[IPv6Address]
-Members = tuple[EtcdMember, ...]
 Health = dict[IPv6Address, EtcdHealth | None]
-
-
-class Source(StrEnum):
-    """The source of a member list. The most reliable source comes first."""
-
-    ETCD = "etcd"
-    STALE = "stale"  # This member's own copy, used when there is no leader.
-    RECORD = "record"  # The cluster record, which does not distinguish learners from voters.
-    NONE = "none"
-
-
-class MemberList(Struct, frozen=True, kw_only=True):
-    """etcd's members, as the etcd at the address `at` listed them.
-
-    `leader` and `corrupt` are member IDs. An unknown ID is 0.
-    """
-
-    members: Members = ()
-    source: Source = Source.NONE
-    at: IPv6Address = LOCALHOST
-    leader: int = 0
-    corrupt: frozenset[int] = frozenset()
-
-    @property
-    def leader_at(self) -> IPv6Address:
-        return next((m.address for m in self.members if m.id == self.leader), None) or self.at
 
 
 class NoQuorum(Struct, frozen=True, kw_only=True):
@@ -311,20 +284,6 @@ def _request(host: Host, etcds: Etcds, request: Callable[[EtcdApi], object]) -> 
         else:
             return "etcd's member list does not show the change yet"
     return REFUSALS[Cause.UNHEALTHY]
-
-
-def remedy_for(why: str) -> str:
-    """Return the way out if every voter refuses (C5).
-
-    The signer sends a waiting member only the text `why`, and no code. So these words are part of
-    the protocol, and must stay the same in every version.
-    """
-    if not why.endswith(REFUSALS[Cause.UNHEALTHY]):
-        return ""
-    return (
-        "keel keeps trying. If this lasts for minutes although etcd serves on every voter, run"
-        " `systemctl restart etcd` on one voter, so that the voters connect again"
-    )
 
 
 def _later(what: str, why: str) -> Waiting:

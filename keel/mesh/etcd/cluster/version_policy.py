@@ -6,6 +6,8 @@ series that any member runs. An etcd of an even older series does not start in t
 
 from collections.abc import Collection
 
+from msgspec import Struct
+
 from keel.types import parse_version
 
 Version = tuple[int, ...]
@@ -46,3 +48,11 @@ def mismatch(name: str, installed: str, running: Collection[str]) -> tuple[str, 
 def _run_together(one: Version, other: Version) -> bool:
     older, newer = sorted((one, other))
     return older[:2] == newer[:2] or (newer[:2] in BESIDE and older >= BESIDE[newer[:2]])
+
+
+class Versions(Struct, frozen=True, kw_only=True):
+    """Whole package versions. `available` is set only if apt offers a newer version."""
+
+    running: str
+    installed: str
+    available: str | None = None

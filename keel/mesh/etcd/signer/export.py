@@ -36,6 +36,7 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
+from keel.mesh.etcdstate.remedies import trust_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
@@ -243,7 +244,7 @@ def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> None:
             "signer-newer",
             f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
-            signer.trust_signer(claimant.display) if claimant else fetch,
+            trust_signer(claimant.display) if claimant else fetch,
         )
     offline = [member for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]

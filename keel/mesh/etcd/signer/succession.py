@@ -23,6 +23,7 @@ from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
 from keel.mesh.etcdmsg import Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate.remedies import trust_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, trust_store
 from keel.mesh.membership.members import Member
@@ -171,5 +172,5 @@ def unconfirmed(state: State) -> Refused | None:
     return Refused(
         "signer-newer",
         f"{name} acts as the signer, but this node has missed changes and cannot verify that",
-        signer.trust_signer(name),
+        trust_signer(name),
     )

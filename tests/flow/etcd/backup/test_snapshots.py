@@ -18,7 +18,8 @@ from keel.errors import (
 )
 from keel.mesh.etcd.backup import compare, daily, snapshots
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring import status, status_warnings
+from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing import status
 from keel.outcome import Result
 from keel.types import LOCALHOST
 from tests.flow.arranged import given

@@ -12,7 +12,8 @@ from keel.mesh.etcdmsg import TakeRecord, TakeRecordAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.lifecycle import joiner
 from keel.mesh.membership.members import find
-from keel.mesh.monitoring.etcd_status import Role, own_role
+from keel.mesh.monitoring.deciding.etcd_report import Role
+from keel.mesh.monitoring.observing.etcd_status import own_role
 from keel.unit_names import FAST_TIMER
 from tests.cases import cases
 from tests.fakes.etcd import UNIT

@@ -12,7 +12,7 @@ from keel.errors import Refused
 from keel.mesh.etcd.cluster import add_learners, learner_plan, member_place
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.invite.token import EtcdHint
-from keel.mesh.monitoring.etcd_status import ClusterPhase
+from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.types import LOCALHOST, FormationId

@@ -30,7 +30,7 @@ from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.key_pairs import seal
 from keel.mesh.membership.records import Direction
-from keel.mesh.monitoring import signer_view
+from keel.mesh.monitoring.observing import signer_view
 from keel.outcome import Waiting
 from keel.types import NodeName, Secret
 from tests.etcdpki import make as pki

@@ -1,0 +1,1 @@
+"""Reports problems while nobody looks: alerts, metrics, and the log."""

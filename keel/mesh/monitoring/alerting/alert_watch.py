@@ -1,0 +1,147 @@
+"""The checks for alerts that `keel mesh sync` makes between two runs of `keel mesh etcd tend`, and
+the file for the node exporter.
+
+A lost quorum is alerted within two minutes. etcd notices the loss within 10 s, and the next sync
+comes within 65 s. That sync notes the time and starts a tend, which waits until ELECTION_SECONDS
+have passed. The rest of the two minutes is for the status and the delivery.
+
+This module imports no X.509 code. That would add 50% to the CPU time of a sync, which runs every
+minute.
+"""
+
+import math
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+
+from keel.errors import EtcdError, StateCorrupt
+from keel.mesh.etcd.errors import alarm_in
+from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.alerting.textfile import Gauge, gauge
+from keel.mesh.monitoring.deciding.check_results import failing
+from keel.mesh.monitoring.observing import checks
+from keel.mesh.monitoring.problems import catalog
+from keel.mesh.monitoring.problems.catalog import entry_of, warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Severity
+from keel.mesh.node import last_pass, store, units
+from keel.mesh.node.store import Node
+from keel.ports import Host
+from keel.ports.etcd import EtcdStatus
+from keel.spec.model import Monitor, Spec
+from keel.types import LOCALHOST
+
+TENDED = "keel_tend_last_success_timestamp_seconds"
+ELECTION_SECONDS = 25.0
+"""etcd may have no leader for this long without an alert. An election is repeated every 5 to 10 s,
+so two elections in a row may fail."""
+POLL_SECONDS = 1.0
+STATUS_SECONDS = 5.0
+
+
+def load_alerts(host: Host) -> alert_state.Alerts:
+    return store.load_anyway(host, alert_state.Alerts, host.paths.alerts) or alert_state.Alerts()
+
+
+def allow_tend(host: Host, spec: Spec) -> None:
+    """Let the tend run if the operator monitors this node. Without etcd, systemd would skip it."""
+    is_monitored = spec.monitor != Monitor() or host.files.exists(host.paths.checks)
+    if is_monitored and not host.files.exists(host.paths.monitored):
+        store.save_hint(host, host.paths.monitored, b"")
+
+
+def wake_tend_if_due(host: Host, node: Node) -> None:
+    """Start `keel mesh etcd tend` if an alert is due, so that the alert is not delayed."""
+    try:
+        due = _is_alert_due(host, node)
+    except StateCorrupt:
+        return  # The next run of `keel mesh etcd tend` reports the damage.
+    if due:
+        host.files.remove(host.paths.alerts_checked)
+        units.kick_tend(host)
+
+
+def _is_alert_due(host: Host, node: Node) -> bool:
+    """Whether an open alert is due, or an urgent change can be seen without a ping."""
+    alerts = load_alerts(host)
+    local = _ask_etcd(host)
+    _note_leader(host, local)
+    if alert_state.due(alerts, alert_state.JOURNAL, host.clock.now()):
+        return True
+    if local is not None and _is_leaderless(local) != alert_state.is_raised(
+        alerts, Code.ETCD_NO_QUORUM
+    ):
+        return True
+    known = {
+        one.subject for one in alerts.open if one.code == Code.CHECK_FAILED and one.over is None
+    }
+    if known != {result.name for result in failing(checks.current(host))}:
+        return True
+    errors = local.errors if local else ()
+    codes = {catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
+    codes |= {Code(clash.code) for clash in node.view.warnings}
+    urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
+    return not urgent <= {alert.code for alert in alerts.open}
+
+
+def is_leader_lost(host: Host) -> bool:
+    """Whether etcd has had no leader for longer than an election takes.
+
+    If a sync has only just found etcd without a leader, wait for the election.
+    """
+    while (seconds := last_pass.age(host, host.paths.leaderless)) < math.inf:
+        if not _is_leaderless(_ask_etcd(host)):
+            host.files.remove(host.paths.leaderless)
+            break
+        if seconds >= ELECTION_SECONDS:
+            return True
+        host.console.waiting("Waiting for etcd to elect a leader")
+        host.clock.sleep(POLL_SECONDS)
+    return False
+
+
+def _note_leader(host: Host, local: EtcdStatus | None) -> None:
+    """Keep the time since which etcd has had no leader."""
+    is_noted = last_pass.age(host, host.paths.leaderless) < math.inf
+    if _is_leaderless(local) and not is_noted:
+        last_pass.stamp(host, host.paths.leaderless)
+    elif is_noted and not _is_leaderless(local):
+        host.files.remove(host.paths.leaderless)
+
+
+def _is_leaderless(local: EtcdStatus | None) -> bool:
+    """etcd responds only after it has had a leader. So an etcd that is starting does not count."""
+    return local is not None and not local.leader
+
+
+def _ask_etcd(host: Host) -> EtcdStatus | None:
+    try:
+        return host.etcd_at(LOCALHOST).status(timeout_seconds=STATUS_SECONDS)
+    except EtcdError:  # This includes nodes that run no etcd.
+        return None
+
+
+def report_silent_tend(host: Host) -> None:
+    """If the etcd timer has stopped, replace its stale metrics with the warning `tend-silent`."""
+    if last_pass.silent_seconds(host) is not None:
+        tended = host.clock.now() - timedelta(seconds=last_pass.seconds_since_tend(host))
+        write_textfile(host, tended, [warn(Code.TEND_SILENT)])
+
+
+def write_textfile(
+    host: Host, tended: datetime, warnings: Iterable[Problem], more: Iterable[Gauge] = ()
+) -> None:
+    """Write the node exporter's textfile, if its directory exists."""
+    if not host.files.exists(host.paths.textfile.parent):
+        return
+    gauges = [gauge(TENDED, "When keel mesh etcd tend last finished.", tended.timestamp())]
+    text = "1 while the warning is active. docs/trouble.md explains each code."
+    series: dict[tuple[str, Severity], bool]
+    series = {(code, kind.severity): False for code, kind in catalog.WARNINGS.items()}
+    series |= {(warning.code, warning.severity): True for warning in warnings}
+    for (code, severity), is_set in series.items():
+        gauges.append(gauge("keel_warning", text, is_set, code=code, severity=severity))
+    families: dict[str, list[str]] = {}
+    for name, text, line in (*gauges, *more):
+        families.setdefault(name, [f"# HELP {name} {text}", f"# TYPE {name} gauge"]).append(line)
+    data = "".join(f"{line}\n" for lines in families.values() for line in lines).encode()
+    host.files.write(host.paths.textfile, data, mode=0o644)

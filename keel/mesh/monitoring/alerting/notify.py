@@ -1,0 +1,292 @@
+"""Turns warnings into alerts, and sends the alerts to their channels.
+
+`raise_alerts` is the last step of `keel mesh etcd tend`. `deliver` runs in keel-mesh-alert.service.
+
+Invariants:
+
+(A1) An alert is stored before it is sent, and is marked as sent only after the channel has accepted
+     it. If the process is killed in between, the channel receives the alert twice.
+(A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
+     alert.
+(A3) A failure to write the metrics stops no alert, because the metrics are written last.
+(A4) A status that cannot be collected resolves no alert.
+(A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
+     stays in alerts.json, and is sent after the node has joined again.
+"""
+
+import hashlib
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
+from urllib.parse import urlsplit
+
+from keel import codec
+from keel.errors import AlertFailed, KeelError, Refused
+from keel.mesh.etcdstate import Failures
+from keel.mesh.etcdstate.state import State
+from keel.mesh.monitoring.alerting import alert_state, chat_text, metrics
+from keel.mesh.monitoring.alerting.alert_state import JOURNAL, Event, Notice
+from keel.mesh.monitoring.alerting.alert_watch import (
+    is_leader_lost,
+    load_alerts,
+    write_textfile,
+)
+from keel.mesh.monitoring.alerting.textfile import Gauge
+from keel.mesh.monitoring.deciding import disaster_advice, status_warnings, verdict
+from keel.mesh.monitoring.deciding.situation import situations
+from keel.mesh.monitoring.observing import checks, heartbeat, status
+from keel.mesh.monitoring.problems.catalog import of_failure, task_failed
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.node import last_pass, store
+from keel.mesh.node.store import Node
+from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
+from keel.ports import Host
+from keel.record_types import replace
+from keel.spec.model import (
+    AlertChannel,
+    AppriseChannel,
+    CommandTarget,
+    MailChannel,
+    Spec,
+    WebhookChannel,
+)
+from keel.unit_names import ALERT_UNIT
+
+STATUS_INTERVAL_SECONDS = 60.0
+"""The minimum time between two checks. Each check pings all members, and passes can be frequent."""
+QUIET_INTERVAL_SECONDS = 240.0
+"""The minimum while no alert is open and no step fails. It is just below the timer's period."""
+SEND_SECONDS = 30.0
+REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
+
+
+def raise_alerts(state: State, failures: Failures) -> StepResult:
+    """Check the status, update alerts and metrics, and start the unit that sends the alerts."""
+    host = state.host
+    channels = channel_names(state.spec)
+    leader_lost = is_leader_lost(host)
+    is_urgent = leader_lost and not alert_state.is_raised(load_alerts(host), Code.ETCD_NO_QUORUM)
+    if not is_urgent and _is_status_recent(host, failures):
+        return nothing("skipped, because the last check was recent")
+    now = host.clock.now()
+    warnings, gauges, health = _take_status(state, failures, now)
+    if leader_lost:
+        warnings = [
+            replace(w, at_once=True) if w.code == Code.ETCD_NO_QUORUM else w for w in warnings
+        ]
+    with store.locked(host):
+        before = load_alerts(host)
+        alerts = alert_state.update(before, warnings, now, complete=gauges is not None)  # (A4)
+        alerts = alert_state.keep_channels(alerts, channels)
+        notices = alert_state.due(alerts, JOURNAL, now)
+        alerts = alert_state.mark_logged(alerts, notices, now)
+        if alerts != before:
+            store.save_anyway(host, host.paths.alerts, alerts)
+    for notice in notices:
+        host.console.say(f"alert: {_with_hint(notice, separator='; ')}")
+    heartbeat.note_verdict(host, state.spec, is_well=health is not verdict.Health.CRITICAL)
+    unit_failed = False
+    if heartbeat.is_due(host) or any(alert_state.due(alerts, key, now) for key in channels):
+        unit_failed = host.units.state(ALERT_UNIT).active == "failed"
+        host.units.start(ALERT_UNIT, block=False)
+    last_pass.stamp(host, host.paths.alerts_checked)
+    write_textfile(host, now, warnings, gauges or ())  # (A3)
+    if unit_failed:
+        raise Refused(
+            "alert-not-told",
+            f"alerts may not have been sent, because {ALERT_UNIT} failed",
+            f"fix the error that `journalctl -u {ALERT_UNIT}` shows, then run `keel mesh etcd"
+            " alert --test`",
+        )
+    if alerts.failing:
+        first = alerts.failing[0]
+        since = codec.time_text(first.since)
+        text = f"the channel {channels[first.channel]} has accepted no alerts since {since}"
+        raise Refused("alert-not-told", f"{text}: {first.text}", REMEDY)
+    if notices:
+        return done("; ".join(notice.text for notice in notices))
+    return nothing(f"no new alerts, {len(alerts.open)} open")
+
+
+def _with_hint(notice: Notice, *, separator: str) -> str:
+    """Return the text of a notice, followed by its remedy unless the alert is resolved."""
+    if notice.event is Event.CLOSED:
+        return notice.text
+    return f"{notice.text}{separator}hint: {notice.alert.remedy}"
+
+
+def _is_status_recent(host: Host, failures: Failures) -> bool:
+    age = last_pass.age(host, host.paths.alerts_checked)
+    if age >= QUIET_INTERVAL_SECONDS:
+        return False
+    return not (load_alerts(host).open or failures.entries) or age < STATUS_INTERVAL_SECONDS
+
+
+def _take_status(
+    state: State, failures: Failures, now: datetime
+) -> tuple[list[Problem], list[Gauge] | None, verdict.Health]:
+    """Return the warnings, the gauges or None if the status cannot be collected, and the verdict.
+
+    A failed step usually raises an alert immediately. So each failure gets its own warning, even if
+    the status has merged it into another warning, or if the status cannot be collected.
+    """
+    failed = [of_failure(failure) for failure in failures.entries]
+    try:
+        mesh, etcd = status.collect_all(state, failures)
+        warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
+    except KeelError as error:
+        failed.append(task_failed("status", error.rule, error.summary(), error.remedy()))
+        return failed, None, verdict.Health.CRITICAL
+    shown = {(warning.code, warning.subject) for warning in warnings}
+    merged = [warning for warning in failed if (warning.code, warning.subject) not in shown]
+    found = situations([*warnings, *merged], mesh, etcd, now)
+    gauges = [*metrics.gauges(mesh, etcd), *metrics.check_gauges(checks.current(state.host))]
+    health = verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings).health
+    return list(map(disaster_advice.advise, found)), gauges, health
+
+
+def deliver(
+    host: Host, spec: Spec, *, is_trial: bool = False
+) -> Done[tuple[str, ...]] | Incomplete[tuple[str, ...]]:
+    """Send the due notices and the heartbeat in parallel. Return who accepted them."""
+    labels = channel_names(spec)
+    alerts = load_alerts(host)
+    now = host.clock.now()
+    due = {key: notices for key in labels if (notices := alert_state.due(alerts, key, now))}
+    if is_trial:
+        trial = Problem(
+            code="trial",
+            severity=Severity.WARNING,
+            text="this is a test alert",
+            remedy="no action is needed",
+        )
+        due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
+    heartbeat_url = spec.monitor.heartbeat if is_trial or heartbeat.is_due(host) else None
+    if not due and not heartbeat_url:
+        host.begin(Plan())
+        return Done(value=())
+    node = store.require(host)
+    texts = {key: "; ".join(notice.text for notice in due[key]) for key in due}
+    channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
+    sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
+    if heartbeat_url:
+        key = heartbeat.SETTING
+        labels[key] = heartbeat.label(heartbeat_url)
+        texts[key] = "this node is running"
+        sends[key] = partial(host.alerts.heartbeat, heartbeat_url, timeout_seconds=SEND_SECONDS)
+    host.begin(*((True, "tell", labels[k], f"notify {labels[k]}: {texts[k]}") for k in sends))
+    accepted = []
+    missing = []
+    for key, error in host.alerts.at_once(sends, timeout_seconds=SEND_SECONDS):
+        if error is None:
+            accepted.append(labels[key])
+        else:
+            missing.append(f"{labels[key]}: {error.problem}")
+        if key == heartbeat.SETTING:
+            heartbeat.note_result(host, error)
+        elif not is_trial:
+            _note_delivery(host, key, due[key], error)
+    if missing:
+        return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
+    return Done(value=tuple(accepted), changed=tuple(f"notified {label}" for label in accepted))
+
+
+def _note_delivery(
+    host: Host, channel: str, notices: Sequence[Notice], error: AlertFailed | None
+) -> None:
+    with store.locked(host):
+        alerts = load_alerts(host)
+        now = host.clock.now()
+        if error is None:
+            alerts = alert_state.mark_sent(alerts, channel, notices, now)
+        else:
+            alerts = alert_state.mark_failed(alerts, channel, error.problem, now)
+        store.save_anyway(host, host.paths.alerts, alerts)
+
+
+def resolve_all(host: Host, spec: Spec) -> bool:
+    """Resolve every alert, and notify the channels (A5). A failure must not stop the leave.
+
+    Return False if a channel still has to be notified.
+    """
+    now = host.clock.now()
+    alerts = alert_state.Alerts()
+    try:
+        with store.locked(host):
+            alerts = load_alerts(host)
+            if not alerts.open:
+                return True
+            alerts = alert_state.update(alerts, (), now)
+            alerts = alert_state.keep_channels(alerts, channel_names(spec))
+            notices = alert_state.due(alerts, JOURNAL, now)
+            alerts = alert_state.mark_logged(alerts, notices, now)
+            store.save_anyway(host, host.paths.alerts, alerts)
+        for notice in notices:
+            host.console.say(f"alert: {notice.text}")
+        if alerts.open:
+            host.console.waiting("Sending the resolution of this node's alerts")
+        problems = deliver(host, spec).missing
+    except KeelError as error:
+        host.console.say(f"Could not resolve this node's alerts: {error.summary()}")
+        return not alerts.open
+    for problem in problems:
+        host.console.say(f"Could not send the resolution of the alerts to {problem}")
+    return not problems
+
+
+def channel_names(spec: Spec) -> dict[str, str]:
+    """Map each channel's key in alerts.json to its name for people."""
+    channels = enumerate(map(_identify, spec.monitor.channels))
+    return {key: f"monitor.channels[{index}], {label}" for index, (key, label) in channels}
+
+
+def _identify(channel: AlertChannel) -> tuple[str, str]:
+    """Return a key that does not depend on the spec's order, and a label. Neither has a secret."""
+    match channel:
+        case WebhookChannel(url=url):
+            return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
+        case AppriseChannel(url=url):  # Even the host's place in such a URL may have a token.
+            return f"apprise {_short_hash(url)}", f"Apprise to {url.partition(':')[0]}"
+        case MailChannel(to=to):
+            return f"mail {to}", f"mail to {to}"
+        case CommandTarget(argv=argv):
+            return f"command {argv[0]} {_short_hash(' '.join(argv))}", f"command {argv[0]}"
+
+
+def _short_hash(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def _send(
+    host: Host, node: Node, channel: AlertChannel, notices: Sequence[Notice], now: datetime
+) -> None:
+    match channel:
+        case WebhookChannel(url=url):
+            host.alerts.webhook(url, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
+        case AppriseChannel(url=url):
+            title = chat_text.title(node.name, notices)
+            body = chat_text.body(notices)
+            news = chat_text.worst_news(notices)
+            host.alerts.apprise(url, title, body, news, timeout_seconds=SEND_SECONDS)
+        case MailChannel(to=to):
+            subject = f"keel on {node.name}: {notices[0].text}"
+            if len(notices) > 1:
+                subject += f" and {len(notices) - 1} more"
+            text = "\n\n".join(_with_hint(notice, separator="\n  ") for notice in notices)
+            host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
+        case CommandTarget(argv=argv):
+            host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
+
+
+def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
+    """Return the JSON that a webhook receives as its body, and a command on standard input."""
+    fields = ("code", "subject", "severity", "text", "remedy", "next", "since")
+    alerts = [
+        {"event": notice.event, **{name: getattr(notice.alert, name) for name in fields}}
+        for notice in notices
+    ]
+    head = {"schema": "keel.alert/1", "mesh": node.mesh, "node": node.name, "time": now}
+    for_chats = chat_text.webhook_fields(node.name, notices)
+    return json.dumps(codec.to_json({**head, "alerts": alerts, **for_chats})).encode()

@@ -1,0 +1,1 @@
+"""Turns the facts into problems, their causes and their next steps. Pure."""

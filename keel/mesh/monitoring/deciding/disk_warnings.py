@@ -1,0 +1,30 @@
+"""Warns if etcd's writes wait for a slow disk (keel.mesh.monitoring.observing.slow_disk). Pure."""
+
+from collections.abc import Iterator
+
+from keel.mesh.membership.members import View
+from keel.mesh.membership.records import SLOW_DISK
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.problems.catalog import warn, with_remedy
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.remedy import Remedy, run
+
+
+def warnings(view: View, etcd: EtcdReport) -> Iterator[Problem]:
+    """A write waits for the leader and for a quorum, so another slow voter causes no warning."""
+    if not etcd.known.leader:
+        return
+    voters = [member for member in view.members if member.key in etcd.serving_voters]
+    slow = [voter for voter in voters if voter.speaks(SLOW_DISK)]
+    fast = [voter.display for voter in voters if voter not in slow]
+    for voter in slow:
+        name = voter.display
+        warning = warn(Code.ETCD_DISK_SLOW, subject=name)
+        examine = run("keel mesh doctor", "to test the disk", on=name)
+        if len(fast) < etcd.quorum:
+            remedy = Remedy.of(examine, "stop other heavy writers there, or use a faster disk")
+            yield with_remedy(warning, remedy)
+        elif voter.address == etcd.known.leader_at:
+            move = run(f"keel mesh etcd leader {min(fast)}", "to move the leadership")
+            yield with_remedy(warning, Remedy.of(move, examine))

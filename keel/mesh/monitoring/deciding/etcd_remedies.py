@@ -1,0 +1,192 @@
+"""The remedies for etcd's quorum, its certificates and its data.
+
+keel.mesh.monitoring.deciding.disaster_advice selects them, and states their invariants. Pure.
+"""
+
+from collections.abc import Collection
+
+from keel.mesh.etcdstate import remedies
+from keel.mesh.membership import commands
+from keel.mesh.membership.members import find, join_names
+from keel.mesh.monitoring.deciding import silent_members
+from keel.mesh.monitoring.deciding.etcd_warnings import CHECK_FIREWALL
+from keel.mesh.monitoring.deciding.member_remedies import (
+    FINISH,
+    LEAVE,
+    TEND,
+    rejoin,
+    remove_member,
+    replace_if_lost,
+    replace_members,
+    start_or_replace,
+)
+from keel.mesh.monitoring.deciding.situation import Situation
+from keel.remedy import Case, Place, Remedy, run, when
+from keel.types import SigningKey
+
+RECOVER = "keel mesh etcd recover"
+RESET = "keel mesh etcd reset"
+IF_MISPLACED = when(Case.DATA_MISPLACED, (), "restore it", run(TEND))
+
+# --- steps that several remedies share
+
+
+def _replace_removed(seen: Situation, keys: Collection[SigningKey], why: str) -> Remedy:
+    """These members were removed already, so the operator has nothing to judge about them."""
+    if not seen.lacks_signer_keys(keys):
+        return replace_members(seen, keys, why)
+    signer = [seen.etcd.lost_signer or seen.etcd.signer or Place.SIGNER]
+    path = "PATH is the export, or /var/lib/keel/etcd from that disk"
+    return Remedy.of(
+        when(Case.EXPORT, signer, replace_members(seen, keys, why, "--from", "PATH"), path),
+        when(Case.NO_EXPORT, signer, replace_members(seen, keys)),
+    )
+
+
+def _reset(seen: Situation, why: str = "", *, on: str = Place.HERE) -> Remedy:
+    """A reset needs a signer. The replacement of a removed signer includes the reset."""
+    command = replace_signer(seen) if seen.etcd.lost_signer else run(RESET, why, on=on)
+    return Remedy.of(command, remedies.BEFORE_A_RESET)
+
+
+def _if_quorum_is_gone(seen: Situation) -> Remedy:
+    if seen.is_down():
+        return replace_if_lost(seen)
+    return when(Case.MOST_DATA_LOST, (), _reset(seen, on=Place.WITH_DATA))
+
+
+# --- the quorum
+
+
+def unblock_first(seen: Situation) -> Remedy:
+    """A reset is refused while a voter is blocked, because that voter may have the newest data."""
+    blocked = seen.blocked_voters()
+    names = seen.names(blocked)
+    return Remedy.of(
+        silent_members.first_checks(seen.mesh, seen.down()) if seen.down() else "",
+        *(when(Case.TRUSTED, [name], run(f"keel mesh unblock {name}")) for name in names),
+        replace_if_lost(seen, blocked),
+    )
+
+
+def restart_without_removed(seen: Situation) -> Remedy:
+    if seen.is_down():  # A reset is refused while a voter is silent.
+        return start_or_replace(seen)
+    why = "to start a new etcd cluster without the removed voters"
+    return _replace_removed(seen, seen.removed_voters(), why)
+
+
+def finish_removal(seen: Situation) -> Remedy:
+    """The timers complete a removal, but only `keel mesh replace` creates the token."""
+    removed = seen.removed_voters()
+    return Remedy.of(
+        "start any other voters that are offline",
+        run(TEND, "to complete the removal"),
+        when(Case.INTERRUPTED, seen.names(removed), replace_members(seen, removed, FINISH)),
+    )
+
+
+def examine_voters(seen: Situation) -> Remedy:
+    look = (
+        f"run `keel mesh status` on {', '.join(seen.not_serving())} to see why etcd is not serving"
+    )
+    return Remedy.of(look, CHECK_FIREWALL, _if_quorum_is_gone(seen))
+
+
+def look_at_voters(seen: Situation) -> Remedy:
+    names = join_names(seen.not_serving())
+    return Remedy.of(f"run `keel mesh status` on {names}, and follow its hints")
+
+
+def examine_etcd(_: Situation) -> Remedy:
+    return Remedy.of("run `journalctl -u etcd` to see the reason", CHECK_FIREWALL)
+
+
+def finish_reset(seen: Situation) -> Remedy:
+    """The member on which the reset was run may be down, with the new cluster on its disk."""
+    if seen.down():
+        return start_or_replace(seen)
+    return _reset(seen, "to finish the reset that has replaced this node's cluster")
+
+
+# --- the signer and the certificates
+
+
+def replace_signer(seen: Situation) -> Remedy:
+    if seen.is_down():
+        return start_or_replace(seen)
+    keys = {*filter(None, [seen.etcd.signer_key]), *seen.removed_voters()}
+    return _replace_removed(seen, keys, "to give the mesh a new signer")
+
+
+def unblock_or_vote(seen: Situation) -> Remedy:
+    name = seen.warning.subject
+    view = seen.node.view
+    command = commands.remove(view, find(view, name).key, ["--lost"], confirm=True)
+    vote = run(command, on=Place.MAJORITY)
+    unblock = run(f"keel mesh unblock {name}")
+    return Remedy.of(when(Case.WANTED, [name], unblock), when(Case.LOST, [name], vote))
+
+
+def join_as_new_member(seen: Situation) -> Remedy:
+    signer = seen.warning.subject
+    removal = remove_member(seen, seen.running()[0])
+    result = "the join reports the removal, and shows the next step"
+    return when(Case.SIGNER, [signer], removal, rejoin(signer), result)
+
+
+def replace_root(seen: Situation) -> Remedy:
+    signer = seen.etcd.signer
+    command = f"keel mesh etcd replace-ca-now --confirm {signer or 'NAME'}"
+    return Remedy.of(
+        run(command, "to create a new root", on=signer or Place.SIGNER),
+        "programs on other machines then need new certificates",
+    )
+
+
+def check_clock_or_replace_root(seen: Situation) -> Remedy:
+    """A root is never renewed, so a root that was created with a wrong clock stays wrong."""
+    check = "run `keel mesh doctor` first. If this node's clock is wrong, correct the clock"
+    return Remedy.of(check, when(Case.CLOCK_RIGHT, (), replace_root(seen)))
+
+
+def trust_signer(seen: Situation) -> Remedy:
+    return remedies.trust_signer(seen.etcd.signer or "")
+
+
+# --- etcd's data
+
+
+def restore_or_reset(seen: Situation) -> Remedy:
+    start = (
+        "otherwise start the other voters, because this node can copy the data only from a quorum"
+    )
+    return Remedy.of(IF_MISPLACED, start, _if_quorum_is_gone(seen))
+
+
+def restore_or_recover(seen: Situation) -> Remedy:
+    recover = run(RECOVER, "to copy it from the other members")
+    return Remedy.of(IF_MISPLACED, when(Case.DATA_LOST, [seen.node.name], recover))
+
+
+def recover_if_damaged(_: Situation) -> Remedy:
+    look = "run `journalctl -u etcd` to see the reason"
+    return Remedy.of(look, when(Case.DATA_DAMAGED, (), run(RECOVER)))
+
+
+def recover_corrupt(seen: Situation) -> Remedy:
+    """etcd itself has judged this data, which is the exception to the table's N1."""
+    return Remedy.of(run(RECOVER, on=seen.warning.subject), "the signer then clears the alarm")
+
+
+def restore_newest_disk(_: Situation) -> Remedy:
+    recover = when(Case.NO_NEWER_DISK, (), run("systemctl stop etcd"), run(RECOVER))
+    return Remedy.of("restore the newest copy of the disk", recover)
+
+
+def recover_or_leave(seen: Situation) -> Remedy:
+    me = [seen.node.name]
+    return Remedy.of(
+        when(Case.WANTED, me, run(RECOVER, "to add it again with a copy of the cluster's data")),
+        when(Case.UNWANTED, me, run(LEAVE, "to leave the mesh as well")),
+    )

@@ -1,0 +1,128 @@
+"""What this node has observed about the etcd cluster and its certificates. Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from enum import StrEnum
+
+from cryptography import x509
+from msgspec import Struct
+
+from keel.mesh.etcd.cluster.listing import MemberList
+from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
+from keel.mesh.etcd.cluster.version_policy import Versions
+from keel.mesh.etcd.rotation.phases import RotationSummary
+from keel.mesh.etcdmsg.credentialmessages import Program
+from keel.mesh.etcdstate import Failure
+from keel.outcome import Waiting
+from keel.ports.etcd import EtcdStatus
+from keel.types import EtcdClusterId, FormationId, SigningKey
+
+OPERATOR = "the operator"
+UNFINISHED_RESET = Waiting(
+    what="the etcd cluster",
+    waiting_for=OPERATOR,
+    why="a reset has replaced this node's cluster, but no member that responds runs the new one",
+)
+
+# The kinds of certificate, as JSON and the metrics name them.
+ROOT = "root"
+INTERMEDIATE = "intermediate"
+MEMBER = "member"
+CLIENT = "client"
+SERVER = "server"
+
+
+class ClusterPhase(StrEnum):
+    """This node's relation to the etcd cluster. The values appear in JSON and in the metrics."""
+
+    NONE = "none"
+    WAITING = "waiting"
+    READY = "ready"
+    FORMING = "forming"
+    LEARNER = "learner"
+    VOTER = "voter"
+    REMOVED = "removed"
+
+
+class Role(StrEnum):
+    """The state of a member's etcd, as the member reports it in reply to a ping."""
+
+    NONE = "none"
+    STARTING = "starting"
+    LEARNER = "learner"
+    VOTER = "voter"
+    SILENT = "silent"  # The member is in the cluster, but its etcd is down or has no leader.
+
+
+Roles = Mapping[SigningKey, Role]
+
+
+class EtcdReport(Struct, frozen=True, kw_only=True):
+    phase: ClusterPhase
+    roles: Roles
+    waiting: tuple[Waiting, ...]
+    failures: tuple[Failure, ...]
+    known: MemberList = MemberList()
+    members: tuple[ClusterMember, ...] = ()  # Their `health` is not set; see `roles`.
+    cluster_id: EtcdClusterId | None = None
+    formation: FormationId | None = None
+    signer: str | None = None
+    signer_key: SigningKey | None = None  # Also set for a lost signer.
+    lost_signer: str | None = None  # The signer's name, if it was removed and has no successor.
+    first_expiry: tuple[datetime, str] | None = None  # Set only if the signer is lost.
+    successor: str | None = None
+    """The signer's name, if this node is a former signer that still has the root key."""
+    unverified_successor: str | None = None
+    """A member that acts as the signer, while this node cannot verify that it was replaced."""
+    root_unexported: bool = False
+    removed_root_holders: tuple[str, ...] = ()
+    signers_with_lost_ledger: tuple[str, ...] = ()
+    rotation: RotationSummary | None = None
+    certificates: tuple[tuple[str, x509.Certificate], ...] = ()
+    programs: tuple[Program, ...] = ()
+    crl_number: int = 0
+    crl_next_update: datetime | None = None
+    status: EtcdStatus | None = None  # None if this node's etcd does not respond.
+    refuses_keel: bool = False
+    starting: bool = False
+    obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
+    disk_restored: bool = False  # The roster has a higher disk age than this disk.
+    corrupt_ids: frozenset[int] = frozenset()
+    ignored_settings: tuple[str, ...] = ()
+    package: Versions | None = None
+
+    def role_of(self, member: ClusterMember) -> Role | None:
+        """Return None if the member did not report a role."""
+        return self.roles.get(member.key) if member.key else None
+
+    @property
+    def in_cluster(self) -> bool:
+        return self.phase in (ClusterPhase.VOTER, ClusterPhase.LEARNER)
+
+    @property
+    def root_expiry(self) -> datetime | None:
+        """The time at which the last trusted root expires."""
+        roots = (certificate for kind, certificate in self.certificates if kind == ROOT)
+        return max((root.not_valid_after_utc for root in roots), default=None)
+
+    @property
+    def voters(self) -> int:
+        return sum(not member.learner for member in self.members)
+
+    @property
+    def quorum(self) -> int:
+        return self.voters // 2 + 1
+
+    @property
+    def silent_voters(self) -> list[ClusterMember]:
+        return [m for m in self.members if not m.learner and self.role_of(m) is not Role.VOTER]
+
+    @property
+    def serving_voters(self) -> frozenset[SigningKey]:
+        serving = (m for m in self.members if not m.learner and self.role_of(m) is Role.VOTER)
+        return frozenset(member.key for member in serving if member.key)
+
+    @property
+    def spare_voters(self) -> int:
+        """How many voters serve beyond the quorum, whatever their paths. Can be negative."""
+        return self.voters - len(self.silent_voters) - self.quorum

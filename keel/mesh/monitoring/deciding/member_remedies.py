@@ -1,0 +1,255 @@
+"""The remedies for this node and for silent members.
+
+keel.mesh.monitoring.deciding.disaster_advice selects them, and states their invariants. Pure.
+"""
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from keel.mesh.membership import commands, record_builder
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.monitoring.deciding import path_warnings, silent_members
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
+from keel.mesh.monitoring.deciding.situation import Situation
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.reach.usable_endpoints import published_endpoints
+from keel.remedy import Case, Place, Remedy, run, when
+from keel.types import SigningKey
+
+TEND = "keel mesh etcd tend"
+LEAVE = "keel mesh leave"
+FINISH = "to finish the replacement"
+FURTHER_STEPS = "and follow the steps that it prints"
+DO_NOT_SPLIT = "do not replace members that are running, because that splits the mesh"
+
+# --- steps that several remedies share
+
+
+def replace_members(
+    seen: Situation, keys: Collection[SigningKey], why: str = "", *options: str
+) -> Remedy:
+    """Without a recovery key, the command may have to ask for votes or for the signer's keys."""
+    member = seen.replacer(keys)
+    lacks_keys = seen.lacks_signer_keys(keys) and not options
+    if lacks_keys or not (member and seen.may_remove(member, keys)):
+        why = FURTHER_STEPS
+    command = commands.replace(seen.node.view, keys, options or None)
+    return run(
+        command, why, on=seen.place_of(member) if member else Place.ANOTHER
+    )  # (disaster_advice, N3)
+
+
+def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remedy:
+    """Name all members that are down in one command, because a reset needs them all."""
+    lost = {*also, *(report.member.key for report in seen.down())}
+    if not lost:
+        return Remedy()
+    why = FINISH if all(map(seen.successor, lost)) else ""
+    return Remedy.of(
+        # Nodes that were replaced while they were offline see the same as the last survivors.
+        DO_NOT_SPLIT if seen.are_most_down() else "",
+        when(Case.LOST, seen.names(lost), replace_members(seen, lost | seen.removed_voters(), why)),
+    )
+
+
+def remove_member(seen: Situation, member: Member) -> Remedy:
+    """On a member without the right, a plain `keel mesh remove` would only block."""
+    node, key = seen.node, member.key
+    if remover := seen.remover(member):
+        command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
+        return run(command, on=seen.place_of(remover))
+    if record_builder.majority_is_possible(node.roster, key):
+        return run(commands.remove(node.view, key, ("--vote",)), on=Place.MAJORITY)
+    return Remedy.of("invite more members, and then vote. Too few members are left for a majority")
+
+
+def rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
+    return Remedy.of(run("keel mesh invite", on=inviter), run("keel mesh join", on=member))
+
+
+def _if_unlisted(names: Sequence[str] = ()) -> Remedy:
+    if len(names) == 1:
+        return when(Case.UNLISTED, names, rejoin(names[0]))
+    return when(Case.UNLISTED, [Place.ANOTHER], rejoin(Place.THAT))
+
+
+def _if_unknown() -> Remedy:
+    """A member that joined while this node was offline has newer data, which a reset would lose."""
+    return when(Case.UNKNOWN, [Place.ANOTHER], rejoin(Place.THAT))
+
+
+def if_moved(mesh: MeshReport) -> Remedy:
+    """If several members are reachable, only the operator knows which of them has moved."""
+    name = path_warnings.only_way_in(mesh)
+    sync = run(f"keel mesh sync --at {name or 'NAME'}=ADDRESS:PORT", on=Place.EVERY_OTHER)
+    return when(Case.MOVED, [name or Place.REACHABLE], sync)
+
+
+# --- this node
+
+
+def leave(seen: Situation) -> Remedy:
+    return seen.mesh.removed.advice if seen.mesh.removed else Remedy()
+
+
+def repair_own_network(seen: Situation) -> Remedy:
+    repair = run("keel mesh up", "to repair this node's WireGuard interface")
+    own_key = "restore this node's own /var/lib/keel/mesh/wireguard.key"
+    again = "then run `keel mesh status` again"
+    return Remedy.of(own_key if seen.node.wireguard_key_owner else "", repair, again)
+
+
+def fix_earlier_findings(_: Situation) -> Remedy:
+    return Remedy.of("fix the findings above first, then run `keel mesh doctor` again")
+
+
+def check_udp(seen: Situation) -> Remedy:
+    return Remedy.of(
+        "run `keel mesh status` on another member. If the other members are running, check whether"
+        f" this node's router or provider blocks UDP. {path_warnings.needs(seen.mesh)}",
+        if_moved(seen.mesh),
+    )
+
+
+def restore_own_key(seen: Situation) -> Remedy:
+    return Remedy.of(
+        "restore this node's own /var/lib/keel/mesh/wireguard.key, then run `keel mesh up`. If that"
+        f" key is lost, {_how_to_remove(seen.mesh, seen.subject())}. Then run `keel mesh leave` on"
+        " this node, and join again"
+    )
+
+
+def join_with_new_keys(seen: Situation) -> Remedy:
+    name = seen.warning.subject
+    return Remedy.of(
+        f"{_how_to_remove(seen.mesh, seen.subject())}. Then run `keel mesh leave` on {name}, and"
+        f" join {name} again, which creates new keys"
+    )
+
+
+def _how_to_remove(mesh: MeshReport, member: Member) -> str:
+    """Return the ways that can work. A plain `keel mesh remove` elsewhere would only block."""
+    spell = partial(commands.remove, mesh.node.view, member.key)
+    remover = mesh.node.view.by_key(member.remover) if member.remover else None
+    majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, member.key)
+    by_votes = f"`{spell(['--vote'])}` on more than half of the members"
+    if mesh.node.view.recovery_key is not None:
+        where = " on another member," if member.key == mesh.node.key else ""
+        return f"run `{spell(commands.KEY_OPTION)}`{where} with the recovery key"
+    if remover is not None:
+        removal = f"run `{spell(())}` on {remover.display}, which invited it"
+        return f"{removal}, or {by_votes}" if majority_is_possible else removal
+    if majority_is_possible:
+        return f"run {by_votes}"
+    return "invite more members, and then vote. Too few members are left for a majority"
+
+
+def ask_if_forgotten(seen: Situation) -> Remedy:
+    join = "the join reports that this node was removed, and shows the next step"
+    return Remedy.of(
+        "check this node's network first",
+        _if_unlisted(),
+        f"{join}. {path_warnings.needs(seen.mesh)}",
+        if_moved(seen.mesh),
+        _if_unknown(),
+        replace_if_lost(seen),
+    )
+
+
+# --- silent members
+
+
+def check_path(seen: Situation) -> Remedy:
+    return Remedy.of(silent_members.checks_for_no_answer(seen.concerned()[0], seen.now))
+
+
+def examine_there(seen: Situation) -> Remedy:
+    """The way back to the source of a member's packets may be broken, while another way works."""
+    (report,) = seen.concerned()
+    name = report.member.display
+    current = report.peer.endpoint if report.peer else None
+    others = [at for at in published_endpoints(seen.node, report.member) if at != current]
+    return Remedy.of(
+        f"run `keel mesh doctor` on {name}. If that shows no cause, check the routers and firewalls"
+        " between the two machines",
+        f"to try another endpoint, run `keel mesh sync --at {name}={others[0]}`" if others else "",
+    )
+
+
+def look_there(seen: Situation) -> Remedy:
+    name = seen.reached_by_others()[0].member.display
+    return Remedy.of(f"{name} is probably running. Run `keel mesh status` on {name}")
+
+
+def reconnect(seen: Situation) -> Remedy:
+    """The members that stay silent after this step are dead, and are replaced together."""
+    name = next(one.member.display for one in seen.concerned() if one in seen.stranded())
+    relay = seen.new_relay()
+    return Remedy.of(
+        when(
+            Case.RUNNING, [name], rejoin(seen.place_of(relay) if relay else Place.REACHABLE, name)
+        ),
+        replace_if_lost(seen, [report.member.key for report in seen.stranded()]),
+    )
+
+
+def replace_removed_relay(seen: Situation) -> Remedy:
+    """The roster does not say whether the relay was removed as stolen."""
+    view, relays = seen.node.view, seen.lost_relays()
+    names = join_names(report.member.display for report in seen.stranded())
+    steps = []
+    for key in sorted(relays) if view.recovery_key else ():
+        command = commands.remove(view, key, ("--stolen", *commands.KEY_OPTION), confirm=True)
+        steps.append(when(Case.STOLEN, seen.names([key]), run(command, on=Place.EVERY_OTHER)))
+    return Remedy.of(
+        f"{names} may be running, so do not replace {names}" if steps else "",
+        *steps,
+        # The relay's successor may be among the members that are down.
+        start_or_replace(seen)
+        if seen.down()
+        else replace_members(seen, relays, "to add a new relay"),
+    )
+
+
+def bring_relay_back(seen: Situation) -> Remedy:
+    names = join_names(one.member.display for one in seen.concerned() if one in seen.stranded())
+    relays = seen.names([key for key in seen.lost_relays() if seen.node.view.by_key(key)])
+    return Remedy.of(
+        f"{names} may be running, so do not replace {names}",
+        f"bring {join_names(relays)} back online",
+        replace_if_lost(seen),
+    )
+
+
+def start_or_replace(seen: Situation) -> Remedy:
+    """Several nodes that were removed while offline still reach each other, but see no leader."""
+    long_silent = seen.long_silent()
+    may_be_outdated = long_silent and not seen.etcd.known.leader
+    is_rotation = seen.warning.code == Code.ROTATION_WAITS  # It can wait for a running member too.
+    return Remedy.of(
+        "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
+        silent_members.first_checks(seen.mesh, seen.down()),
+        if_moved(seen.mesh) if seen.is_alone() else "",
+        Remedy.of(_if_unlisted(long_silent), _if_unknown()) if may_be_outdated else "",
+        replace_if_lost(seen),
+    )
+
+
+def choose_namesake(seen: Situation) -> Remedy:
+    """Only the member that ran `keel mesh replace` knows why two members have one name."""
+    old, *_, new = seen.namesakes()
+    finish = replace_members(seen, [old.key], FINISH)
+    return Remedy.of(
+        when(Case.UNWANTED, [old.display], f"switch {old.display} off", finish),
+        when(Case.UNWANTED, [new.display], run(LEAVE, on=seen.place_of(new))),
+        "otherwise refer to these two members by address in commands. To rename a member, change"
+        " node.name in its spec before it joins again",
+    )
+
+
+def remove_or_unblock(seen: Situation) -> Remedy:
+    name = seen.warning.subject
+    return Remedy.of(
+        when(Case.UNWANTED, [name], remove_member(seen, seen.subject())),
+        when(Case.WANTED, [name], run(f"keel mesh unblock {name}")),
+    )

@@ -1,0 +1,86 @@
+"""What this node has observed about itself and the other members. Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from keel.errors import Refused
+from keel.mesh.membership.members import Member
+from keel.mesh.monitoring.deciding import liveness
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.node import pending_change as pendingchange
+from keel.mesh.node.snapshot import Node
+from keel.mesh.node.unit_states import OwnUnits
+from keel.mesh.reach import tolerance
+from keel.mesh.reach.sites import Site
+from keel.mesh.reach.tolerance import LastPath
+from keel.ports import WgDevice, WgPeerState
+from keel.types import SigningKey
+
+THEFT_REMEMBERED = timedelta(days=7)
+"""After this time, keel assumes that a removed signer was not stolen."""
+
+
+class RecoverySummary(Struct, frozen=True, kw_only=True):
+    """The field `recovery` of `keel mesh status --json`."""
+
+    recoverable: bool
+    """Whether `keel mesh replace --key` would work on this node."""
+    recipient: str | None = None
+    """The public part of the recovery key."""
+    signer_copy: datetime | None = None
+    why: str | None = None
+    remedy: str | None = None
+
+
+class MemberReport(Struct, frozen=True, kw_only=True):
+    member: Member
+    state: liveness.Liveness
+    peer: WgPeerState | None
+    silent_seconds: float | None
+    silent_at_most: float | None
+    clock_offset: timedelta | None
+    heard: bool  # Packets from the member arrived during the ping.
+    shut: bool  # The TCP connection to the member was neither accepted nor refused.
+    round_trip_seconds: float | None = None
+    small_packets_only: bool = False
+    lost_path: LastPath | None = None  # The last path, if the members that it needs are silent.
+
+    @property
+    def silence_code(self) -> Code:
+        """Only for a member that is not up."""
+        return Code.MEMBER_DOWN if self.state is liveness.Liveness.DOWN else Code.MEMBER_SUSPECT
+
+
+class MeshReport(Struct, frozen=True, kw_only=True):
+    node: Node
+    device: WgDevice | None
+    members: tuple[MemberReport, ...]  # The other members, sorted by name.
+    topology: tolerance.Topology
+    tcp_bound: str
+    pending_change: pendingchange.PendingChange | None
+    etcd_roles: Mapping[SigningKey, str]
+    units: OwnUnits
+    local_warnings: tuple[Problem, ...]
+    removed: Refused | None
+    tend_silent_since: Mapping[SigningKey, datetime]
+    recovery: RecoverySummary
+    sites: tuple[Site, ...] = ()
+    rosters_agree: bool
+    """All other members responded and have this node's roster, so this node knows every member."""
+
+    @property
+    def cut_off(self) -> bool:
+        """Whether several members exist and all are down. The fault is then probably local."""
+        down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
+        return down == len(self.members) > 1
+
+    def link_to(self, member: Member) -> tolerance.Link:
+        return self.topology.link(self.node.key, member.key)
+
+
+def fault_tolerance(mesh: MeshReport, etcd: EtcdReport) -> tolerance.Tolerance:
+    return tolerance.fault_tolerance(mesh.topology, etcd.serving_voters, etcd.quorum)

@@ -1,0 +1,83 @@
+"""What the status, the doctor and the page report besides the warnings. Pure.
+
+Neither kind of note raises an alert. Advice concerns a mesh that works, and leaves the verdict
+alone. A problem of other members counts for the verdict, but those members send the alert.
+"""
+
+from collections.abc import Collection, Iterator
+from itertools import combinations
+
+from keel.mesh.etcdstate import remedies
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.deciding import site_status
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, MeshReport, fault_tolerance
+from keel.mesh.monitoring.deciding.verdict import EtcdState, overview
+from keel.mesh.monitoring.problems.catalog import note, with_remedy
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.reach.tolerance import LinkKind
+from keel.record_types import replace
+from keel.remedy import Remedy, run
+
+
+def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) -> Iterator[Problem]:
+    if mesh.node.is_removed:
+        return
+    yield from _problems_elsewhere(mesh, etcd, warnings)
+    yield from _exposed_root(etcd)
+    yield from _incomplete_revocation(etcd)
+    limited_by = fault_tolerance(mesh, etcd).limited_by
+    if limited_by is not None:
+        yield limited_tolerance(sorted(map(mesh.node.name_of, limited_by)))
+    yield from site_status.advice(mesh, etcd)
+    recovery = mesh.recovery
+    if not recovery.recoverable:
+        code = Code.RECOVERY_OUTDATED if recovery.recipient else Code.RECOVERY_KEY_MISSING
+        text = f"recovery is not ready, because {recovery.why}"
+        yield replace(note(code, remedy=recovery.remedy or ""), text=text, severity=Severity.ADVICE)
+
+
+def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
+    if etcd.signer is None:  # Only a signer can replace the root, and a warning asks for one.
+        return
+    ends = (
+        f"otherwise ignore this advice, which ends {THEFT_REMEMBERED.days} days after the removal"
+    )
+    for name in etcd.removed_root_holders:
+        remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), ends)
+        yield with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy)
+
+
+def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Problem]:
+    names = join_names(set(etcd.signers_with_lost_ledger))
+    if not names or etcd.signer is None or etcd.rotation is not None:
+        return
+    remedy = run("keel mesh etcd rotate-ca start --follow", "to replace the root", on=etcd.signer)
+    yield with_remedy(note(Code.REVOCATION_INCOMPLETE, detail=names), remedy)
+
+
+def limited_tolerance(names: Collection[str]) -> Problem:
+    limit = "there is no quorum in which all voters reach each other"
+    if names:
+        limit = f"writes can stop if {join_names(names)} {'fails' if len(names) == 1 else 'fail'}"
+    return note(Code.PATH_RELAYED, detail=limit)
+
+
+def _problems_elsewhere(
+    mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]
+) -> Iterator[Problem]:
+    """Return the faults of other members that cause no warning on this node."""
+    up = [report.member for report in mesh.members if report.state is Liveness.UP]
+    apart: dict[str, list[str]] = {}
+    for one, other in combinations(up, 2):
+        has_warning = {one.key, other.key} <= etcd.serving_voters and any(
+            warning.code == Code.ETCD_VOTERS_APART for warning in warnings
+        )
+        if mesh.topology.link(one.key, other.key).kind is LinkKind.NONE and not has_warning:
+            apart.setdefault(one.display, []).append(other.display)
+    for name, names in apart.items():
+        yield note(Code.MEMBERS_APART, subject=name, detail=join_names(names))
+    if names := [row.name for row in overview(mesh, etcd) if row.etcd is EtcdState.NOT_SERVING]:
+        yield note(Code.ETCD_NOT_SERVING, subject=names[0], detail=join_names(names))

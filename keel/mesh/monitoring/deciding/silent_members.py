@@ -1,0 +1,109 @@
+"""The warnings about members that do not respond, and the checks that find out why. Pure."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+
+from keel.mesh.membership.members import join_names
+from keel.mesh.monitoring.deciding import path_warnings, unreachable
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
+from keel.mesh.monitoring.problems.catalog import warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.record_types import replace
+
+RECENT_SECONDS = 25.0
+"""Two and a half keepalive intervals. One lost packet is normal on a bad link."""
+ALL_SILENT_SECONDS = 600.0
+"""Most links recover sooner, and the sync has retried ten times by then."""
+HANDSHAKE_LIFE = timedelta(seconds=180)
+"""WireGuard repeats its handshake every two minutes, and discards a session after three."""
+
+
+def all_silent(mesh: MeshReport) -> Iterator[Problem]:
+    """For a node that was removed while it was offline, this is the only sign of the removal."""
+    if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
+        return
+    ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
+    if all(map(is_long_silent, mesh.members)):
+        detail = f"for {min(ages) / 60:.0f} minutes" if ages else "since the interface came up"
+        yield warn(Code.ALL_SILENT, subject=mesh.node.name, detail=detail)
+
+
+def is_long_silent(report: MemberReport) -> bool:
+    return report.silent_seconds is None or report.silent_seconds >= ALL_SILENT_SECONDS
+
+
+def warning_about(mesh: MeshReport, report: MemberReport, now: datetime) -> Problem:
+    name = report.member.display
+    warning = warn(report.silence_code, subject=name, detail=_describe_silence(report))
+    if report.state is Liveness.DOWN and report.silent_seconds is not None:
+        warning = replace(warning, since=now - timedelta(seconds=report.silent_seconds))
+    if why := unreachable.why(mesh, report):
+        warning = replace(warning, text=f"{name} is unreachable: {why}")
+    return warning
+
+
+def first_checks(mesh: MeshReport, reports: Sequence[MemberReport]) -> str:
+    names = join_names(report.member.display for report in reports)
+    check = f"check that {names} {'is' if len(reports) == 1 else 'are'} running and online"
+    if {report.state for report in mesh.members} != {Liveness.DOWN}:
+        return f"{check}. Then run `keel mesh status` on {names}"
+    if unreachable.members(mesh):  # One silent relay explains why no member responds.
+        return f"{check}, and that this node is online"
+    if mesh.cut_off:
+        check = (
+            "no other member responds, so run `keel mesh doctor` to check this node's own network"
+            " first. Then run `keel mesh status` on another member, because the other members may"
+            " still be working"
+        )
+    else:
+        check += ", and that this node is online"
+    return f"{check}. {path_warnings.needs(mesh)}"
+
+
+def _describe_silence(report: MemberReport) -> str:
+    at_least = report.silent_seconds
+    at_most = report.silent_at_most
+    if at_least is None:
+        return "it did not respond, and no packet has arrived from it"
+    if at_least >= RECENT_SECONDS:
+        return f"it did not respond, and no packet has arrived for {_duration(at_least)}"
+    if at_most is None:
+        return "it did not respond, and the time of its last packet is unknown"
+    if round(at_most) == round(at_least):
+        age = f"{at_least:.0f} s"
+    elif round(at_least) == 0:
+        age = f"up to {at_most:.0f} s"
+    else:
+        age = f"between {at_least:.0f} and {at_most:.0f} s"
+    return f"it did not respond, and its last packet arrived {age} ago"
+
+
+def _duration(seconds: float) -> str:
+    for unit, length in (("days", 86400), ("hours", 3600)):
+        if seconds >= 2 * length:
+            return f"{seconds / length:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def checks_for_no_answer(report: MemberReport, now: datetime) -> str:
+    """Return the checks for a member whose packets arrive, but which does not respond.
+
+    If there is no recent handshake, those packets are only failed attempts at a handshake. A
+    routing rule on this node has the same signs as a firewall on the member, so neither is blamed.
+    """
+    name = report.member.display
+    doctor = f"Run `keel mesh doctor` on this node and on {name} to check routes and firewalls"
+    handshake = report.peer.latest_handshake if report.peer else None
+    if handshake is None or abs(now - handshake) >= HANDSHAKE_LIFE:
+        return (
+            f"packets from {name} arrive, but the WireGuard handshake does not complete. {doctor}."
+            " If that shows no cause, check the routers and firewalls between the two machines"
+        )
+    if report.shut:
+        return f"packets from {name} arrive, but no connection to {name} opens. {doctor}"
+    return (
+        f"run `keel mesh status` again in 30 seconds, on this node and on {name}. If the warning"
+        " remains, run `keel mesh doctor` on both"
+    )

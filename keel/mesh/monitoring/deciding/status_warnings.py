@@ -1,0 +1,139 @@
+"""Decides which warnings about the mesh apply, and adds those about etcd. Pure."""
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
+
+from keel import codec
+from keel.mesh.lifecycle import removal_policy
+from keel.mesh.monitoring.deciding import (
+    causes,
+    disaster_advice,
+    disk_warnings,
+    etcd_warnings,
+    path_warnings,
+    silent_members,
+)
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
+from keel.mesh.monitoring.deciding.situation import COPIED_KEY, situations
+from keel.mesh.monitoring.problems.catalog import warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.node.unit_states import MASKED, unmask_hint
+from keel.record_types import replace
+from keel.spec.model import Spec
+
+CLOCK_LIMIT = timedelta(seconds=60)
+"""Members reject each other's messages at 300 seconds, so the warning comes well before that."""
+
+
+def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:
+    """Return all current warnings. Status, alerts and metrics use the same list."""
+    return explain(detect(spec, mesh, etcd, now), mesh, etcd, now)
+
+
+def explain(
+    problems: Iterable[Problem],
+    mesh: MeshReport,
+    etcd: EtcdReport,
+    now: datetime,
+    *,
+    is_doctor: bool = False,
+) -> tuple[Problem, ...]:
+    """Return the problems in their order, with their causes and their next steps."""
+    marked = causes.mark(situations(problems, mesh, etcd, now))
+    found = situations(marked, mesh, etcd, now, is_doctor=is_doctor)
+    return tuple(map(disaster_advice.advise, found))
+
+
+def detect(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:
+    """Return the warnings, still without the remedies for disasters."""
+    found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    found += tuple(disk_warnings.warnings(mesh.node.view, etcd))
+    if etcd.unverified_successor and mesh.node.me:
+        return (_replaced_signer(etcd.unverified_successor), *found)
+    return found
+
+
+def _replaced_signer(successor: str) -> Problem:
+    text = (
+        f"{successor} acts as the signer in place of this node, but this node has missed too many"
+        " changes to verify that"
+    )
+    return replace(warn(Code.SIGNER_MOVED, subject=successor), text=text)
+
+
+def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
+    """Return the warnings that do not concern the etcd cluster.
+
+    Faults in this node's network come first, because they make every other member appear down.
+    """
+    node = mesh.node
+    found = _interface(spec, mesh)
+    if (owner := node.wireguard_key_owner) and node.me:
+        detail = f"this node has a copy of the WireGuard key of {owner.display}"
+        found.append(
+            warn(Code.WIREGUARD_KEY_TWICE, subject=node.name, detail=detail, reason=COPIED_KEY)
+        )
+    if mesh.device is not None and not mesh.units.listens:
+        found.append(warn(Code.CHANNEL_DOWN))
+    if removed := mesh.removed:
+        found.append(warn(Code.NODE_REMOVED, detail=removed.summary()))
+    found += silent_members.all_silent(mesh)
+    for report in mesh.members:
+        found += _member_warnings(mesh, report, now)
+    found += _blocks(mesh)
+    for clash in node.view.warnings:
+        name = node.name_of(clash.subject)
+        found.append(warn(Code(clash.code), subject=name, detail=clash.text))
+    for key, time in mesh.tend_silent_since.items():
+        found.append(
+            warn(Code.TEND_SILENT, subject=node.name_of(key), detail=codec.time_text(time))
+        )
+    for unit, why in mesh.units.wrong.items():
+        unmask = unmask_hint(unit, mesh.units.states[unit]) if why == MASKED else ""
+        found.append(warn(Code.UNIT_IDLE, subject=unit, detail=why, remedy=unmask))
+    return [*found, *mesh.local_warnings]
+
+
+def _interface(spec: Spec, mesh: MeshReport) -> list[Problem]:
+    wanted = spec.network.wireguard
+    device = mesh.device
+    node = mesh.node
+    if device is None:
+        return [warn(Code.INTERFACE_MISSING, subject=wanted.interface)]
+    changes = []
+    if node.address not in device.addresses:
+        changes.append(f"the address {node.address} is missing")
+    if device.key != node.identity.wireguard.public:
+        changes.append("the key is not this node's key")
+    if device.port != wanted.port:
+        changes.append(f"the UDP port is {device.port} instead of {wanted.port}")
+    detail = ", ".join(changes)
+    return (
+        [warn(Code.INTERFACE_CHANGED, subject=wanted.interface, detail=detail)] if changes else []
+    )
+
+
+def _member_warnings(mesh: MeshReport, report: MemberReport, now: datetime) -> Iterator[Problem]:
+    name = report.member.display
+    if report.small_packets_only and report.state is not Liveness.DOWN:
+        yield path_warnings.small_packets_only(mesh, report.member)
+    elif report.state is not Liveness.UP:
+        yield silent_members.warning_about(mesh, report, now)
+    offset = report.clock_offset
+    if offset is not None and abs(offset) >= CLOCK_LIMIT:
+        direction = "ahead of" if offset > timedelta() else "behind"
+        detail = f"{abs(offset).total_seconds():.0f} s {direction}"
+        yield warn(Code.CLOCK_OFF, subject=name, detail=detail)
+
+
+def _blocks(mesh: MeshReport) -> Iterator[Problem]:
+    view = mesh.node.view
+    for block in mesh.node.trust.blocks:
+        if blocked := view.by_key(block.key):
+            votes = removal_policy.count_text(view.tallies.get(block.key))
+            if view.recovery_key is not None:
+                votes = "votes do not count in this mesh"
+            yield warn(Code.MEMBER_BLOCKED, subject=blocked.display, detail=votes)

@@ -1,0 +1,1 @@
+"""Collects the facts: pings the members, queries etcd, and reads this node's files."""

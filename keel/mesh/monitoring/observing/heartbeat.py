@@ -1,0 +1,52 @@
+"""Tells an outside service that this node is well, so that the service can report silence.
+
+The tend judges the status, but cannot reach the service. keel-mesh-alert.service sends the request.
+
+Invariants:
+(H1) Each regular request follows a recent, complete status whose verdict was not critical. So the
+     heartbeat also stops if the timers stop, or if the status cannot be collected.
+(H2) A failed request is not a critical problem, because that would prevent the next request.
+"""
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from keel.errors import AlertFailed
+from keel.mesh.monitoring.problems.catalog import warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.node import last_pass, store
+from keel.ports import Host
+from keel.spec.model import Spec
+
+SETTING = "monitor.heartbeat"
+RECENT_SECONDS = 300.0  # the period of the etcd timer
+
+
+def note_verdict(host: Host, spec: Spec, *, is_well: bool) -> None:
+    if spec.monitor.heartbeat and is_well:
+        last_pass.stamp(host, host.paths.heartbeat_due)
+    else:
+        host.files.remove(host.paths.heartbeat_due)
+
+
+def is_due(host: Host) -> bool:
+    return last_pass.age(host, host.paths.heartbeat_due) < RECENT_SECONDS  # (H1)
+
+
+def label(url: str) -> str:
+    """Return a name for people. The rest of the URL is a secret."""
+    return f"{SETTING} at {urlsplit(url).hostname}"
+
+
+def note_result(host: Host, error: AlertFailed | None) -> None:
+    host.files.remove(host.paths.heartbeat_due)
+    if error is None:
+        host.files.remove(host.paths.heartbeat_failed)
+    else:
+        store.save_hint(host, host.paths.heartbeat_failed, error.problem.encode())
+
+
+def warnings(host: Host, spec: Spec) -> Iterator[Problem]:
+    if spec.monitor.heartbeat and (problem := host.files.read(host.paths.heartbeat_failed)):
+        yield warn(Code.HEARTBEAT_FAILED, detail=problem.decode(errors="replace"))  # (H2)

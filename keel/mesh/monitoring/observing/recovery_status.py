@@ -1,0 +1,192 @@
+"""Whether this node could replace dead members, and what has ended with a removed member."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from keel.errors import ProcFailed
+from keel.mesh.etcd.rotation import root_copy
+from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
+from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
+from keel.mesh.etcdstate import exposed_root
+from keel.mesh.etcdstate.signer import signer_epoch, signer_of
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership import record_builder
+from keel.mesh.membership.members import join_names
+from keel.mesh.membership.records import (
+    COPIES_SNAPSHOTS,
+    SENDS_ALERTS,
+    Direction,
+    KeyRemoval,
+    Removal,
+    SelfRecord,
+    SignerCopy,
+    SignerRecord,
+    SigningRecord,
+    Vote,
+)
+from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, RecoverySummary
+from keel.mesh.monitoring.problems.catalog import warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.node.store import Node
+from keel.mesh.recovery import files, signer_copy
+from keel.types import SigningKey
+
+GRACE = timedelta(minutes=10)
+"""After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
+DUTY_REMEMBERED = timedelta(days=30)
+"""After this time, keel assumes that the operator wants no copies or no alerts."""
+DUTIES = {COPIES_SNAPSHOTS: Code.COPIES_ENDED, SENDS_ALERTS: Code.ALERTS_ENDED}
+
+
+def summarize(state: State) -> RecoverySummary:
+    node, key = state.node, state.node.view.recovery_key
+    if key is None:
+        return RecoverySummary(
+            recoverable=False, why="the mesh has no recovery key", remedy=create_key_hint(node)
+        )
+    copy = signer_copy.newest(state)
+    why, remedy = _problem(state) or _too_old(state.node) or (None, None)
+    return RecoverySummary(
+        recoverable=why is None,
+        recipient=key.recipient,
+        signer_copy=copy.time if copy else None,
+        why=why,
+        remedy=remedy,
+    )
+
+
+def create_key_hint(node: Node) -> str:
+    if not node.view.members:
+        return "create a new mesh"
+    senior = record_builder.senior_member(node.roster)
+    where = "" if senior == node.key else f" on {node.name_of(senior)}"
+    return f"run `keel mesh recovery-key FILE`{where}, and store FILE outside the mesh"
+
+
+def warnings(state: State, summary: RecoverySummary) -> Iterator[Problem]:
+    now = state.host.clock.now()
+    if state.node.is_removed:
+        return
+    is_due = summary.recipient and summary.why and (_is_exposed(state) or _is_overdue(state))
+    if is_due and (problem := _problem(state)):
+        why, remedy = problem
+        yield warn(Code.RECOVERY_OUTDATED, detail=why, remedy=remedy)
+    for duty, code in DUTIES.items():
+        if former := _ended_with(state.node, duty, now):
+            yield warn(code, detail=join_names(former))
+
+
+def _is_overdue(state: State) -> bool:
+    return state.host.clock.now() - _last_change(state) > GRACE
+
+
+def _is_exposed(state: State) -> bool:
+    """Whether this signer has put a root in force without a copy of its key on another member."""
+    record = state.signing_record
+    at_once = record is not None and record.direction is Direction.NOW
+    return at_once and root_copy.uncopied(state) is not None
+
+
+def _too_old(node: Node) -> tuple[str, str] | None:
+    """Like `_problem`, for the cause that has a warning of its own: `member-too-old`."""
+    if names := join_names(member.display for member in node.view.members if member.is_too_old):
+        return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
+    return None
+
+
+def _problem(state: State) -> tuple[str, str] | None:
+    """Return why the recovery key would not work on this node, and the remedy."""
+    node, signer, copy = state.node, signer_of(state), signer_copy.newest(state)
+    if not _has_age(state):
+        return "the program age is not installed", "run `apt install age`"
+    if _is_exposed(state):
+        (waiting,) = root_copy.until_copied(state)
+        return waiting.why, "run `keel mesh etcd tend` while at least one other member is online"
+    if signer is not None:
+        name = node.name_of(signer)
+        on_signer = f"run `keel mesh etcd tend` on {name}"
+        if copy is None:
+            return f"the signer {name} has not encrypted its keys to the recovery key", on_signer
+        if state.roots and copy.root not in bundle.fingerprints(state.roots):
+            return "the copy of the signer's keys is older than the root certificate", on_signer
+    if any(files.load(state.host, ref) is None for ref in signer_copy.wanted(state)):
+        return "this node lacks the newest recovery files", "run `keel mesh etcd tend`"
+    return None
+
+
+def _has_age(state: State) -> bool:
+    """A keel that was installed with pip may lack age, and so could not open the recovery key."""
+    try:
+        state.host.proc.run(("age", "--version"))
+    except ProcFailed:
+        return False
+    return True
+
+
+def _last_change(state: State) -> datetime:
+    """Return the time of the last event after which this node has to fetch a file."""
+    node, me = state.node, state.node.me
+    events = (node.view.recovery_key, signer_copy.newest(state), state.signing_record)
+    return max(event.time for event in (*events, me.admission if me else None) if event)
+
+
+def _ended_with(node: Node, duty: str, now: datetime) -> list[str]:
+    """Return the recently removed members that had this duty, unless a member still has it."""
+    if any(member.speaks(duty) for member in node.view.members):
+        return []
+    return [
+        node.name_of(record.ed25519)
+        for record in node.roster.bodies(SelfRecord)
+        if f"{duty}.v1" in record.versions
+        and _was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
+    ]
+
+
+def removed_root_holders(state: State) -> tuple[str, ...]:
+    """Return the recently removed members that had the key of a root that is still trusted."""
+    node, start = state.node, state.host.clock.now() - THEFT_REMEMBERED
+    recent = (key for key in node.view.removed if _was_removed_after(node, key, start))
+    return exposed_root.holders(state, recent)
+
+
+def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
+    """Return the former signers whose last certificates for removed members may still be valid.
+
+    An export lacks what was signed after it, and a dead member cannot report its certificates.
+    Nobody knows their serials, so only a new root or their expiry ends them. A signer's copies for
+    the recovery key follow every change, and do not count as exports.
+    """
+    node, now = state.node, state.host.clock.now()
+    copied = {copy.ed25519 for copy in node.roster.bodies(SignerCopy)}
+    return tuple(
+        node.name_of(former)
+        for former, takeover in _takeovers(state)
+        if former not in copied
+        and now - takeover.time < INTERMEDIATE_LIFE
+        and any(certs.der(root) in takeover.roots for root in state.roots)
+        and exposed_root.had_key(state, former)
+        and any(
+            key == former or _was_removed_after(node, key, takeover.time)
+            for key in node.view.removed
+        )
+    )
+
+
+def _takeovers(state: State) -> Iterator[tuple[SigningKey, SigningRecord]]:
+    """Yield each signer that was replaced without a handover, and its successor's first record."""
+    roster = state.node.roster
+    records = roster.bodies(SigningRecord)
+    signers = {record.epoch: record.ed25519 for record in roster.bodies(SignerRecord)}
+    signers |= {record.epoch: record.ed25519 for record in records}
+    for record in records:
+        before = max((epoch for epoch in signers if epoch < record.epoch), default=record.epoch)
+        if before + SKIPPED_EPOCHS < record.epoch <= signer_epoch(state):
+            yield signers[before], record
+
+
+def _was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
+    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
+    return any(
+        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
+    )

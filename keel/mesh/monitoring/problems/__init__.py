@@ -1,0 +1,1 @@
+"""Declares every problem of the status, the advice and the doctor. Pure."""

@@ -1,0 +1,200 @@
+"""The warnings about etcd and its upkeep. docs/trouble.md has a chapter for each. Pure."""
+
+from collections.abc import Mapping
+
+from keel.mesh.etcd.errors import DISABLE_USERS
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Topic, critical, warning
+
+_NO_VOTERS = (Code.SIGNER_MOVED, Code.ETCD_DOWN, Code.ALL_SILENT, *SILENT_MEMBER)
+"""Why this node may lack a quorum, without which etcd does not even finish its start."""
+
+ENTRIES: Mapping[Code, Entry] = {
+    Code.ETCD_DOWN: critical(
+        "etcd on this node is not serving: {detail}",
+        "run `keel mesh etcd tend` to start etcd. If etcd does not start, `journalctl -u etcd`"
+        " shows the reason",
+        explained_by=(Code.SIGNER_MOVED, *BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK, Code.DISK_SPACE),
+    ),
+    Code.ETCD_DISK_SLOW: warning(
+        "etcd's writes wait for the disk of {subject}, where most syncs take more than 0.5 s",
+        "run `keel mesh doctor` on {subject} to test the disk",
+    ),
+    Code.ETCD_STARTING: warning(
+        "etcd on this node is starting, and is not serving yet",
+        "run `keel mesh status` again in 30 seconds. If etcd is still starting, fix the error that"
+        " `journalctl -u etcd` shows",
+        explained_by=_NO_VOTERS,
+    ),
+    Code.ETCD_UNGUARDED: critical(
+        "etcd on this node was started without keel's safety checks. It may be running outside the"
+        " cluster, or with wrong settings",
+        "run `systemctl restart etcd`",
+    ),
+    Code.ETCD_UNIT_CHANGED: critical(
+        "etcd's configuration is unsafe: {detail}",
+        "remove the change from the file that contains it, then run `systemctl daemon-reload`",
+    ),
+    Code.ETCD_SETTING_IGNORED: warning(
+        "the setting {detail} in etcd.service has no effect, because keel overrides it",
+        "run `systemctl edit etcd` and remove the setting",
+    ),
+    Code.ETCD_NO_QUORUM: critical(
+        "this node sees no etcd leader: {detail}",
+        "start the voters that are offline, or repair their network. etcd then recovers"
+        " automatically",
+        explained_by=(*_NO_VOTERS, *BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
+    ),
+    Code.ETCD_AUTH: critical(
+        "user authentication is enabled in etcd, so etcd rejects keel's requests. keel cannot check"
+        " the cluster, add or remove etcd members, or take snapshots",
+        f"run {DISABLE_USERS}. See etcd-auth in docs/trouble.md for how access is controlled",
+    ),
+    Code.ETCD_FULL: critical(
+        "the etcd database on {subject} has reached its quota, so the cluster accepts only reads"
+        " and deletions",
+        "delete keys that are not needed. Then run `keel mesh etcd defrag` to free the space and"
+        " clear the alarm",
+        delay=AT_ONCE,
+    ),
+    Code.ETCD_CORRUPT: critical(
+        "the etcd data on {subject} is corrupt, so the cluster accepts no writes", delay=AT_ONCE
+    ),
+    Code.ETCD_REMOVED: critical("this node was removed from the etcd cluster"),
+    Code.ETCD_VOTER_SILENT: warning(
+        "etcd on {subject} {detail}",
+        "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
+        " {subject} shows etcd's errors",
+        explained_by=(Code.SIGNER_MOVED,),
+    ),
+    Code.ETCD_VOTERS_APART: warning(
+        "etcd's voters do not all reach each other: there is no path {detail}",
+        "wait a minute, while keel searches for a path. If the warning remains, run `keel mesh"
+        " status` on these voters",
+    ),
+    Code.ETCD_NO_FAULT_TOLERANCE: warning(
+        "the etcd cluster has no fault tolerance: {detail}",
+        "run `keel mesh invite` to add nodes that can run etcd, until there are three voters. If"
+        " the mesh already has such members, run `keel mesh etcd form` on the signer",
+        explained_by=(Code.SIGNER_LOST,),
+    ),
+    Code.RESTORED: critical(
+        "this node's disk was restored from a backup or copied. Other members remember a later"
+        " state of the disk"
+    ),
+    Code.ETCD_STILL_LISTED: warning(
+        "{subject} was removed from the mesh, but is still a member of the etcd cluster"
+    ),
+    Code.ETCD_STRANGER: warning(
+        "etcd has a member that is not in the mesh: {subject}",
+        "keel did not add this member. If it is not needed, run"
+        ' `eval "$(keel mesh etcd env)"; etcdctl member remove {detail}`',
+    ),
+    Code.ETCD_UNKNOWN_HERE: warning(
+        "etcd has a member that this node does not know: {subject}. It may have joined recently",
+        "run `keel mesh sync` to update this node's list of members",
+    ),
+    Code.ETCD_UPDATE: warning(
+        "etcd-server {detail}", "run `keel mesh etcd upgrade` on each member, one at a time"
+    ),
+    Code.ETCD_WAITS: warning(
+        "{subject} is waiting for {detail}",
+        "keel continues automatically when the wait is over. To check again now, run `keel mesh"
+        " etcd tend`",
+        explained_by=(Code.MEMBER_DOWN,),
+    ),
+    Code.ETCD_FAILED: critical(
+        'the task "{title}" failed: {detail}',
+        "run `keel mesh etcd tend` to retry",
+        delay=AT_ONCE,
+        explained_by=(Code.SIGNER_MOVED,),
+    ),
+    Code.SIGNER_MOVED: warning(
+        "{subject} has replaced this node as the signer, but this node still has a copy of the root"
+        " key",
+        "run `keel mesh etcd signer move {subject}` on this node to destroy the copy",
+    ),
+    Code.SIGNER_UNEXPORTED: warning(
+        "this node is the signer, and has the only copy of the root certificate's key. The mesh has"
+        " no recovery key, and no export has the current root",
+        "run `keel mesh recovery-key FILE`, and store FILE outside the mesh",
+        topic=Topic.RECOVERY_KEY,
+    ),
+    Code.RECOVERY_OUTDATED: warning(
+        "the recovery key could not replace a dead member on this node: {detail}",
+        "run `keel mesh etcd tend`",
+        topic=Topic.RECOVERY_KEY,
+        implied_by=(Code.SIGNER_UNEXPORTED,),
+    ),
+    Code.COPIES_ENDED: warning(
+        "no member has copied etcd's snapshots since the removal of {detail}",
+        "set backup.copies in the spec on a member that runs etcd, then run `keel mesh sync` there",
+        topic=Topic.COPIES,
+    ),
+    Code.ALERTS_ENDED: warning(
+        "no member has sent alerts since the removal of {detail}",
+        "set monitor.channels in the spec on at least two members, then run `keel mesh sync` there",
+    ),
+    Code.SIGNER_LOST: critical(
+        "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
+        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}"
+    ),
+    Code.SNAPSHOT_FAILED: warning("{detail}", "run `keel mesh etcd backup now` to retry"),
+    Code.RESTORE_UNFINISHED: warning(
+        "a restore has not finished, so etcd may have a mixture of old and new data. {detail}"
+    ),
+    Code.SNAPSHOT_UNREADABLE: warning(
+        "{detail}", "run `keel mesh etcd backup now` to retry", topic=Topic.COPIES
+    ),
+    Code.SNAPSHOT_NOT_COPIED: warning(
+        "{detail}", "run `keel mesh etcd backup copy` to retry", topic=Topic.COPIES
+    ),
+    Code.SNAPSHOT_COPY_UNENCRYPTED: warning(
+        "{detail}",
+        "run `keel mesh etcd backup copy` to list the files and check again",
+        topic=Topic.COPIES,
+    ),
+    Code.CERTIFICATE_ENDS: critical(
+        "this node's {subject} certificate {detail}",
+        "run `keel mesh etcd tend` to renew the certificate",
+        delay=AT_ONCE,
+    ),
+    Code.CREDENTIAL_ENDS: warning(
+        "the exported certificate of {subject} {detail}",
+        "run `keel mesh etcd credentials {subject} --out DIR`, and install the new files where"
+        " {subject} runs. If the certificate is not used anymore, run `keel mesh etcd credentials"
+        " {subject} --revoke`",
+    ),
+    Code.CREDENTIAL_COMMAND: warning(
+        "{detail}", "fix the command. keel retries it every five minutes"
+    ),
+    Code.ROOT_NOT_VALID: critical("etcd's root certificate {detail}", delay=AT_ONCE),
+    Code.ROOT_ENDS: warning(
+        "etcd's root certificate expires at {detail}. No other certificate is valid after that",
+        "run `keel mesh etcd rotate-ca` on the signer to see the steps that replace the root",
+    ),
+    Code.ROTATION_WAITS: warning(
+        "the root rotation is waiting for {subject}. Its current phase began at {detail}",
+        "run `keel mesh etcd rotate-ca` to see the reason, and bring offline members online",
+    ),
+    Code.ROTATION_OPEN: warning(
+        "the root rotation is not finished. The new root has been in use since {detail}, and etcd"
+        " still trusts the old root",
+        "check that all programs work, then run `keel mesh etcd rotate-ca drop-old`. If a program"
+        " fails with the new root, run `keel mesh etcd rotate-ca` to see the possible steps",
+    ),
+    Code.TEND_SILENT: critical(
+        "the etcd timer has not completed a run on {subject} since {detail}. {subject} renews no"
+        " certificates and sends no alerts",
+        "on {subject}, run `keel spec apply` to start keel's timers, and then `keel mesh etcd"
+        " tend`",
+        delay=AT_ONCE,
+    ),
+    Code.CRL_OLD: warning(
+        "this node's certificate revocation list is out of date. An update was due at {detail}",
+        "run `keel mesh etcd signer` to check that the signer responds. Then run `keel mesh etcd"
+        " tend` on the signer, and on this node",
+        delay=AT_ONCE,
+        explained_by=(Code.SIGNER_MOVED,),
+    ),
+}

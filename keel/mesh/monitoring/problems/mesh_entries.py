@@ -1,0 +1,180 @@
+"""The warnings about the mesh and this node. docs/trouble.md has a chapter for each. Pure."""
+
+from collections.abc import Mapping
+
+from keel.mesh.membership.records import LOWEST_VERSION
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, NO_NETWORK, SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Topic, critical, warning
+from keel.mesh.wireguard.wgconf import FULL_PACKET
+from keel.ports import CHANNEL_PORT
+from keel.spec.model import MIN_MTU
+
+ENTRIES: Mapping[Code, Entry] = {
+    Code.MEMBER_DOWN: critical(
+        "{subject} is down: {detail}",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+        implied_by=(Code.UDP_SILENT, Code.ALL_SILENT),
+    ),
+    Code.MEMBER_SUSPECT: warning(
+        "{subject} may be down: {detail}",
+        "run `keel mesh status` again in 30 seconds",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+        implied_by=(Code.UDP_SILENT,),
+    ),
+    Code.MEMBER_TOO_OLD: warning(
+        f"keel on {{subject}} is older than {LOWEST_VERSION}, and may not work with this release",
+        "upgrade keel on {subject}, then run `keel mesh sync` there",
+    ),
+    Code.PATH_MTU: critical(
+        "{detail} drops full-size packets. Small messages arrive, but joins, membership updates and"
+        " large etcd writes fail on this path",
+        f"set network.wireguard.mtu: {MIN_MTU} in the spec on both members, and run `keel spec"
+        f" apply` on each. If the MTU is already {MIN_MTU}, fix the network so that it carries"
+        f" packets of {FULL_PACKET} bytes",
+        topic=Topic.PACKET_SIZE,
+    ),
+    Code.CLOCK_OFF: warning(
+        "the clock of {subject} is {detail} this node's clock",
+        "run `timedatectl set-ntp true` on the machine whose clock is wrong",
+        topic=Topic.CLOCK,
+        explained_by=(Code.CLOCK_WRONG,),
+    ),
+    Code.CLONE: critical(
+        "two machines are running with the keys of {subject}",
+        "do not run `keel mesh leave`: it would remove both machines. Shut down the copy. This"
+        " warning clears five minutes later. If etcd on {subject} is not serving by then, run"
+        " `keel mesh etcd recover` on the original. Erase /var/lib/keel and"
+        " /var/lib/keel-etcd on the copy before it joins as a new member",
+        topic=Topic.SETUP,
+        delay=AT_ONCE,
+    ),
+    Code.WIREGUARD_KEY_TWICE: critical(
+        "{subject} cannot connect to the mesh: {detail}", topic=Topic.SETUP
+    ),
+    Code.NAME_TWICE: warning("{detail}", explained_by=SILENT_MEMBER),
+    Code.ENDPOINT_TWICE: warning(
+        "{subject} has a duplicate endpoint: {detail}",
+        "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
+        " Then run `keel spec apply` on that member",
+    ),
+    Code.IPV4_TWICE: warning(
+        "{detail} have no IPv4 address, because their names give the same address, {subject}",
+        "set another network.ipv4_range in the spec of every member, and run `keel spec apply` on"
+        " each. All IPv4 addresses change with the range",
+    ),
+    Code.IPV4_RANGE_DIFFERS: warning(
+        "{subject} is not reachable over IPv4: it has the range {detail}",
+        "set the same network.ipv4_range in the spec of both members, and run `keel spec apply`"
+        " where you changed it",
+    ),
+    Code.JOIN_UNCONFIRMED: warning(
+        "{subject} has not confirmed this node's join yet",
+        "if the join was interrupted, run `keel mesh join` again with the same token. Otherwise"
+        " check that {subject} is reachable, then run `keel mesh sync` to retry",
+    ),
+    Code.WINDOW_OPEN: warning(
+        "a network change is pending: {detail}",
+        "run `keel network confirm` to keep the change, or `keel network undo` to undo it now",
+    ),
+    Code.KEY_ROTATION_OPEN: warning(
+        "the rotation of this node's WireGuard key is not finished: {detail}",
+        "run `keel mesh rotate-key` to finish the rotation, or to see what it is waiting for",
+    ),
+    Code.MEMBER_BLOCKED: warning(
+        "{subject} is blocked on this node, but is still a member of the mesh: {detail}"
+    ),
+    Code.SPEC_INVALID: critical(
+        "the spec is invalid, so keel keeps the settings that were applied last: {detail}",
+        "fix /etc/keel/spec.yaml, then run `keel spec check`",
+        topic=Topic.SETUP,
+    ),
+    Code.ALL_SILENT: critical(
+        "no packet has arrived from any other member {detail}. This node may be cut off, it may"
+        " have been removed while it was offline, or all other members may be down",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+    ),
+    Code.NODE_REMOVED: critical("{detail}", topic=Topic.SETUP),
+    Code.MODE_KEPT: warning(
+        "installation.mode is {detail} in the spec, but this node is still a {subject} in the etcd"
+        " cluster. Its certificates are not renewed in this mode",
+        "restore `installation: {{mode: cloud_advanced}}` in the spec. To take this node out of"
+        " etcd and out of the mesh instead, run `keel mesh leave`",
+    ),
+    Code.INTERFACE_MISSING: critical(
+        "the WireGuard interface {subject} does not exist",
+        "run `keel mesh up` to create the interface. `journalctl -u keel-mesh.service` shows"
+        " earlier errors",
+        topic=Topic.SETUP,
+        explained_by=(Code.JOIN_UNCONFIRMED,),
+    ),
+    Code.INTERFACE_CHANGED: critical(
+        "the WireGuard interface {subject} has wrong settings: {detail}",
+        "run `keel mesh up` to restore the settings",
+        topic=Topic.SETUP,
+        explained_by=(Code.JOIN_UNCONFIRMED,),
+    ),
+    Code.CHANNEL_DOWN: critical(
+        "keel-channel.socket is not listening, so other members cannot send requests to this node",
+        "run `keel mesh sync` to start the socket. If that fails, run `ss -ltnp` to find the"
+        f" program that uses TCP port {CHANNEL_PORT}, and stop that program",
+        topic=Topic.UNITS,
+        explained_by=(Code.JOIN_UNCONFIRMED,),
+    ),
+    Code.UNIT_IDLE: critical(
+        "the unit {subject} {detail}",
+        "run `keel spec apply` to enable and start keel's units. `journalctl -u {subject}` shows"
+        " the unit's errors",
+        topic=Topic.UNITS,
+        explained_by=(Code.JOIN_UNCONFIRMED,),
+    ),
+    Code.SYNC_FAILED: critical(
+        "the last `keel mesh sync` failed, so this node may miss new and removed members: {detail}",
+        "run `keel mesh sync` to retry",
+    ),
+    Code.FIREWALL_SAVED: warning(
+        "/etc/nftables.conf contains keel's table `netdev keel`. At the next boot, nftables may"
+        " reject the whole file, and this server would have no firewall",
+        "remove the tables `netdev keel` and `inet keel` from /etc/nftables.conf. keel loads its"
+        " tables itself",
+        topic=Topic.FIREWALL,
+    ),
+    Code.FIREWALL_UNLOADED: warning(
+        "nftables lacks {detail}. keel needs its tables to relay packets, and to keep"
+        " forged packets out",
+        "run `keel mesh up` to load the tables",
+        topic=Topic.FIREWALL,
+        explained_by=(Code.JOIN_UNCONFIRMED,),
+    ),
+    Code.HOSTS_OUTDATED: warning(
+        "keel cannot update the members' names in /etc/hosts: {detail}",
+        "fix that problem, then run `keel mesh sync`. If keel must not change the file, set"
+        " network.hosts_file: off in /etc/keel/spec.yaml, and run `keel spec apply`",
+    ),
+    Code.CHECK_FAILED: critical(  # The check's state sets the severity.
+        "the check {subject} has the state {detail}",
+        "fix the cause, then run `keel mesh checks`. The checks are in /etc/keel/checks.d",
+    ),
+    Code.HEARTBEAT_FAILED: warning(
+        "the last request to monitor.heartbeat failed: {detail}",
+        "fix the cause, then run `keel mesh etcd alert --test`",
+    ),
+    Code.DISK_SPACE: warning(
+        "the disk that holds {subject} is full or almost full",
+        "run `df -h {subject}` to find the file system, and free some space on it",
+        topic=Topic.DISK,
+    ),
+    Code.STATE_DAMAGED: warning(
+        "the state file {subject} was damaged: {detail}",
+        "check the disk with `dmesg` and `smartctl -a DEVICE`. keel keeps damaged files in"
+        " /var/lib/keel/damaged. When you know the cause, run `rm -r /var/lib/keel/damaged` to"
+        " clear this warning",
+        delay=AT_ONCE,
+    ),
+    Code.FILE_EXPOSED: critical(
+        "the directory {subject} is not private: {detail}",
+        "run `chmod 700 {subject}`. Anyone who could read the directory may have copied its files",
+    ),
+}

@@ -1,0 +1,33 @@
+"""The notes of the status, which raise no alert on this node. Pure."""
+
+from collections.abc import Mapping
+
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Entry, Topic, advice, warning
+
+_SEE_THERE = "run `keel mesh status` on {subject}, and follow its hints"
+
+ENTRIES: Mapping[Code, Entry] = {
+    Code.MEMBERS_APART: warning("{subject} has no path to {detail}", _SEE_THERE),
+    Code.ETCD_NOT_SERVING: warning("etcd is not serving on {detail}", _SEE_THERE),
+    Code.ROOT_KEY_EXPOSED: advice(
+        "the removed member {subject} had the key of etcd's root certificate"
+    ),
+    Code.REVOCATION_INCOMPLETE: advice(
+        "removed members may have valid certificates that {detail} signed after the signer's keys"
+        " were copied, and keel cannot revoke those"
+    ),
+    Code.PATH_RELAYED: advice(
+        "the paths limit the fault tolerance: {detail}",
+        "make the UDP port of one more member reachable. See docs/nat.md, or docs/adopt.md if the"
+        " members meet inside another WireGuard network",
+        topic=Topic.NAT,
+        implied_by=(Code.ETCD_VOTERS_APART,),
+    ),
+    Code.SITE_STOPS_ETCD: advice("{detail}"),
+    Code.RECOVERY_KEY_MISSING: advice(
+        "the mesh has no recovery key, with which any member could replace dead members",
+        topic=Topic.RECOVERY_KEY,
+        implied_by=(Code.SIGNER_UNEXPORTED,),
+    ),
+}

@@ -1,0 +1,100 @@
+"""An `Entry` declares a code, and a `Problem` is one occurrence of that code. Pure."""
+
+from datetime import datetime, timedelta
+from enum import Enum, StrEnum, auto
+from functools import partial
+
+from msgspec import Struct
+
+from keel.mesh.monitoring.problems.codes import Code
+from keel.remedy import NextCommand
+
+HOLD = timedelta(minutes=5)
+"""The usual delay of an alert, so that a restart does not cause one."""
+AT_ONCE = timedelta(0)
+"""The delay for a problem that cannot result from a restart."""
+
+
+class Severity(StrEnum):
+    ADVICE = "advice"  # Nothing has failed, and the status does not need attention.
+    WARNING = "warning"
+    CRITICAL = "critical"
+
+
+class Origin(Enum):
+    WARNING = auto()  # The status has found the problem, and this node raises an alert.
+    NOTE = auto()  # The status has found advice, or a problem for which another member alerts.
+    FINDING = auto()  # A check of the doctor has found the problem.
+
+
+class Topic(StrEnum):
+    """The doctor's checks, in its order. A cause comes before the faults that it can cause."""
+
+    SETUP = "setup"
+    ROUTES = "routes"
+    FIREWALL = "firewall"
+    CLOCK = "clock"
+    DISK = "disk"
+    MEMORY = "memory"
+    FOREIGN_ETCD = "foreign-etcd"
+    UNITS = "units"
+    UDP = "udp"
+    PACKET_SIZE = "packet-size"
+    STATUS = "status"
+    ELECTION = "election"
+    IPV4_LOOPBACK = "ipv4-loopback"
+    NAT = "nat"
+    PROXY = "proxy"
+    RECOVERY_KEY = "recovery-key"
+    COPIES = "copies"
+
+
+class Entry(Struct, frozen=True):
+    """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
+
+    `title` is for a subject that names a step of `keel mesh etcd tend`. An entry has no remedy if
+    the remedy always comes from the table of advice, or from the detector.
+    """
+
+    severity: Severity
+    text: str
+    remedy: str = ""
+    topic: Topic = Topic.STATUS
+    delay: timedelta = HOLD  # How long a warning lasts before it raises an alert.
+    explained_by: tuple[Code, ...] = ()
+    """The possible causes, the best first. A display lists the problem below its cause."""
+    implied_by: tuple[Code, ...] = ()
+    """The problems that already say the same. A display then leaves this problem out."""
+
+
+critical = partial(Entry, Severity.CRITICAL)
+warning = partial(Entry, Severity.WARNING)
+advice = partial(Entry, Severity.ADVICE)
+
+
+class Problem(Struct, frozen=True, kw_only=True):
+    """A problem, or advice. `text` and `evidence` have only what was observed, never a guess."""
+
+    code: str
+    """A `Code`, or the code of an error that has stopped a check of the doctor."""
+    severity: Severity
+    text: str
+    remedy: str
+    origin: Origin = Origin.WARNING
+    next: tuple[NextCommand, ...] = ()
+    """The commands from which `remedy` was rendered. Empty if the remedy is only text."""
+    subject: str = ""
+    reason: str = ""
+    """Which of the code's causes this is, usually as the rule of a refusal."""
+    evidence: tuple[str, ...] = ()
+    since: datetime | None = None
+    """When the problem began. If that is unknown, the alert counts from the first detection."""
+    at_once: bool | None = None
+    """Whether the alert is raised immediately. None leaves that to the code's delay."""
+    caused_by: str | None = None
+    implied_by: str | None = None
+    """Both are the codes of other problems (keel.mesh.monitoring.deciding.causes)."""
+
+    @property
+    def is_advice(self) -> bool:
+        return self.severity is Severity.ADVICE
