@@ -90,8 +90,9 @@ def find_primary(cluster: Cluster) -> str:
 
 def repair_hint(names: Collection[str]) -> str:
     return (
-        "run `journalctl -u postgresql-repair` there. Only if the repair refuses, give up that data"
-        f" with `{PATRONICTL} reinit --force keel {' '.join(names)}`"
+        "a repair begins within three minutes. Only if `journalctl -u postgresql-repair` there"
+        " shows a refusal, give up that data with"
+        f" `{PATRONICTL} reinit --force keel {' '.join(names)}`"
     )
 
 
