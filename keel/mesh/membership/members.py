@@ -15,17 +15,15 @@ Invariants:
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Address
-from typing import TypeVar
 
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
-    IPV4_PREFIX,
     NEW_IN_LOWEST_VERSION,
-    SITE_PREFIX,
     Admission,
     Genesis,
     RecoveryKey,
@@ -43,13 +41,9 @@ from keel.types import (
     RecordHash,
     SigningKey,
     WgKey,
-    parse_ipv4_range,
-    parse_name,
 )
 
 SHORT_LIST_COLUMNS = 22
-
-T = TypeVar("T")
 
 
 class Member(Struct, frozen=True, kw_only=True):
@@ -100,20 +94,11 @@ class Member(Struct, frozen=True, kw_only=True):
 
     @property
     def site(self) -> str | None:
-        return self._setting(SITE_PREFIX, parse_name)
+        return announced.SITE.value_in(words_of(self))
 
     @property
     def ipv4_range(self) -> IPv4Network | None:
-        return self._setting(IPV4_PREFIX, parse_ipv4_range)
-
-    def _setting(self, prefix: str, parse: Callable[[str], T]) -> T | None:
-        """Return a setting that the member announces. A value that no spec accepts is ignored."""
-        words = self.self_record.versions if self.self_record else ()
-        word = next((word for word in words if word.startswith(prefix)), None)
-        try:
-            return parse(word.removeprefix(prefix)) if word else None
-        except ValueError:
-            return None
+        return announced.IPV4_RANGE.value_in(words_of(self))
 
     @property
     def is_too_old(self) -> bool:
@@ -212,6 +197,11 @@ def find(view: View, text: str) -> Member:
             f"give the full name, such as {matches[0].display}, or the address of the member",
         )
     return matches[0]
+
+
+def words_of(member: Member | None) -> tuple[str, ...]:
+    """Return what the member lists in `versions`. A joining member has no self record yet."""
+    return member.self_record.versions if member and member.self_record else ()
 
 
 def list_names(members: Iterable[Member]) -> str:

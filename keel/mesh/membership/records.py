@@ -68,9 +68,6 @@ SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of i
 SENDS_ALERTS = "sends-alerts"
 COPIES_SNAPSHOTS = "copies-snapshots"
 
-SITE_PREFIX = "site="  # In `versions`, this is followed by the member's node.site.
-IPV4_PREFIX = "ipv4="  # Likewise for network.ipv4_range.
-
 
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly

@@ -11,15 +11,12 @@ Invariants:
 from datetime import timedelta
 
 from keel.errors import BadSignature, BadValue
-from keel.mesh.membership import dsse, trust_store
+from keel.mesh.membership import announced, dsse, trust_store
+from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import (
-    COPIES_SNAPSHOTS,
-    IPV4_PREFIX,
     KINDS,
     MAX_ENDPOINTS,
     SELF,
-    SENDS_ALERTS,
-    SITE_PREFIX,
     SLOW_DISK,
     VERSIONS,
     SelfRecord,
@@ -70,7 +67,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *_duties(spec), *_faults(host), *_settings(spec)),
+        versions=(*VERSIONS, *announced.words_for(spec, words_of(me)), *_faults(host)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,
@@ -78,17 +75,6 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     if last is None or replace(body, counter=last.counter, time=last.time) != last:
         return body
     return body if clone_watch.needs_record(host, node, signed, last) else None
-
-
-def _duties(spec: Spec) -> tuple[str, ...]:
-    """Return what this node does for the whole mesh, so that the others notice when that ends."""
-    duties = {COPIES_SNAPSHOTS: spec.backup.copies, SENDS_ALERTS: spec.monitor.channels}
-    return tuple(f"{duty}.v1" for duty, destinations in duties.items() if destinations)
-
-
-def _settings(spec: Spec) -> tuple[str, ...]:
-    settings = {SITE_PREFIX: spec.node.site, IPV4_PREFIX: spec.network.ipv4_range}
-    return tuple(f"{prefix}{value}" for prefix, value in settings.items() if value)
 
 
 def _faults(host: Host) -> tuple[str, ...]:

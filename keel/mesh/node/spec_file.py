@@ -63,7 +63,7 @@ def _from_state(host: Host, error: SpecError) -> Spec:
     capable = me.capable
     spec = Spec(
         installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
-        node=model.Node(name=me.name, site=me.site),
+        node=model.Node(name=me.name),
         network=Network(
             tcp_bound=TcpBound.OFF,  # The passes leave the host's TCP alone.
             hosts_file=(_load_cached(host) or Spec()).network.hosts_file,

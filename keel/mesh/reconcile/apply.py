@@ -15,6 +15,7 @@ from keel.mesh.etcd.local import (
 )
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import words_of
 from keel.mesh.monitoring.deciding.etcd_report import ROOT
 from keel.mesh.monitoring.observing import etcd_status
 from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store, units
@@ -178,7 +179,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             spec_file.update_cache(host)
-        if Action.PUBLISH_SITE in due:
+        if Action.ANNOUNCE in due:
             self_record.refresh(host, net_settings.in_force(host, spec), node)
             units.kick_sync(host)
     if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
@@ -198,7 +199,7 @@ def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
         in_force=net_settings.load(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
-        site=node.me.site if node.me else spec.node.site,
+        words=words_of(node.me) if node.me else None,
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )
 

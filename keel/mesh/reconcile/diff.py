@@ -14,6 +14,7 @@ from msgspec import Struct
 from keel import codec
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
+from keel.mesh.membership import announced
 from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import Settings, settings_of
 from keel.outcome import Plan, Step
@@ -49,7 +50,7 @@ class Action(StrEnum):
     ENABLE = "enable-unit"
     KEEP_CHANNELS = "keep-channels"
     WRITE_HOSTS = "write-hosts"
-    PUBLISH_SITE = "publish-site"
+    ANNOUNCE = "publish-site"  # The value is a part of the JSON output.
 
 
 class NodeView(Struct, frozen=True, kw_only=True):
@@ -62,7 +63,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
-    site: str | None = None  # As this node has published it.
+    words: tuple[str, ...] | None = None  # What this node has announced. None if it was removed.
 
 
 class Difference(Struct, frozen=True):
@@ -105,8 +106,8 @@ def _describe_step(change: Difference) -> str:
             return "remove the members' names from /etc/hosts"
         case Action.WRITE_HOSTS:
             return "update the members' names in /etc/hosts"
-        case Action.PUBLISH_SITE:
-            return "announce node.site to the other members"
+        case Action.ANNOUNCE:
+            return f"announce {change.name} to the other members"
         case Action.RESET if change.name in pending_change.ACCESS_SETTINGS:
             if change.wanted == ABSENT:
                 return f"turn off network.{change.name}"
@@ -159,9 +160,9 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     yield _tcp_bound(spec, view)
     yield _channel_address(view)
     yield _alert_channels(spec, view)
-    yield Difference(
-        "node.site", view.site or ABSENT, spec.node.site or ABSENT, Action.PUBLISH_SITE
-    )
+    if view.words is not None:
+        for path, old, new in announced.changed_values(spec, view.words):
+            yield Difference(path, str(old or ABSENT), str(new or ABSENT), Action.ANNOUNCE)
     if view.hosts_outdated:
         wanted = spec.network.hosts_file
         block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value
