@@ -185,11 +185,14 @@ SPEC = Group(
     name="spec",
     summary="show, check or apply this node's configuration",
     description="Show, check or apply the spec. The spec is this node's configuration file, "
-    "/etc/keel/spec.yaml. keel.spec(5) describes its settings.",
+    "/etc/keel/spec.yaml. keel.spec(5) describes its settings."
+    "\n\n"
+    "Set up alerts and backups on one member, and run `keel spec copy` on the others.",
     children=(
         _entry("show", "spec.show", "print the spec with all defaults filled in"),
         _entry("check", "spec.check", "check the spec for errors"),
         _entry("apply", "spec.apply", "apply the spec to this node"),
+        _entry("copy", "spec_copy.copy", "copy the mesh-wide settings from another member"),
     ),
 )
 

@@ -1,11 +1,12 @@
 """The commands `keel mesh create|join|leave|up|log`."""
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from keel import codec
-from keel.cli import invite, prompt, recovery_key, remove, render
+from keel.cli import invite, prompt, recovery_key, remove, render, spec_copy
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, reads, report
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
@@ -25,9 +26,9 @@ from keel.mesh.monitoring.alerting import command_log, notify
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.recovery import first_key, key as recovery_keys, rollout
-from keel.outcome import Plan
+from keel.outcome import Done, Plan
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.record_types import fields_of, replace
 from keel.spec.model import Spec
 
 _SIGNER = "this node is the signer: it has the only key that can issue etcd's certificates"
@@ -35,6 +36,7 @@ _NO_RECOVERY_KEY = (
     "hint: run `keel mesh recovery-key FILE`, so that any member can take over that key"
 )
 _ALREADY_MEMBER = "Nothing to do: this node is already a member of mesh {}."
+_COPY_SETTINGS = "copy the inviter's settings for alerts, copies, IPv4 and etcd, and apply them"
 _INVITE_NOT_USED = "this command did not use the invite"
 
 
@@ -121,9 +123,16 @@ def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
         "cancel this node's unfinished join; with --token-file, then join with the new token",
     ),
     flag("--no-etcd", "join as a member that runs no etcd, and does not vote"),
+    flag("--copy-settings", "also copy the inviter's settings, as `keel spec copy` does"),
 )
 def join(
-    host: Host, *, token_file: str | None, discard_pending: bool, no_etcd: bool = False
+    host: Host,
+    *,
+    token_file: str | None,
+    discard_pending: bool,
+    no_etcd: bool = False,
+    copy_settings: bool = False,
+    as_json: bool = False,
 ) -> Report:
     """Join a mesh, with a token that `keel mesh invite` printed on one of its members.
 
@@ -131,7 +140,12 @@ def join(
     because every user of this host could read it there.
 
     Use --no-etcd for a further machine at a site that has a voter, so that etcd survives the loss
-    of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml.
+    of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml. On a
+    terminal, a machine behind NAT is asked before it becomes a further voter.
+
+    On a terminal, the command offers to copy the inviter's settings for alerts, copies, IPv4 and
+    etcd. In a script, use --copy-settings. The exit status is then 4 if the node has joined, but
+    the settings could not be copied or applied.
 
     If the inviter does not respond, the command prints a `keel mesh accept` command, with which an
     inviter behind NAT connects to this node. On a terminal the join then keeps trying for ten
@@ -147,16 +161,31 @@ def join(
     if discard_pending and token_file is None:
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
+    asks = spec_copy.may_ask(as_json)
     if no_etcd:
         spec = join_mode.without_etcd(spec)
     steps = etcd_hooks.JoinSteps(host, spec, token)
     attended = sys.stderr.isatty()
-    done = retry.run_with_repair(
-        host,
-        lambda: joiner.join(
-            host, spec, token, steps, discard=discard_pending, attended=attended, no_etcd=no_etcd
-        ),
+    run_join = partial(
+        joiner.join,
+        discard=discard_pending,
+        attended=attended,
+        no_etcd=no_etcd,
+        then=Plan.of((copy_settings, "copy-settings", "the inviter", _COPY_SETTINGS)),
     )
+    done = retry.run_with_repair(host, lambda: run_join(host, spec, token, steps))
+    settings = Report()
+    # The copy comes before the join's tend, so that etcd can start with the copied settings.
+    if copy_settings or (asks and not done.value.was_member):
+        settings = spec_copy.after_join(
+            host, done.value.inviter, asks=not copy_settings, is_repeated=not done.changed
+        )
+    joined = _finish_join(host, done, no_etcd=no_etcd)
+    text = "\n".join(filter(None, (joined.text, settings.text)))
+    return replace(joined, text=text, notes=(*settings.notes, *joined.notes), exit=settings.exit)
+
+
+def _finish_join(host: Host, done: Done[joiner.Joined], *, no_etcd: bool) -> Report:
     joined = done.value
     spec = spec_file.load(host)  # The join may have turned etcd off.
     if reconnect.awaits_replacement(host, spec, joined):
@@ -178,7 +207,7 @@ def join(
     if done.changed:
         text = f"Joined the mesh as {joined.node.name}.\n{etcd.sentence}".rstrip()
     else:
-        text = _ALREADY_MEMBER.format(token.mesh)
+        text = _ALREADY_MEMBER.format(joined.node.mesh)
         notes.insert(0, _INVITE_NOT_USED)
     return report(
         "keel.join/1",

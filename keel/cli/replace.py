@@ -296,16 +296,18 @@ def _replaced(host: Host, result: Replaced, order: Order, token_notes: Sequence[
         {one.name for one in found.targets if one.newcomer and (one.member or has_repaired)}
     )
     if invites or joined:
-        notes.append(
-            "a new machine does not inherit the settings for alerts and copies. Add them to its"
-            " /etc/keel/spec.yaml"
-        )
-        if ipv4_range := State(host).spec.network.ipv4_range:
-            notes.append(f"to keep the IPv4 address, also set network.ipv4_range to {ipv4_range}")
+        notes.append(_how_to_copy_settings(State(host).node.name))
     notes += _hints(State(host), result)
     if joined:
         return _report(result, f"Replaced {joined}.", notes)
     return _report(result, "Nothing to do.", notes)
+
+
+def _how_to_copy_settings(source: str) -> str:
+    return (
+        "a new machine needs the settings for alerts, copies and IPv4. On a terminal, its join"
+        f" offers them. Otherwise run `keel spec copy {source}` there after the join"
+    )
 
 
 def _hints(state: State, result: Replaced) -> list[str]:

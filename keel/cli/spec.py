@@ -10,6 +10,7 @@ from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, rea
 from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
 from keel.mesh.node import hosts_file, pending_change, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
+from keel.outcome import Done
 from keel.ports import Host
 from keel.record_types import replace
 from keel.spec import model, parse
@@ -95,10 +96,13 @@ def apply(host: Host) -> Report:
     and then this command again.
     """
     old_port = _old_port(apply_flow.differences(host), spec_file.read_strict(host))
-    done = apply_flow.apply(host)
+    applied = report_applied(host, apply_flow.apply(host))
+    return replace(applied, notes=(*applied.notes, *old_port))
+
+
+def report_applied(host: Host, done: Done[apply_flow.Applied]) -> Report:
     if done.value.waiting is not None:
-        pending = remove.report_pending(done.value.waiting)
-        return replace(pending, notes=(*pending.notes, *old_port))
+        return remove.report_pending(done.value.waiting)
     notes = [wait.text for wait in done.value.left.waiting]
     notes += _fixed(apply_flow.fixed_differences(host, spec_file.read_strict(host)))
     if problem := hosts_file.current_problem(host, lasting_seconds=0):
@@ -118,7 +122,7 @@ def apply(host: Host) -> Report:
         changed=[f"{step.action} {step.subject}: {step.why}" for step in done.value.steps],
         waiting=render.waiting_rows(done.value.left.waiting),
         restart_due=done.value.restart_due,
-        notes=(*notes, *old_port),
+        notes=notes,
     )
 
 

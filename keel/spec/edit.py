@@ -7,7 +7,7 @@ Invariants:
 
 import codecs
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -22,6 +22,8 @@ from keel.text_input import decode_text, encoding_of
 
 Value = int | str | list[str]
 """A string is a keyword, and is written without quotes. The entries of a list get quotes."""
+Entry = dict[str, str]
+"""An entry of a list, with its `type`. The other values may be secret."""
 
 
 def set_etcd_overlay(raw: bytes, state: Overlay) -> bytes:
@@ -41,19 +43,29 @@ def written_value(raw: bytes, setting: str) -> Any:
 
 def set_value(raw: bytes, setting: str, value: Value) -> bytes:
     """Return a valid spec with the value at a dotted path (D1). A list must not get shorter."""
+    advice = f"Set the value to {_render((), value)} yourself"
+    return _edit(raw, setting, value, _set_entries, advice)
+
+
+def add_entry(raw: bytes, setting: str, entry: Entry) -> bytes:
+    """Return a valid spec with one more entry at the end of a list (D1)."""
+    entries = [*(written_value(raw, setting) or ()), entry]
+    return _edit(raw, setting, entries, _append_entries, "Add the entries yourself")
+
+
+_ListEditor = Callable[[str, SequenceNode, Sequence[Any]], str]
+
+
+def _edit(raw: bytes, setting: str, value: Any, edit_list: _ListEditor, advice: str) -> bytes:
     keys = setting.split(".")
     text = decode_text(raw)
     encoding = "utf-8-sig" if raw.startswith(codecs.BOM_UTF8) else encoding_of(raw)
-    changed = _splice(text, YAML(pure=True).compose(text), keys, value).encode(encoding)
+    changed = _splice(text, keys, value, edit_list).encode(encoding)
     with suppress(SpecError):
         parse_spec(changed)
         if yaml_text.load(changed) == _with_value(yaml_text.load(raw), keys, value):
             return changed
-    raise SpecError(
-        setting,
-        "keel cannot edit a file with this YAML layout. Set the value to"
-        f" {_render((), value)} yourself",
-    )
+    raise SpecError(setting, f"keel cannot edit a file with this YAML layout. {advice}")
 
 
 def _with_value(section: Any, keys: Sequence[str], value: Value) -> Any:
@@ -63,15 +75,15 @@ def _with_value(section: Any, keys: Sequence[str], value: Value) -> Any:
     return {**section, keys[0]: _with_value(section.get(keys[0]), keys[1:], value)}
 
 
-def _splice(text: str, root: Node | None, keys: Sequence[str], value: Value) -> str:
+def _splice(text: str, keys: Sequence[str], value: Any, edit_list: _ListEditor) -> str:
     """Replace the value in the text, or add the setting to the innermost section that exists."""
     parent_key: Node | None = None
-    node = root
+    node: Node | None = YAML(pure=True).compose(text)
     while keys and (pair := _pair(node, keys[0])):
         parent_key, node = pair
         keys = keys[1:]
     if isinstance(node, SequenceNode) and node.value and isinstance(value, list):
-        return _edit_list(text, node, value)
+        return edit_list(text, node, value)
     if parent_key and node and not isinstance(node, MappingNode):
         return _replace_value(text, parent_key, node, _render(keys, value))
     entry = f"{keys[0]}: {_render(keys[1:], value)}"
@@ -80,27 +92,58 @@ def _splice(text: str, root: Node | None, keys: Sequence[str], value: Value) -> 
         return f"{text[:at]}{entry}{', ' if node.value else ''}{text[at:]}"
     indent = " " * node.start_mark.column if isinstance(node, MappingNode) else ""
     after = parent_key.end_mark.index if parent_key else len(text.removesuffix("\n").rstrip("\r"))
-    return _add_line(text, after, f"{indent}{entry}")
+    has_entries = isinstance(value, list) and any(isinstance(item, dict) for item in value)
+    for line in reversed(_render_block(keys, value) if has_entries else [entry]):
+        text = _add_line(text, after, f"{indent}{line}")
+    return text
 
 
-def _render(keys: Sequence[str], value: Value) -> str:
+def _render(keys: Sequence[str], value: Any) -> str:
     """Return the value on one line, inside a mapping for each key."""
     if keys:
         return f"{{{keys[0]}: {_render(keys[1:], value)}}}"
-    return json.dumps(value) if isinstance(value, list) else str(value)
+    return f"[{', '.join(map(_render_entry, value))}]" if isinstance(value, list) else str(value)
 
 
-def _edit_list(text: str, old: SequenceNode, new: Sequence[str]) -> str:
-    """Change and append single entries, so that the comments between the entries stay."""
-    added = [json.dumps(entry) for entry in new[len(old.value) :]]
-    end = old.value[-1].end_mark.index
+def _render_block(keys: Sequence[str], entries: Sequence[Entry]) -> list[str]:
+    """Return a line for each key and for each entry, as the manual writes such a list."""
+    if not keys:
+        return [f"- {_render_entry(entry)}" for entry in entries]
+    return [f"{keys[0]}:", *(f"  {line}" for line in _render_block(keys[1:], entries))]
+
+
+def _render_entry(entry: str | Entry) -> str:
+    if isinstance(entry, str):
+        return json.dumps(entry, ensure_ascii=False)  # YAML has no pairs of surrogates.
+    pairs = (f"{key}: {_render_entry(text)}" for key, text in entry.items() if key != "type")
+    return f"{{type: {entry['type']}, {', '.join(pairs)}}}"
+
+
+def _append_entries(text: str, old: SequenceNode, new: Sequence[Any]) -> str:
+    """Append the entries that `new` has beyond the length of `old`."""
+    added = [_render_entry(entry) for entry in new[len(old.value) :]]
+    end = _end_of(old.value[-1])
     if old.flow_style:
-        text = text[:end] + "".join(f", {entry}" for entry in added) + text[end:]
-    else:
-        line_start = old.start_mark.index - old.start_mark.column
-        dash = text[line_start : text.index("-", line_start) + 1]
-        for entry in reversed(added):
-            text = _add_line(text, end, f"{dash} {entry}")
+        return text[:end] + "".join(f", {entry}" for entry in added) + text[end:]
+    line_start = old.start_mark.index - old.start_mark.column
+    dash = text[line_start : text.index("-", line_start) + 1]
+    for entry in reversed(added):
+        text = _add_line(text, end - 1, f"{dash} {entry}")  # A block scalar ends in a newline.
+    return text
+
+
+def _end_of(node: Node) -> int:
+    """Return where a value's own text ends. The mark of a block is after the following comments."""
+    if isinstance(node, MappingNode) and not node.flow_style:
+        return _end_of(node.value[-1][1])
+    if isinstance(node, SequenceNode) and not node.flow_style:
+        return _end_of(node.value[-1])
+    return int(node.end_mark.index)
+
+
+def _set_entries(text: str, old: SequenceNode, new: Sequence[str]) -> str:
+    """Change and append single entries, so that the comments between the entries stay."""
+    text = _append_entries(text, old, new)
     for node, entry in reversed(list(zip(old.value, new, strict=False))):
         if node.value != entry:
             text = text[: node.start_mark.index] + json.dumps(entry) + text[node.end_mark.index :]

@@ -42,6 +42,7 @@ ON_ANY_MEMBER = (
     (0.2, "mesh up"),
     (0.2, "mesh resolve"),
     (0.2, "mesh doctor --accept-clock"),
+    (0.7, "spec copy {OTHER}"),
     (0.2, "network confirm"),
     (0.2, "network undo"),
     (1, "mesh etcd credentials app --owner nobody"),
@@ -172,12 +173,15 @@ class Choice:
         has_copy = bool(site.backups.originals)
         has_room = len(members) < MAX_MEMBERS
         invite, new = f"{machine}# mesh invite", site.new_machine()
+        edits = (f"edit {machine} {setting}" for setting in ("alerts", "ipv4", "quota"))
+        settings = [*edits, f"{machine}# spec apply"]
         return [
             (20 * bool(desk.interrupted), ["again"]),
             (8 * bool(desk.tokens), ["join"]),
             (20 * bool(desk.reconnections), ["reconnect"]),
             ((6 if len(members) < 4 else 3) * has_room, [invite, "join"]),
             (1.5 * has_room, [invite, "join --no-etcd"]),
+            (1.5 * has_room, [*settings, invite, "join --copy-settings"]),
             (10 * is_troubled, [f"follow {machine}"]),
             (2 * bool(site.dead), [invite, f"call {new} {min(site.dead or 'a')}", "join"]),
             (5 * bool(left), [invite, f"rejoin {left[0] if left else machine}"]),
@@ -189,6 +193,7 @@ class Choice:
             (0.7, ["update", f"{machine}# mesh etcd upgrade"]),
             (0.5, [f"edit {machine} port", f"{machine}# spec apply"]),
             (0.5, [f"edit {machine} quota", f"{machine}# spec apply"]),
+            (2, [*settings, f"{self._random.choice(members)}# spec copy {{{machine}}}"]),
         ]
 
     @staticmethod
@@ -233,13 +238,14 @@ class Choice:
 
     def _disturbances(self, step, usable):
         """Return the steps that interrupt a command, or that cut the time after it short."""
-        if "#" not in step and step != "join":
+        is_join = step in ("join", "join --copy-settings")
+        if "#" not in step and not is_join:
             return []
         draw = self._random
         steps = ["hurry"] if draw.random() < HURRY_CHANCE else []
         if draw.random() < KILL_CHANCE:
-            own = self._site.new_machine() if step == "join" else step[0]
-            is_long = step == "join" or "replace " in step or "reset" in step
+            own = self._site.new_machine() if is_join else step[0]
+            is_long = is_join or "replace " in step or "reset" in step
             effect = int(draw.expovariate(1 / (70 if is_long else 25)))
             kills = [f"kill {own}", f"power-cut {own}", f"power-cut {draw.choice(usable)}"]
             steps.append(f"{draw.choice(kills)} {effect}")

@@ -12,6 +12,8 @@ MAX_TURNS = 12
 PATIENCE_SECONDS = (0, 1000, 4000, 0)
 """The waits after turns that change nothing. After the last one, the operator is stuck."""
 
+ALERTS = "monitor: {channels: [{type: mail, to: ops@example.org}]}"
+
 
 class Operator:
     def __init__(self, site, desk, safety):
@@ -109,6 +111,8 @@ class Operator:
             self._finish_rotation()
         if any(trouble.hint.startswith(copies.HINT) for trouble in troubles):
             self._set_copies()
+        if any(trouble.code == "alerts-ended" for trouble in troubles):
+            self._set_alerts()
         if not troubles:
             self._finish_expulsions()
         elif not critical and not follower.attempts and follower.joins.lacks_voters():
@@ -130,6 +134,13 @@ class Operator:
             spec = site.nodes[machine].paths.spec
             if copies.SPEC not in spec.read_text():
                 spec.write_text(f"{spec.read_text()}\n{copies.SPEC}\n")
+            self._follower.type(machine, "mesh sync")
+
+    def _set_alerts(self):
+        for machine in self._site.running_members()[:2]:
+            spec = self._site.nodes[machine].paths.spec
+            if "monitor:" not in spec.read_text():
+                spec.write_text(f"{spec.read_text()}\n{ALERTS}\n")
             self._follower.type(machine, "mesh sync")
 
     def _finish_rotation(self):

@@ -6,7 +6,7 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
                       With `relay` before the seed, all members but a are behind NAT
     b# mesh LINE      type `keel mesh LINE` on b; desk.py describes placeholders such as {key}
     join              join a new machine with the oldest token that has not been used
-    join --no-etcd    the same, for a member that runs no etcd
+    join --no-etcd    the same, for a member that runs no etcd. Any other option of `join` works too
     rejoin b          the same on b, which has left the mesh
     reconnect         join a cut-off member with the oldest token that a new relay has printed
     again             type the last command that was killed again
@@ -20,7 +20,7 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     move b            b gets another public address
     wipe b            b loses etcd's data
     call d a          set the name a in the spec of d, which is in no mesh
-    edit b port       change a setting in b's spec: port, quota or copies
+    edit b port       change a setting in b's spec: port, quota, copies, alerts or ipv4
     update            apt offers a security update of etcd
     cut ab cd, heal   drop all packets between a or b and c or d; repair all links
     wait 60, days 20  let time pass
@@ -42,12 +42,15 @@ from ipaddress import IPv4Address
 from tests.fakes.etcd import UNIT as ETCD_UNIT
 from tests.simulation import copies, expectations, packages
 from tests.simulation.desk import Missing
+from tests.simulation.operator import ALERTS
 from tests.simulation.site import PLAYED_SECONDS, Kill
 
 EDITS = {
     "port": ("port: 51820", "port: 51821"),
     "quota": ("overlays:", "etcd: {quota_mb: 512}\noverlays:"),
     "copies": ("overlays:", f"{copies.SPEC}\noverlays:"),
+    "alerts": ("network:", f"{ALERTS}\nnetwork:"),
+    "ipv4": ("  wireguard:", "  ipv4_range: 10.77.0.0/16\n  wireguard:"),
 }
 MAX_SKIPPED_DAYS = 10
 """A member renews its certificates of 30 days in time if its timer runs this often."""
@@ -158,8 +161,11 @@ class Steps:
         _require(self._site.is_on(machine))
         spec = self._site.nodes[machine].paths.spec
         old, new = EDITS[setting]
-        _require(new.splitlines()[0] not in spec.read_text())
-        spec.write_text(spec.read_text().replace(old, new))
+        text = spec.read_text()
+        if new.endswith(old):  # `keel spec copy` may have added the key in another layout.
+            _require(f"\n{new.partition(':')[0]}:" not in text)
+        _require(new not in text)
+        spec.write_text(text.replace(old, new))
 
     def _call(self, machine, name):
         _require(self._site.is_on(machine) and not self._site.node_of(machine))

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.errors import SpecError
-from keel.spec.edit import set_value, written_value
+from keel.spec.edit import add_entry, set_value, written_value
 from tests.cases import cases
 
 ENDPOINTS = "network.wireguard.endpoints"
@@ -51,3 +51,47 @@ def test_an_edit_that_would_leave_other_values_is_refused():
     raw = f"{HEAD}    endpoints: {FLOW}\n".encode()
     with pytest.raises(SpecError, match=r'Set the value to \["192.0.2.1:2"\] yourself'):
         set_value(raw, ENDPOINTS, WANTED[:1])
+
+
+HOOK = {"type": "webhook", "url": "https://hooks.example/SECRET#\U0001f514"}
+NEW = '{type: webhook, url: "https://hooks.example/SECRET#\U0001f514"}'
+MAIL = "{type: mail, to: a@b}"
+
+
+@cases(
+    "before, after",
+    {
+        "no section": ("# mine\n", f"# mine\nmonitor:\n  channels:\n    - {NEW}\n"),
+        "empty section": ("monitor: # soon\n", f"monitor: {{channels: [{NEW}]}} # soon\n"),
+        "no list": (
+            "monitor: # up\n   heartbeat: http://h\n",
+            f"monitor: # up\n   channels:\n     - {NEW}\n   heartbeat: http://h\n",
+        ),
+        "empty list": ("monitor:\n  channels: [] # no\n", f"monitor:\n  channels: [{NEW}] # no\n"),
+        "flow list": (
+            f"monitor: {{channels: [{MAIL}]}} # one\n",
+            f"monitor: {{channels: [{MAIL}, {NEW}]}} # one\n",
+        ),
+        "block entry": (
+            "monitor:\n  channels:\n  - type: command\n    argv:\n    - /bin/x # own\n\n# rest\n",
+            "monitor:\n  channels:\n  - type: command\n    argv:\n    - /bin/x # own\n"
+            f"  - {NEW}\n\n# rest\n",
+        ),
+        "block scalar": (
+            "monitor:\n  channels:\n  - type: mail\n    to: |\n      a@b\nnode: {}\n",
+            f"monitor:\n  channels:\n  - type: mail\n    to: |\n      a@b\n  - {NEW}\nnode: {{}}\n",
+        ),
+        "no final newline": ("node: {}", f"node: {{}}\nmonitor:\n  channels:\n    - {NEW}\n"),
+    },
+)
+@pytest.mark.parametrize("newline", ["\n", "\r\n"], ids=["LF", "CRLF"])
+def test_adding_an_entry_changes_nothing_else(before, after, newline):
+    newline = newline if "\n" in before else "\n"
+    edited = add_entry(before.replace("\n", newline).encode(), "monitor.channels", HOOK)
+    assert edited.decode() == after.replace("\n", newline)
+
+
+def test_an_entry_that_cannot_be_added_is_not_shown():
+    with pytest.raises(SpecError, match="Add the entries yourself") as caught:
+        add_entry(b"node: {}\n...\n", "monitor.channels", HOOK)
+    assert "SECRET" not in str(caught.value)

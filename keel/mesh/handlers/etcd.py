@@ -46,6 +46,7 @@ from keel.mesh.membership.records import (
     RESTART,
     ROTATION,
     ROTATION_PHASE,
+    SETTINGS,
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
@@ -54,6 +55,7 @@ from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.messages import AskReach
+from keel.mesh.reconcile import copy_settings
 from keel.mesh.recovery import consent, files as recovery_files, seed_offer
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
@@ -102,6 +104,7 @@ def kinds() -> Mapping[str, Handler]:
         REPLACEMENT: Handler(consent.AskReplacement, consent.answer, STARTS_PASS),
         REACH: Handler(AskReach, reach_exchange.answer),
         CALL_BACK: Handler(call_back.CallBack, call_back.answer),
+        SETTINGS: Handler(Ask, copy_settings.answer),
     }
 
 

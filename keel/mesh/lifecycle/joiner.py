@@ -48,7 +48,7 @@ from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_rec
 from keel.mesh.node.store import Identity, Node
 from keel.mesh.reach import host_names_lookup
 from keel.mesh.wireguard import access_checks, tunnel
-from keel.outcome import Done
+from keel.outcome import Done, Plan
 from keel.ports import Deadline, Host, WgPeer
 from keel.record_types import replace
 from keel.spec.model import Spec
@@ -57,6 +57,7 @@ from keel.types import Endpoint, MeshId, SigningKey
 CONFIRM_SECONDS = 60.0
 TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.
 KEY_REMOVED = "join-key-removed"
+_NO_STEPS = Plan()
 
 
 class EtcdSteps(Protocol):
@@ -86,10 +87,12 @@ def join(
     discard: bool,
     attended: bool = False,
     no_etcd: bool = False,
+    then: Plan = _NO_STEPS,
 ) -> Done[Joined]:
     """Join the mesh. If a person is watching (`attended`), wait longer for `keel mesh accept`.
 
-    With `no_etcd`, `spec` must come from `join_mode.without_etcd`.
+    With `no_etcd`, `spec` must come from `join_mode.without_etcd`. `then` has the steps that the
+    caller takes after the join, for a dry run.
     """
     with locked(host):
         with store.locked(host):
@@ -97,7 +100,7 @@ def join(
             others = join_plan.check(host, before, token, discard=discard)
             host.wireguard.check_support(spec.network.wireguard.interface)
             access_checks.refuse_unsuitable(host, spec, inviter=token.endpoints)
-            host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd))
+            host.begin(join_plan.plan(host, spec, token, before, others, no_etcd=no_etcd), then)
             for name in others:
                 host.files.remove(host.paths.pending_joins / name)
             if before is None:

@@ -14,7 +14,6 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from keel.mesh.membership.records import COPIES_SNAPSHOTS, SENDS_ALERTS
 from keel.spec.model import Spec
 from keel.types import parse_ipv4_range, parse_name
 
@@ -59,8 +58,8 @@ class Value(Struct, Generic[T], frozen=True):
             return None
 
 
-COPIES = Duty("backup.copies", f"{COPIES_SNAPSHOTS}.v1")
-ALERTS = Duty("monitor.channels", f"{SENDS_ALERTS}.v1")
+COPIES = Duty("backup.copies", "copies-snapshots.v1")
+ALERTS = Duty("monitor.channels", "sends-alerts.v1")
 SITE = Value("node.site", "site=", parse_name)
 IPV4_RANGE = Value("network.ipv4_range", "ipv4=", parse_ipv4_range, is_network_change=True)
 SETTINGS = (COPIES, ALERTS, SITE, IPV4_RANGE)

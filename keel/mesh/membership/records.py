@@ -55,6 +55,7 @@ RECOVERY_SEED = "recovery-seed"  # delivers the encrypted seed of a new recovery
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
+SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
 LOWEST_VERSION = "0.5"
@@ -64,10 +65,7 @@ NEW_IN_LOWEST_VERSION = ALERT_LOG
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
 
-# A member also lists these in `versions` while its spec has such destinations.
-SENDS_ALERTS = "sends-alerts"
-COPIES_SNAPSHOTS = "copies-snapshots"
-
+# keel.mesh.membership.announced has the words for a member's settings.
 
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly
@@ -420,6 +418,7 @@ _MESSAGES = (
     REPLACEMENT,
     REACH,
     CALL_BACK,
+    SETTINGS,
     DOMAIN_NAME,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))

@@ -97,7 +97,12 @@ def refuse_interface(host: Host, spec: Spec) -> None:
             )
 
 
-def _plan(host: Host, spec: Spec, node: Node) -> Plan:
+def check(host: Host, spec: Spec, node: Node) -> Plan:
+    """Refuse a spec that cannot be applied to this node. Return the steps that would apply it."""
+    refuse_interface(host, spec)
+    ipv4_loopback.refuse_taken_port(host, spec)
+    access_checks.refuse_unsuitable(host, spec)
+    units.refuse_masked(host)
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)
     changes = writes or local_etcd.options_are_outdated(host, spec)
@@ -112,11 +117,7 @@ def apply(host: Host) -> Done[Applied]:
     node = store.load(host)
     if node is None:
         return Done(value=Applied())
-    refuse_interface(host, spec)
-    ipv4_loopback.refuse_taken_port(host, spec)
-    access_checks.refuse_unsuitable(host, spec)
-    units.refuse_masked(host)
-    host.begin(_plan(host, spec, node))
+    host.begin(check(host, spec, node))
     network = _change_network(host, spec)
     if isinstance(network, Incomplete):
         return Done(value=Applied(waiting=network))

@@ -202,4 +202,4 @@ def test_the_join_points_out_another_name_in_the_spec(tmp_path):
 def test_replace_says_that_the_new_machine_needs_its_own_alerts_and_copies(tmp_path):
     world = signer_dead(tmp_path)
     _, _, notes = typed(world, "b", f"mesh replace a --key {key(world)} --yes")
-    assert any("alerts and copies" in note for note in notes)
+    assert any("keel spec copy" in note for note in notes)

@@ -10,11 +10,9 @@ from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
 from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import join_names
+from keel.mesh.membership import announced, record_builder
+from keel.mesh.membership.members import join_names, words_of
 from keel.mesh.membership.records import (
-    COPIES_SNAPSHOTS,
-    SENDS_ALERTS,
     Direction,
     KeyRemoval,
     Removal,
@@ -36,7 +34,7 @@ GRACE = timedelta(minutes=10)
 """After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
 DUTY_REMEMBERED = timedelta(days=30)
 """After this time, keel assumes that the operator wants no copies or no alerts."""
-DUTIES = {COPIES_SNAPSHOTS: Code.COPIES_ENDED, SENDS_ALERTS: Code.ALERTS_ENDED}
+DUTIES = {announced.COPIES: Code.COPIES_ENDED, announced.ALERTS: Code.ALERTS_ENDED}
 
 
 def summarize(state: State) -> RecoverySummary:
@@ -131,14 +129,14 @@ def _last_change(state: State) -> datetime:
     return max(event.time for event in (*events, me.admission if me else None) if event)
 
 
-def _ended_with(node: Node, duty: str, now: datetime) -> list[str]:
+def _ended_with(node: Node, duty: announced.Duty, now: datetime) -> list[str]:
     """Return the recently removed members that had this duty, unless a member still has it."""
-    if any(member.speaks(duty) for member in node.view.members):
+    if any(duty.word_in(words_of(member)) for member in node.view.members):
         return []
     return [
         node.name_of(record.ed25519)
         for record in node.roster.bodies(SelfRecord)
-        if f"{duty}.v1" in record.versions
+        if duty.word_in(record.versions)
         and _was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
     ]
 

@@ -83,6 +83,8 @@ class Code(StrEnum):
 
     # Notes of the status
     ETCD_NOT_SERVING = "etcd-not-serving"
+    MEMBER_WITHOUT_ALERTS = "member-without-alerts"
+    MEMBER_WITHOUT_COPIES = "member-without-copies"
     MEMBERS_APART = "members-apart"
     PATH_RELAYED = "path-relayed"
     RECOVERY_KEY_MISSING = "recovery-key-missing"

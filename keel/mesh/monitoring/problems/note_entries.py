@@ -24,6 +24,10 @@ ENTRIES: Mapping[Code, Entry] = {
         topic=Topic.NAT,
         implied_by=(Code.ETCD_VOTERS_APART,),
     ),
+    Code.MEMBER_WITHOUT_ALERTS: advice("alerts are set up on {detail}, but not on {subject}"),
+    Code.MEMBER_WITHOUT_COPIES: advice(
+        "copies of snapshots are set up on {detail}, but not on {subject}"
+    ),
     Code.SITE_STOPS_ETCD: advice("{detail}"),
     Code.RECOVERY_KEY_MISSING: advice(
         "the mesh has no recovery key, with which any member could replace dead members",

@@ -1,0 +1,150 @@
+"""`keel spec copy`: takes the mesh-wide settings of another member into this node's spec.
+
+keel.spec.sharing decides what is copied.
+
+Invariants:
+(C1) Only a command on this node writes its spec. No message and no pass copies a setting.
+(C2) All changes are written at once, and only if `keel spec apply` accepts the result. They are
+     exactly the changes that the operator was shown.
+(C3) The spec is applied even if it needed no change. So the same command completes a run that was
+     killed between writing and applying.
+"""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from keel import codec
+from keel.errors import Refused, after_change
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.etcd.local import ipv4_loopback
+from keel.mesh.etcdmsg import Ask
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import SETTINGS
+from keel.mesh.node import removed, spec_file, store, units
+from keel.mesh.node.store import Node
+from keel.mesh.reconcile import apply
+from keel.mesh.wireguard import access_checks, commit_confirm
+from keel.outcome import Done, Plan
+from keel.ports import Host
+from keel.record_types import replace
+from keel.spec import parse, sharing
+from keel.spec.model import Network, Spec
+from keel.spec.sharing import Change, Comparison, Offer, Remark
+
+
+class Proposal(Struct, frozen=True, kw_only=True):
+    """`plan` has the changes of the spec, and then the steps that apply the whole spec."""
+
+    source: Member
+    offer: Offer
+    comparison: Comparison
+    plan: Plan
+
+
+def answer(request: Request) -> Offer:
+    """Handle the message `settings`. A broken spec is an error, because its cache may be old."""
+    return sharing.offer_of(spec_file.read_strict(request.host))
+
+
+def propose(host: Host, source: Member) -> Proposal:
+    """Fetch the settings of a member, and plan the copy. This changes nothing."""
+    node = store.require(host)
+    removed.refuse_removed(host, node)
+    commit_confirm.refuse_pending(host)
+    own = spec_file.read_strict(host)
+    _refuse_source(host, node, source)
+    host.console.waiting(f"Fetching the settings of {source.display}")
+    offer = rpc.call(host, node, source, SETTINGS, Ask(), Offer).body
+    comparison = _compare(host, own, offer)
+    wanted = parse.parse_spec(_edited(host, comparison.changes))
+    edits = ((True, "edit-spec", change.setting, change.text) for change in comparison.changes)
+    plan = Plan.of(*edits, apply.check(host, wanted, node))
+    # A new range is both an edit and a network change, with the same text.
+    plan = replace(plan, steps=tuple({step.text: step for step in plan.steps}.values()))
+    return Proposal(source=source, offer=offer, comparison=comparison, plan=plan)
+
+
+def copy(host: Host, proposal: Proposal) -> Done[apply.Applied]:
+    """Write the changes, and apply the spec (C3)."""
+    host.begin(proposal.plan)
+    has_changes = bool(proposal.comparison.changes)
+    if has_changes:
+        _write(host, proposal)
+    with after_change(changed=has_changes):
+        applied = apply.apply(host)
+    if has_changes:
+        units.kick_sync(host)  # The sync announces that this node now has alerts and copies.
+    return applied
+
+
+def _write(host: Host, proposal: Proposal) -> None:
+    """The operator may have edited the spec since the proposal, and a tend enables etcd in it."""
+    changes = proposal.comparison.changes
+    with store.between_passes(host):
+        if _compare(host, spec_file.read_strict(host), proposal.offer).changes != changes:
+            raise Refused(
+                "copy-outdated",
+                f"{host.paths.spec} or this node's network has changed since the plan was made",
+                f"run `keel spec copy {proposal.source.display}` again",
+            )
+        spec_file.write(host, _edited(host, changes))
+
+
+def _refuse_source(host: Host, node: Node, source: Member) -> None:
+    name = source.display
+    if source.key == node.key:
+        raise Refused(
+            "copy-from-self",
+            f"cannot copy the settings of {name}, which is this node",
+            f"run `keel spec copy {name}` on the member that is to get the settings",
+        )
+    if source.key in node.blocked:
+        raise Refused(
+            "copy-blocked",
+            f"cannot copy the settings of {name}, which is blocked on this node",
+            f"name another member, or run `keel mesh unblock {name}` first",
+        )
+    if not source.speaks(SETTINGS):
+        raise Refused(
+            "copy-too-old",
+            f"cannot copy the settings of {name}: keel on {name} is too old",
+            f"upgrade keel on {name} and run `keel mesh sync` there. Then run"
+            f" `keel spec copy {name}` on this node. Or edit {host.paths.spec} yourself",
+        )
+
+
+def _compare(host: Host, own: Spec, offer: Offer) -> Comparison:
+    """Leave out a value that does not suit this machine, so that the alerts still arrive."""
+    comparison = sharing.compare(own, offer)
+    changes = []
+    left_out = list(comparison.left_out)
+    for change in comparison.changes:
+        try:
+            _refuse_unsuitable(host, own, change)
+        except Refused as refusal:
+            left_out.append(Remark(change.setting, refusal.text.partition(": ")[2]))
+        else:
+            changes.append(change)
+    return replace(comparison, changes=tuple(changes), left_out=tuple(left_out))
+
+
+def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
+    """Make the check of `keel spec apply` for one value. Its refusal begins with the setting."""
+    if change.setting == sharing.IPV4_RANGE:
+        network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
+        access_checks.refuse_unsuitable(host, replace(own, network=network))
+    elif change.setting == sharing.IPV4_LOOPBACK:
+        etcd = replace(own.etcd, ipv4_loopback=change.value)
+        ipv4_loopback.refuse_taken_port(host, replace(own, etcd=etcd))
+
+
+def _edited(host: Host, changes: Sequence[Change]) -> bytes:
+    from keel.spec import edit  # Slow to import.
+
+    raw = spec_file.read_for_edit(host)
+    for change in changes:
+        edit_spec = edit.add_entry if change.is_entry else edit.set_value
+        raw = edit_spec(raw, change.setting, codec.to_json(change.value))
+    return raw

@@ -1,0 +1,230 @@
+"""Decides which settings one member's spec takes from another member's spec. Pure.
+
+Invariants:
+(S1) Only the settings in `SHARED` are copied. Each value must pass the reader of the spec.
+(S2) An entry that runs a command is never copied, and its arguments never leave its member. Nor
+     does the URL of the heartbeat, which belongs to one machine.
+(S3) No entry is copied that would make root write into a system directory, or send a local file.
+     The receiver decides that, whatever the other member sends.
+(S4) Copying removes no entry and no value, and never makes this node keep fewer snapshots.
+(S5) No text of this module has more of a URL than a webhook's host, or Apprise's scheme.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from operator import attrgetter
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct
+
+from keel import codec
+from keel.errors import SpecError
+from keel.spec.model import (
+    AlertChannel,
+    AppriseChannel,
+    CommandTarget,
+    DirectoryCopy,
+    MailChannel,
+    SnapshotCopy,
+    Spec,
+    WebhookChannel,
+)
+from keel.spec.parse import READERS
+
+KEEP = "backup.keep"
+IPV4_RANGE = "network.ipv4_range"
+IPV4_LOOPBACK = "etcd.ipv4_loopback"
+SHARED = (
+    "monitor.channels",
+    "backup.copies",
+    "backup.recipient",  # Without it, the copies would have another key, or none.
+    KEEP,  # With a lower number, a successor would delete the copies of its predecessor.
+    IPV4_RANGE,
+    "etcd.quota_mb",
+    "etcd.election_ms",
+    IPV4_LOOPBACK,
+)
+MAX_ENTRIES = 32  # of one list, and of an offer; the operator must be able to read the change
+
+_SYSTEM_DIRECTORY = re.compile(
+    r"/$|/(bin|boot|dev|etc|lib|lib32|lib64|libx32|opt|proc|root|run|sbin|sys|tmp|usr)/"
+    r"|/var/(?!backups/)"
+)
+"""Programs read every file in some of these directories, and run what they find."""
+_FILE_OPTION = re.compile(r"/|template|file|pgp", re.IGNORECASE)
+"""Apprise reads the files that options such as `template` and `keyfile` name."""
+
+Entry = AlertChannel | SnapshotCopy
+
+
+class Offer(Struct, frozen=True, kw_only=True):
+    """The answer to the message `settings`: each shared setting that is not at its default."""
+
+    values: Mapping[str, object]
+    has_heartbeat: bool
+
+    def __post_init__(self) -> None:
+        if len(self.values) > MAX_ENTRIES:
+            raise ValueError(f"more than {MAX_ENTRIES} settings")
+
+    def __repr__(self) -> str:
+        """The URLs are secrets."""
+        return "Offer(...)"
+
+
+class Change(Struct, frozen=True):
+    """A new value of a setting, or a new entry of its list."""
+
+    setting: str
+    value: Any
+    old: object = None
+
+    @property
+    def is_entry(self) -> bool:
+        return isinstance(self.value, Entry)
+
+    @property
+    def text(self) -> str:
+        if self.is_entry:
+            return f"add {describe(self.value)} to {self.setting}"
+        if self.old is None:
+            return f"set {self.setting} to {self.value}"
+        return f"change {self.setting} from {self.old} to {self.value}"
+
+
+class Remark(Struct, frozen=True):
+    """Something in which the two specs still differ after the copy, and the reason."""
+
+    setting: str
+    text: str
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    changes: tuple[Change, ...]
+    left_out: tuple[Remark, ...]  # Only the other member has these.
+    kept: tuple[Remark, ...]  # Only this node has these.
+
+
+def offer_of(spec: Spec) -> Offer:
+    values = {}
+    for setting in SHARED:
+        value = attrgetter(setting)(spec)
+        if value != attrgetter(setting)(Spec()):
+            is_list = isinstance(value, tuple)
+            values[setting] = codec.to_json([*map(_without_arguments, value)] if is_list else value)
+    return Offer(values=values, has_heartbeat=spec.monitor.heartbeat is not None)
+
+
+def _without_arguments(entry: Entry) -> Entry:
+    """The receiver needs only the program, to name the entry that it leaves out (S2)."""
+    return CommandTarget(argv=entry.argv[:1]) if isinstance(entry, CommandTarget) else entry
+
+
+def compare(own: Spec, offer: Offer) -> Comparison:
+    """Return what this node takes from the offer, and what stays different."""
+    offered, left_out = _read(offer)
+    changes: list[Change] = []
+    kept: list[Remark] = []
+    for setting in SHARED:
+        ours, default = attrgetter(setting)(own), attrgetter(setting)(Spec())
+        theirs = offered.get(setting, default)
+        if isinstance(ours, tuple):
+            changes += _new_entries(setting, ours, theirs)
+            left_out += _unsuitable_entries(setting, ours, theirs)
+            only_ours = (entry for entry in ours if not _is_among(entry, theirs))
+            kept += (Remark(setting, describe(entry)) for entry in only_ours)
+        elif theirs == ours:
+            continue
+        elif theirs == default or (setting == KEEP and theirs < ours):  # (S4)
+            kept.append(Remark(setting, f"the value {ours}"))
+        else:
+            changes.append(Change(setting, theirs, ours))
+    if offer.has_heartbeat and own.monitor.heartbeat is None:
+        left_out.append(Remark("monitor.heartbeat", "each member needs a URL of its own"))
+    return Comparison(changes=tuple(changes), left_out=tuple(left_out), kept=tuple(kept))
+
+
+def _read(offer: Offer) -> tuple[dict[str, Any], list[Remark]]:
+    """Return the valid values (S1), and a remark on each other one. A later keel may send those."""
+    values = {}
+    remarks = []
+    for setting, plain in offer.values.items():
+        if setting not in SHARED:
+            name = setting if re.fullmatch(r"[a-z0-9_.]{1,64}", setting) else "a setting"
+            remarks.append(Remark(name, "this version of keel does not copy it"))
+        elif isinstance(plain, list) and len(plain) > MAX_ENTRIES:
+            remarks.append(Remark(setting, f"the list has more than {MAX_ENTRIES} entries"))
+        else:
+            try:
+                values[setting] = READERS[setting](plain, setting)
+            except SpecError:
+                remarks.append(Remark(setting, "this version of keel does not accept the value"))
+    return values, remarks
+
+
+def _new_entries(setting: str, ours: Sequence[Entry], theirs: Sequence[Entry]) -> Iterator[Change]:
+    for entry in dict.fromkeys(theirs):
+        if entry not in ours and not _objection(entry):
+            yield Change(setting, entry)
+
+
+def _unsuitable_entries(
+    setting: str, ours: Sequence[Entry], theirs: Sequence[Entry]
+) -> Iterator[Remark]:
+    for entry in theirs:
+        if (objection := _objection(entry)) and not _is_among(entry, ours):
+            yield Remark(setting, f"{describe(entry)}, because {objection}")
+
+
+def _is_among(entry: Entry, entries: Sequence[Entry]) -> bool:
+    return _without_arguments(entry) in map(_without_arguments, entries)
+
+
+def _objection(entry: Entry) -> str | None:
+    """Return why an entry must not be copied (S2, S3)."""
+    match entry:
+        case CommandTarget():
+            return "keel never copies an entry that runs a command"
+        case DirectoryCopy(path=path) if _is_system_directory(path):
+            return "the path may lead into a system directory"
+        case AppriseChannel(url=url) if _FILE_OPTION.search(unquote(url.partition("?")[2])):
+            return "an option of the URL may name a local file"
+        case WebhookChannel(url=url) | AppriseChannel(url=url) if _is_local(url):
+            return "the address means another service on each machine"
+    return None
+
+
+def _is_system_directory(path: str) -> bool:
+    names = [name for name in path.split("/") if name not in ("", ".")]
+    normal = "".join(f"/{name}" for name in names) + "/"
+    return ".." in names or not path.isprintable() or bool(_SYSTEM_DIRECTORY.match(normal))
+
+
+def _is_local(url: str) -> bool:
+    """This prevents a mistake, not an attack: any host name may resolve to a local address."""
+    with suppress(ValueError):  # The host is a name, or Apprise has a token in its place.
+        host = (urlsplit(url).hostname or "").rstrip(".")
+        if host.rpartition(".")[2] == "localhost":
+            return True
+        address = ip_address(host)
+        return address.is_loopback or address.is_link_local or address.is_unspecified
+    return False
+
+
+def describe(entry: Entry) -> str:
+    """Name an entry without its secrets (S5). The text is one line, whatever the entry has."""
+    match entry:
+        case WebhookChannel(url=url):
+            text = f"the webhook at {urlsplit(url).hostname}"
+        case AppriseChannel(url=url):  # Even the host's place in such a URL may have a token.
+            text = f"the Apprise URL {url.partition(':')[0]}://..."
+        case MailChannel(to=to):
+            text = f"the mail address {to}"
+        case DirectoryCopy(path=path):
+            text = f"the directory {path}"
+        case CommandTarget(argv=argv):
+            text = f"the command {argv[0]}"
+    return text if text.isprintable() else ascii(text)[1:-1]
