@@ -12,7 +12,7 @@ from keel.errors import UsageError
 from keel.mesh import etcd_hooks
 from keel.mesh.invite import files, invite_state
 from keel.mesh.invite.invite_state import InviteState
-from keel.mesh.lifecycle import accept as accept_flow, inviter, reconnect
+from keel.mesh.lifecycle import accept as accept_flow, inviter, join_site, reconnect
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.membership.members import join_names, name_of
 from keel.mesh.node import spec_file, store, units
@@ -74,6 +74,7 @@ def invite(
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
     etcd_fields = etcd_hooks.token_info(host, store.require(host))
     spec = spec_file.load(host)
+    site_notes = join_site.notes_for_inviter(host, spec, store.require(host))
     created = inviter.make_invite(host, spec, etcd_fields, life=life)
     token = created.token.reveal().decode()
     expires = codec.format_time(created.state.expires)
@@ -87,6 +88,7 @@ def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
             f"invite {created.state.invite} is valid for one node until {expires}",
             "hint: run `keel mesh join` on the new node and paste the token. Keep the token secret",
             *accept_flow.notes_on_tokens(host, spec),
+            *site_notes,
         ),
     )
     if wait:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from keel import codec
-from keel.cli import invite, prompt, recovery_key, remove, render, spec_copy
+from keel.cli import invite, join_vote, prompt, recovery_key, remove, render, spec_copy
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, reads, report
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
@@ -162,6 +162,7 @@ def join(
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
     asks = spec_copy.may_ask(as_json)
+    no_etcd = no_etcd or join_vote.declines(host, spec, token, asks=asks)
     if no_etcd:
         spec = join_mode.without_etcd(spec)
     steps = etcd_hooks.JoinSteps(host, spec, token)

@@ -26,7 +26,7 @@ from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle.inviter import TokenEtcdInfo
-from keel.mesh.lifecycle.join_report import JoinOutcome
+from keel.mesh.lifecycle.join_report import JoinOutcome, has_too_few_members
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.monitoring.observing import etcd_status
 from keel.mesh.node import self_record, store
@@ -78,13 +78,22 @@ def token_info(host: Host, node: Node) -> TokenEtcdInfo:
 
 def _hint(state: State) -> EtcdHint:
     if state.authority is None:
-        return EtcdHint.NONE if signer_of(state) is None else EtcdHint.WAITING
+        if signer_of(state) is None:
+            return EtcdHint.NONE
+        return EtcdHint.RUNNING if _expects_cluster(state) else EtcdHint.WAITING
     if state.bootstrap_log.formed is not None:
         return EtcdHint.RUNNING
     others = [m for m in state.node.view.members if m.capable and m.key != state.node.key]
     ledger = state.ledger
     ready = [member for member in others if live_grant(ledger, member.key)]
     return EtcdHint.FORMS if len(ready) == 1 else EtcdHint.WAITING
+
+
+def _expects_cluster(state: State) -> bool:
+    """A member without etcd can only rely on the automatic start of the cluster."""
+    if self_record.is_capable(state.host, state.spec):
+        return state.cluster.stage is Stage.FORMED
+    return not has_too_few_members(state.node)
 
 
 class JoinSteps(Struct, frozen=True):

@@ -125,7 +125,7 @@ def make_invite(
             (True, "add-peer", "who has the token", add_peer),
         )
         endpoints = dict.fromkeys(filter(None, (seen_at, *self_record.own_endpoints(host, spec))))
-        token = _token(node, state, tuple(endpoints), etcd)
+        token = _token(node, replace(state, successor=successor), tuple(endpoints), etcd)
         if successor is not None or member is not None:
             state = replace(state, successor=successor, member=member, token=token)
         files.save_invite(host, state)
@@ -145,7 +145,7 @@ def _token(
         address=node.address,
         expires=state.expires,
         endpoints=endpoints[:MAX_ENDPOINTS],
-        etcd=etcd.hint,
+        etcd=EtcdHint.WAITING if state.successor else etcd.hint,  # A successor adds no vote.
         root=etcd.root,
         holder=etcd.holder,
     )

@@ -85,7 +85,7 @@ def test_a_change_without_a_response_is_made_exactly_once(world, kind, lost):
 
 def test_a_new_member_waits_for_an_offline_signer(world):
     token = world.invite("b")
-    assert (token.etcd, token.holder) == (EtcdHint.WAITING, "a")
+    assert (token.etcd, token.holder) == (EtcdHint.RUNNING, "a")
     off(world, "a")
     world.join("d", token)
     world.timers(*"bcd")
