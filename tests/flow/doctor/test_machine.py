@@ -26,6 +26,10 @@ PROXY = "http://user:s3cret@proxy.example:3128"
 
 
 def test_a_healthy_mesh_has_no_finding_and_nothing_changes(world):
+    for name in "bc":  # Otherwise the doctor advises copies on these members too.
+        add_to_spec(world, name, COPY)
+        typed(world, name, "mesh etcd backup now")
+    world.timers(*"abc", seconds=1, rounds=2)
     before = disks(world)
     for name in "abc":
         status, out, err = typed(world, name, "mesh doctor --check")
