@@ -8,7 +8,7 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql/files"))
 
-from repair_policy import Refusal, Room, Stall, Step, current_stall, keeps_old_data, next_step
+from repair_policy import NoRoom, Refusal, Room, Stall, Step, current_stall, keeps_old_data, next_step
 
 BEFORE = Stall(primary="2 noon", position=100, since=10)
 
@@ -53,7 +53,7 @@ def test_the_old_data_is_given_up_only_beside_another_standby(obstacle):
 
 
 def test_no_copy_begins_that_would_fill_the_disk():
-    with pytest.raises(Refusal, match="no room"):
+    with pytest.raises(NoRoom, match="no room"):
         decide(free=100, old_data=100, is_redundant=True)
 
 

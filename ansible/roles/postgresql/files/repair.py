@@ -30,7 +30,7 @@ import psutil
 import psycopg2
 import repair_policy as policy
 import yaml  # type: ignore[import-untyped]
-from repair_policy import Refusal, Room, Stall, Step
+from repair_policy import NoRoom, Refusal, Room, Stall, Step
 
 CONFIG = Path("/etc/patroni/config.yml")
 STATE = Path("/run/postgresql-repair")
@@ -308,6 +308,8 @@ def main() -> None:
     host = Host()
     try:
         tend(host)
+    except NoRoom as refusal:
+        say(f"The repair refuses, because {refusal}. Hint: make room. The repair then continues.")
     except Refusal as refusal:
         say(
             f"The repair refuses, because {refusal}. Hint: read `journalctl -u patroni`,"

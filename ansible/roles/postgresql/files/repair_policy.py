@@ -24,6 +24,10 @@ class Refusal(Exception):
     """Why a person must decide."""
 
 
+class NoRoom(Refusal):
+    """A copy does not fit even without the old data, so a forced copy would fail too."""
+
+
 class Step(Enum):
     WAIT = auto()
     READ_ARCHIVE = auto()
@@ -76,7 +80,7 @@ def keeps_old_data(room: Room, *, copies: int, can_link: bool, is_redundant: boo
     if can_link and room.free >= needed:
         return True
     if room.free + room.old_data < needed:
-        raise Refusal(f"a copy needs {needed // MB} MB, and the disk has no room for that")
+        raise NoRoom(f"a copy needs {needed // MB} MB, and the disk has no room for that")
     if not is_redundant:  # (R2)
         raise Refusal("no other standby streams, and the old data cannot stay beside a copy")
     return False
