@@ -1,5 +1,6 @@
 """`keel mesh etcd credentials` manages the certificates with which programs connect to etcd."""
 
+import stat
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from keel.mesh.etcd.credentials import (
     commands as credential_commands,
     gate as credential_gate,
     programs,
+    validity,
 )
 from keel.mesh.etcd.signer import offline
 from keel.mesh.etcdpki import certs
@@ -79,7 +81,7 @@ def credentials(
     """Create, list or revoke the certificates that programs need to connect to etcd.
 
     Without options, the command lists the programs' certificates from all members. Every
-    certificate gives full access to etcd.
+    certificate in the state `valid` gives full access to etcd.
 
     For a program on this node, use --owner. The certificate, its key and the root certificates are
     installed in /etc/keel/credentials/NAME, and keel renews them every month. For a container, give
@@ -130,11 +132,24 @@ def credentials(
         return answer(f"Revoked the certificates of {name}.", name=name, revoked=True)
     untested = f"The new files could not be tested against etcd: {result.untried}"
     notes = [untested] if result.untried else []
+    notes += _closed_directory(host, owner)
     if owner and etcd_client.is_client(state):
         voters = ",".join(etcd_client.endpoints(state))
         notes.append(f"this node runs no etcd, so the program's endpoints are {voters}")
     text = "\n".join(_files(result.path).values())
     return answer(text, **_document(result), notes=notes)
+
+
+def _closed_directory(host: Host, owner: str | None) -> list[str]:
+    """keel sets the modes below /etc/keel, but that directory's own mode is the operator's."""
+    directory = host.paths.installed_credentials.parent
+    mode, _ = host.files.access(directory) or (stat.S_IXOTH, "")
+    if not owner or mode & stat.S_IXOTH or host.files.owner_name(owner) == "root":
+        return []
+    return [
+        f"warning: {owner} may be unable to read the files, because {directory} has mode {mode:o}",
+        f"hint: run `chmod o+x {directory}`",
+    ]
 
 
 def _read_name(text: str | None) -> str:
@@ -149,15 +164,20 @@ def _read_name(text: str | None) -> str:
 def _list(host: Host, name: str | None) -> Report:
     listed, why_partial = credential_commands.list_programs(host, store.require(host))
     matching = [program for program in listed if name in (None, program.name)]
-    rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after)) for p in matching]
+    rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after), p.state) for p in matching]
     notes = []
     if why_partial:
         notes.append(f"Only this node's certificates are shown, because {why_partial}")
+    ended = (validity.Validity.EXPIRED, validity.Validity.ROOT_REPLACED)
+    for program in matching:
+        if program.state in ended and program.owner is None:
+            notes.append(f"etcd rejects the certificate of {program.name}")
+            notes.append(validity.Exported(member=program.member, name=program.name).hint)
     if name is not None and not matching:
         notes.append(f"hint: to create credentials for {name}, add --owner USER or --out DIR")
     return report(
         "keel.credentials/1",
-        render.table(("MEMBER", "NAME", "USER", "EXPIRES"), rows),
+        render.table(("MEMBER", "NAME", "USER", "EXPIRES", "STATE"), rows),
         credentials=[_document(program) for program in matching],
         complete=not why_partial,
         notes=notes,
@@ -189,7 +209,7 @@ def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to
 
 
 def _document(program: credential_commands.ListedProgram) -> dict[str, Any]:
-    names = ("member", "name", "serial", "not_after", "owner", "run")
+    names = ("member", "name", "state", "serial", "not_after", "owner", "run")
     return {name: getattr(program, name) for name in names} | _files(program.path)
 
 

@@ -114,7 +114,8 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
 
     etcd restarts on all members at the same time, so writes fail for some seconds. Certificates
     that were created with `keel mesh etcd credentials NAME --out DIR` stop working, and you must
-    create them again. There is no rollback. If the command is interrupted, run it again.
+    create them again. The command lists them first, also with --dry-run. There is no rollback. If
+    the command is interrupted, run it again.
 
     In a mesh with a recovery key, the command first waits up to ten seconds for another member to
     store the new root's encrypted key. If no member does, the command continues with a warning.
@@ -123,8 +124,9 @@ def replace_ca_now(host: Host, *, confirm: str | None, follow: bool) -> Report:
     that.
     """
     copy_key = partial(rollout.copy_new_root, host)
-    signer.replace_now(host, store.require(host), typed=confirm, copy_key=copy_key)
-    return _report(host, _status(host, follow=follow))
+    ended = signer.replace_now(host, store.require(host), typed=confirm, copy_key=copy_key)
+    result = _report(host, _status(host, follow=follow))
+    return replace(result, notes=(*result.notes, *(one.hint for one in ended)))
 
 
 def _status(host: Host, *, follow: bool) -> RotationStatus:

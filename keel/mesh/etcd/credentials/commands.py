@@ -7,12 +7,13 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import EtcdError, Refused
+from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.etcd.ca import renew
-from keel.mesh.etcd.credentials import gate as credential_gate, programs as credentials
+from keel.mesh.etcd.credentials import gate as credential_gate, programs as credentials, validity
+from keel.mesh.etcd.credentials.validity import Validity
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import Ask
-from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential
+from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, IssuedCredential, Program
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
@@ -38,6 +39,7 @@ class ListedProgram(Struct, frozen=True, kw_only=True):
 
     member: str
     name: str
+    state: Validity
     not_after: datetime | None = None
     serial: str | None = None
     owner: str | None = None
@@ -64,12 +66,24 @@ def list_programs(host: Host, node: Node) -> tuple[list[ListedProgram], str]:
         row = ListedProgram(
             member=node.name_of(entry.member),
             name=entry.name,
+            state=_reported_validity(host, program),
             not_after=entry.not_after,
             serial=entry.serial,
             owner=program.owner if program else None,
         )
         rows.append(row)
     return sorted(rows, key=lambda row: (row.member, row.name)), why
+
+
+def _reported_validity(host: Host, program: Program | None) -> Validity:
+    """The signer's list does not name the root, so only the program's member can tell."""
+    if program is None:
+        return Validity.UNKNOWN
+    try:
+        leaf = certs.parse_certificate(program.certificate)
+        return validity.judge(leaf, files.load_roots(host), host.clock.now())
+    except PkiRejected:
+        return Validity.UNKNOWN
 
 
 def provide(
@@ -236,9 +250,11 @@ def ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]
 
 def _local_row(host: Host, node: Node, name: str) -> ListedProgram:
     note = files.load_credential(host, name) or files.CredentialNote(since=host.clock.now())
+    roots, now = files.load_roots(host), host.clock.now()
     return ListedProgram(
         member=node.name,
         name=name,
+        state=validity.judge(note.leaf, roots, now) if note.leaf else Validity.PENDING,
         not_after=note.leaf.not_valid_after_utc if note.leaf else None,
         serial=certs.serial_of(note.leaf) if note.leaf else None,
         owner=note.owner,

@@ -255,12 +255,16 @@ def require_user(host: Host, name: str, owner: str) -> None:
 
 
 def fetch_programs(
-    host: Host, node: Node, members: Container[SigningKey]
+    host: Host,
+    node: Node,
+    members: Container[SigningKey],
+    *,
+    timeout_seconds: float = PROBE_SECONDS,
 ) -> Mapping[SigningKey, Mapping[str, Program]]:
     """Return the members' programs by name. Members that do not respond are left out."""
     others = [m for m in node.view.members if m.key in members and m.key != node.key]
     answers = rpc.poll(
-        host, node, others, Ask(), messages.HELD, ProgramsAnswer, timeout_seconds=PROBE_SECONDS
+        host, node, others, Ask(), messages.HELD, ProgramsAnswer, timeout_seconds=timeout_seconds
     )
     by_key = {member.key: answer.programs for member, answer in answers.items()}
     if node.key in members:

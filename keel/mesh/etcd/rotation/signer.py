@@ -28,7 +28,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import bootstrap, member_list
-from keel.mesh.etcd.credentials import gate as credential_gate
+from keel.mesh.etcd.credentials import gate as credential_gate, validity
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, phases, root_copy, root_keys
 from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
@@ -230,12 +230,13 @@ def can_roll_back(host: Host, node: Node) -> bool:
 
 def replace_now(
     host: Host, node: Node, *, typed: str | None, copy_key: Callable[[int], None] | None = None
-) -> None:
+) -> tuple[validity.Exported, ...]:
     """Replace the root at once, after a theft or when all certificates have expired.
 
     This needs no leader and no answer from a member. If the command is repeated soon, and before
     all members have followed, it creates no further root. `typed` is the name that the operator
     gave as confirmation. `copy_key` gets the new root's number before the root is published (O8).
+    Returns the certificates that the operator must create again.
     """
     require_ready(State(host, node))
     record = files.load_signing_record(host)
@@ -243,6 +244,9 @@ def replace_now(
     names = list_names(peer for peer in node.view.members if peer.capable)
     name = f"g{root_keys.next_number(host, node)}"
     restart = f"restart etcd on {names} at the same time, which blocks writes for some seconds"
+    ending = validity.exported(host, node, except_root=record.signs if record and resumes else None)
+    for warning in () if resumes else validity.warnings(ending):
+        host.console.say(warning)
     host.begin(
         (not resumes, "make-root", name, f"create root {name}, and stop trusting every other root"),
         (True, "renew", names, "sign all certificates with the new root"),
@@ -257,7 +261,7 @@ def replace_now(
         )
     if resumes:
         units.kick_tend(host)
-        return
+        return ending
     with store.locked_node(host) as node:
         root = root_keys.make_root(host, node, None)
     new = root.certificate
@@ -268,6 +272,7 @@ def replace_now(
         signing.require_signer(host)
         revocation.issue(host, node, root=root)  # (O7)
         decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
+    return ending
 
 
 def _was_just_replaced(host: Host, node: Node, record: SigningRecord) -> bool:

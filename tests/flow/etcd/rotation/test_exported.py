@@ -1,0 +1,92 @@
+"""A new root ends the certificates that were created with --out."""
+
+import re
+
+import pytest
+
+from keel.mesh.etcd.rotation.phases import RotationPhase
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.rotation.rotation_kit import (
+    acknowledge,
+    drop_old,
+    fingerprint,
+    start,
+    trusted,
+    until,
+    use_elsewhere,
+)
+from tests.flow.growing import three_in_a_cluster
+
+REPLACE = "mesh etcd replace-ca-now"
+LIST = "mesh etcd credentials"
+HINT = (
+    "keel: hint: run `keel mesh etcd credentials copies --out DIR` on b, and install the new files"
+)
+
+cluster = given(three_in_a_cluster)
+
+
+@pytest.fixture
+def world(cluster):
+    use_elsewhere(cluster, "old")
+    assert typed(cluster, "c", f"{LIST} patroni --owner postgres")[0] == 0
+    return cluster
+
+
+def states(world, at):
+    return {row["name"]: row["state"] for row in document(world, at, LIST)[1]["credentials"]}
+
+
+def losses(world):
+    return [line for line in world.net.nodes["a"].console.said if "loses access" in line]
+
+
+@pytest.mark.parametrize("option", ["", "--dry-run"])
+def test_the_exported_certificates_are_named_before_the_change(world, option):
+    typed(world, "a", f"{REPLACE} {option}")
+    assert losses(world) == ["warning: copies from b loses access to etcd"]
+    assert trusted(world, "a") == [1]
+
+
+def test_the_programs_of_a_silent_member_are_named_with_a_doubt(world):
+    world.off("c")
+    typed(world, "a", REPLACE)
+    doubt = "warning: patroni from c loses access to etcd, unless keel installs its files"
+    assert losses(world)[1:] == [doubt]
+    assert states(world, "a") == {"copies": "valid", "patroni": "unknown"}
+
+
+def test_every_member_lists_the_certificate_as_ended_until_the_hint_is_typed(world):
+    for _ in range(2):  # A repeated command continues, and repeats the hint.
+        assert HINT in typed(world, "a", f"{REPLACE} --confirm a")[2]
+    until(world, RotationPhase.IDLE)
+    world.timers()
+    for at in "abc":
+        assert states(world, at) == {"copies": "root-replaced", "patroni": "valid"}
+        _, table, notes = typed(world, at, LIST)
+        assert re.search(r"copies .* root-replaced", table)
+        assert notes[-1] == HINT
+    command = HINT.split("`")[1].removeprefix("keel ")
+    assert (
+        typed(world, "b", command.replace("DIR", str(world.host("b").paths.root / "new")))[0] == 0
+    )
+    assert states(world, "a")["copies"] == "valid"
+
+
+@pytest.mark.lives
+def test_an_ordinary_rotation_waits_for_the_certificate_and_so_ends_none(world):
+    start(world)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
+    assert states(world, "a")["copies"] == "valid"
+    use_elsewhere(world, "new")
+    acknowledge(world, fingerprint(world, "new"))
+    until(world, RotationPhase.SWITCHED)
+    drop_old(world)
+    until(world, RotationPhase.IDLE)
+    assert states(world, "a") == {"copies": "valid", "patroni": "valid"}
+
+
+def test_an_expired_certificate_is_not_listed_as_valid(world):
+    world.net.clock.leap(400 * 86400.0)
+    assert states(world, "b")["copies"] == "expired"
