@@ -1,13 +1,14 @@
 """The commands `keel mesh create|join|leave|up|log`."""
 
 import sys
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from keel import codec
 from keel.cli import invite, join_vote, prompt, recovery_key, remove, render, spec_copy
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, reads, report
+from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import (
@@ -236,9 +237,10 @@ def _discard_pending(host: Host, spec: Spec) -> Report:
 def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Report:
     """Remove this node from the mesh and from etcd.
 
-    The command asks you to type this node's name first. Leaving is permanent: to come back, the
-    node needs a new invite, and it gets new keys and a new address. The old keys and state are
-    moved to /var/lib/keel/left. etcd's data is kept, too.
+    The command shows its steps and what the mesh loses, and then asks you to type this node's name.
+    Leaving is permanent: to come back, the node needs a new invite, and it gets new keys and a new
+    address. The old keys and state are moved to /var/lib/keel/left. etcd's data stays in
+    /var/lib/keel-etcd, and its snapshots in /var/lib/keel/snapshots.
 
     keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
     keel also refuses on the signer, the member that issues etcd's certificates. Move that role
@@ -247,12 +249,16 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     """
     consent = quorum_policy.Override(**consents) if any(consents.values()) else None
     spec = spec_file.load(host)
-    # Check first, so that the operator is not asked to confirm a leave that is then refused.
     node = leave_flow.check_may_leave(host)
     name = node.name
-    typed = None if host.dry_run else prompt.ask_name(name, confirm, yes=yes)
+    warn = cache(host.console.say)  # After the question, only a new warning is printed.
+    typed = None
+    if not host.dry_run:
+        if confirm is None and not yes:
+            _announce_leave(host, spec, consent, warn)
+        typed = prompt.ask_name(name, confirm, yes=yes)
     left = leave_flow.leave(
-        host, spec, typed=typed, consent=consent, resolve_alerts=notify.resolve_all
+        host, spec, typed=typed, consent=consent, resolve_alerts=notify.resolve_all, warn=warn
     ).value
     notes = [f"this node's keys and state were moved to {host.paths.left}"]
     if left.root is not None:
@@ -260,6 +266,10 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
             f"the key of etcd's root certificate is in {left.root}. Keep it, because it may be the"
             " only copy"
         )
+    if left.data:
+        places = ", ".join(map(str, left.data))
+        notes.append(f"etcd's data stays on this disk, unencrypted, in {places}")
+        notes.append('hint: to remove keel with that data, see "Uninstall" in docs/install.md')
     unreachable = join_names(left.not_told)
     if left.not_told and left.told:
         notes.append(f"could not reach {unreachable}. The other members will pass the removal on")
@@ -271,6 +281,25 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
         )
     text = f"Removed {name} (this node) from the mesh."
     return report("keel.leave/1", text, **fields_of(left), notes=notes)
+
+
+def _announce_leave(
+    host: Host, spec: Spec, consent: quorum_policy.Override | None, warn: leave_flow.Warn
+) -> None:
+    """Show the steps, and then the warnings, which are directly above the question.
+
+    A refusal ends the command before the question. A script is refused for its missing --confirm.
+    """
+    warnings: list[str] = []
+    try:
+        plan = leave_flow.preview(host, spec, consent, warnings.append)
+    except KeelError:
+        if sys.stdin.isatty():
+            raise
+        return
+    host.console.say(f"This command will:\n{render.plan_list(plan)}")
+    for warning in warnings:
+        warn(warning)
 
 
 @changes("keel mesh up")

@@ -80,7 +80,8 @@ def remove(
 
     If NODE was stolen or broken into, add --stolen. The removal then takes effect at once and is
     never undone, even if NODE is the signer, the only relay, or needed for the quorum. The command
-    names the members that it could not reach, and prints the next commands.
+    names the members that it could not reach, and prints the next commands and what the thief still
+    has.
 
     Exit status 4 means that you must confirm the change, because it could cut off your SSH session
     or no other member responds. Run `keel network confirm` within 120 seconds, or the change is
@@ -113,7 +114,7 @@ def remove(
         node = store.require(host)
         recovery = recovery_key.unlock(host, node, key).signing
         recovery_key.refuse_older_members(host, node, store.others(node))
-    ask = partial(_confirm_block, host) if sys.stdin.isatty() and not as_json else None
+    may_ask = sys.stdin.isatty() and not as_json
     outcome = remove_flow.remove(
         host,
         spec,
@@ -122,7 +123,7 @@ def remove(
         typed=confirm,
         consent=consent,
         recovery=recovery,
-        confirm_block=ask,
+        confirm_block=partial(_confirm_block, host, typed=confirm, may_ask=may_ask),
     )
     if isinstance(outcome, Incomplete):
         return report_pending(outcome)
@@ -159,10 +160,8 @@ def _theft_notes(removed: remove_flow.Removed) -> Iterator[str]:
         yield "\n".join(lines)
         if first:
             yield f"if {first} is lost too, follow the hints of `keel mesh status` instead"
-    yield (
-        "hint: check `keel mesh status` for members that you do not know, and change every secret"
-        " that was stored in etcd"
-    )
+    yield "\n".join(("the thief still has:", *(f"  - {item}" for item in removed.exposed)))
+    yield "hint: check `keel mesh status` for members that you do not know"
 
 
 def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Report:
@@ -186,7 +185,10 @@ def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Re
     )
 
 
-def _confirm_block(host: Host, view: removal_policy.RemovalView, plan: Plan) -> None:
+def _confirm_block(
+    host: Host, view: removal_policy.RemovalView, plan: Plan, *, typed: str | None, may_ask: bool
+) -> bool:
+    """Say what a block does. Return whether the operator was asked."""
     name = view.name
     lines = [
         f"This node has no right to remove {name}, and can only block {name}. The command will:",
@@ -197,8 +199,10 @@ def _confirm_block(host: Host, view: removal_policy.RemovalView, plan: Plan) -> 
         lines.append(f"While {name} leads etcd, an etcd on this node does not serve.")
     lines.append(f"`keel mesh unblock {name}` lifts the block.")
     host.console.say("\n".join(lines))
+    if typed == name or not may_ask:
+        return False
     if prompt.agrees(f"Block {name} on this node?"):
-        return
+        return True
     spell = partial(commands.remove_named, view.exact_name)
     if view.has_recovery_key:
         removal = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"

@@ -10,13 +10,16 @@ from tests.flow.world import World
 
 
 def before(world: World, by: str, name: str, consent: Override | None = None) -> tuple[str, ...]:
-    return member_removal.check_removal(
+    warnings: list[str] = []
+    member_removal.check_removal(
         world.host(by),
         world.loaded(by),
         world.member(by, name),
         consent,
         command=f"keel mesh remove {name}",
+        warn=warnings.append,
     )
+    return tuple(warnings)
 
 
 def sign(world: World, by: str, name: str) -> None:

@@ -128,10 +128,12 @@ def restore(
     )
 
     def confirm(survey: Survey) -> bool:
-        on_terminal = sys.stdin and sys.stdin.isatty()
-        if yes or not survey.counts["deleted"] or not on_terminal:
+        if not survey.counts["deleted"]:
             return False
-        _ask(host, survey)
+        host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
+        if yes or not (sys.stdin and sys.stdin.isatty()):
+            return False
+        _ask(survey)
         return True
 
     with non_member.explaining(host, snapshots.NOT_A_VOTER):
@@ -140,8 +142,7 @@ def restore(
         return _restored(host, restore_flow.restore(host, request, confirm), request)
 
 
-def _ask(host: Host, survey: Survey) -> None:
-    host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
+def _ask(survey: Survey) -> None:
     deleted = count_of(survey.counts["deleted"])
     if not prompt.agrees(f"the restore deletes {deleted}. Continue?"):
         raise Refused(

@@ -1,6 +1,7 @@
 """Finds out whether a removed machine had the key of a root that is still trusted.
 
 The roster does not say whether a machine was stolen or has died, so the remedy has a condition.
+A machine that has left the mesh by itself was in the operator's hands.
 """
 
 from collections.abc import Iterable
@@ -13,6 +14,7 @@ from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.remedies import if_stolen as if_stolen, replace_root as replace_root
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerRecord, SigningRecord
+from keel.mesh.membership.succession import has_left
 from keel.types import SigningKey
 
 
@@ -29,5 +31,10 @@ def had_key(state: State, subject: SigningKey) -> bool:
 
 
 def holders(state: State, removed: Iterable[SigningKey]) -> tuple[str, ...]:
-    """Return the names of those removed machines that had the key."""
-    return tuple(sorted({state.node.name_of(key) for key in removed if had_key(state, key)}))
+    """Return the names of those removed machines that had the key, and may be stolen.
+
+    keel lets no signer leave, so a signer that has left is suspect too.
+    """
+    node, lost = state.node, signer.lost(state)
+    suspects = (key for key in removed if key == lost or not has_left(node.roster, node.view, key))
+    return tuple(sorted({node.name_of(key) for key in suspects if had_key(state, key)}))

@@ -13,15 +13,18 @@ Invariants:
 (L4) The only possible relay of two members does not leave, unless the operator accepts that too.
 (L5) Open alerts are resolved. If a channel misses that, alerts.json stays in place for the next
      membership.
+(L6) Every warning comes before the first change, and `preview` gives the same warnings.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 
 from msgspec import Struct
 
-from keel.errors import Refused, after_change
+from keel.errors import KeelError, Refused, after_change
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import restore_record
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
@@ -34,20 +37,32 @@ from keel.mesh.node import etcd_proxy, hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done, Plan
+from keel.outcome import Done, Plan, Planned
 from keel.ports import Host
+from keel.record_types import replace
 from keel.spec.model import Spec
 
 ResolveAlerts = Callable[[Host, Spec], bool]
 """Resolves this node's alerts, and returns whether every channel was notified."""
+Warn = Callable[[str], None]
 
 
 class Left(Struct, frozen=True, kw_only=True):
-    """The members that were reached and not reached, and the directory with etcd's root key."""
+    """The members that were reached and not reached, and what the leave has kept on the disk."""
 
     told: tuple[str, ...]
     not_told: tuple[str, ...]
-    root: Path | None
+    root: Path | None  # the directory with etcd's root key
+    data: tuple[Path, ...]  # the directories with etcd's data or its snapshots
+
+
+def preview(host: Host, spec: Spec, consent: Override | None, warn: Warn) -> Plan:
+    """Make the checks of `leave`, give its warnings, and return its steps (L6)."""
+    try:
+        leave(replace(host, dry_run=True), spec, consent=consent, warn=warn)
+    except Planned as stop:
+        return stop.plan
+    return Plan()
 
 
 def leave(
@@ -57,19 +72,33 @@ def leave(
     typed: str | None = None,
     consent: Override | None = None,
     resolve_alerts: ResolveAlerts | None = None,
+    warn: Warn | None = None,
 ) -> Done[Left]:
     """Leave the mesh. With a `consent`, `typed` must be this node's name.
 
     `resolve_alerts` is called once the removal is sent, while this node still has its state.
     """
+    warn = warn or host.console.say
     with joiner.locked(host):
         node = check_may_leave(host)
-        _check_relayed_pairs(host, node, typed, consent)
-        _check_quorum(host, node, typed, consent)  # last, because it may change etcd's list
+        _check_relayed_pairs(host, node, typed, consent, warn)
+        for warning in _losses(host, node):
+            warn(warning)
+        _check_quorum(host, node, typed, consent, warn)  # last, because it may change etcd's list
         host.begin(_plan(host, spec, node))
         left_etcd = consent is not None and consent.one_voter
         with after_change(changed=left_etcd), store.between_passes(host):
             return _leave(host, spec, resolve_alerts)
+
+
+def _losses(host: Host, node: Node) -> Iterator[str]:
+    """Yield the warnings that do not depend on the other members' answers."""
+    if node.is_removed:
+        return
+    if not store.others(node):
+        yield f"warning: {node.name} is the last member, so the mesh ends"
+    if programs := join_names(host.files.names(host.paths.credentials)):
+        yield f"warning: these programs lose their certificates for etcd: {programs}"
 
 
 def _plan(host: Host, spec: Spec, node: Node) -> Plan:
@@ -100,7 +129,9 @@ def _leave(host: Host, spec: Spec, resolve_alerts: ResolveAlerts | None) -> Done
         member_removal.leave_last_of_two(host, before)
         keep_alerts = resolve_alerts is not None and not resolve_alerts(host, spec)
         _take_down(host, spec, node, keep_alerts=keep_alerts)
-    left = Left(told=told, not_told=not_told, root=_find_root_keys(host, node))
+    left = Left(
+        told=told, not_told=not_told, root=_find_root_keys(host, node), data=_find_data(host)
+    )
     return Done(value=left, changed=(f"member/{node.address} left",))
 
 
@@ -144,32 +175,36 @@ def _members_to_notify(node: Node) -> tuple[Member, ...]:
     return () if node.told_removed else store.others(node)
 
 
-def _check_quorum(host: Host, node: Node, typed: str | None, consent: Override | None) -> None:
+def _check_quorum(
+    host: Host, node: Node, typed: str | None, consent: Override | None, warn: Warn
+) -> None:
     me = node.me
     if me is None or node.is_removed or not (_is_in_cluster(host) and store.others(node)):
         return
-    if consent is not None and not host.dry_run:
+    check = partial(member_removal.check_removal, command=quorum_policy.LEAVE, warn=warn)
+    if consent is not None and not host.dry_run and typed != me.display:
+        with suppress(KeelError):  # Only say what the operator is asked to confirm.
+            check(replace(host, dry_run=True), node, me, consent)
         removal_policy.require_typed_name(me.display, typed)
-    warnings = member_removal.check_removal(host, node, me, consent, command=quorum_policy.LEAVE)
-    for warning in warnings:
-        host.console.say(warning)
+    check(host, node, me, consent)
 
 
 def _check_relayed_pairs(
-    host: Host, node: Node, typed: str | None, consent: Override | None
+    host: Host, node: Node, typed: str | None, consent: Override | None, warn: Warn
 ) -> None:
     """L4. Two members without a path could not even learn of a new relay."""
     pair = None if node.is_removed else _pair_without_other_relay(host, node)
     if pair is None:
         return
+    names = join_names(member.display for member in pair)
     if consent is not None and consent.without_quorum:
+        warn(f"warning: without {node.name}, {names} can no longer reach each other")
         if not host.dry_run:
             removal_policy.require_typed_name(node.name, typed)
         return
     raise Refused(
         "leave-only-relay",
-        f"cannot leave: {node.name} is the only member that can relay between"
-        f" {join_names(member.display for member in pair)}",
+        f"cannot leave: {node.name} is the only member that can relay between {names}",
         "first add a member with a public address, or forward a UDP port to one of those members."
         " To leave anyway and cut them off from each other, add `--without-quorum --confirm"
         f" {node.name}`",
@@ -203,6 +238,16 @@ def _move_aside(host: Host, node: Node, *, keep_alerts: bool) -> None:
     if alerts is not None:  # (L5)
         host.files.make_dir(host.paths.alerts.parent)
         host.files.write(host.paths.alerts, alerts)
+
+
+def _find_data(host: Host) -> tuple[Path, ...]:
+    """Search for etcd's data, which an interrupted run or an earlier repair may have moved."""
+    data = host.paths.etcd_data
+    names = sorted(host.files.names(data.parent))
+    found = [data.with_name(name) for name in names if name.startswith(data.name)]
+    if any(name.endswith(".db") for name in host.files.names(host.paths.snapshots)):
+        found.append(host.paths.snapshots)
+    return tuple(found)
 
 
 def _find_root_keys(host: Host, node: Node) -> Path | None:

@@ -25,6 +25,7 @@ Invariants:
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator
+from functools import cache, partial
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
@@ -74,6 +75,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     has_recovery_key: bool = False  # then votes do not count
     begun_on: str = ""  # With --stolen, the other member that has made the removal.
     next_commands: tuple[NextCommand, ...] = ()
+    exposed: tuple[str, ...] = ()  # With --stolen, what the thief still has, and what to do.
 
 
 def remove(
@@ -85,13 +87,13 @@ def remove(
     typed: str | None = None,
     consent: Override | None = None,
     recovery: SigningPair | None = None,
-    confirm_block: Callable[[RemovalView, Plan], None] | None = None,
+    confirm_block: Callable[[RemovalView, Plan], bool] | None = None,
 ) -> Done[Removed] | Incomplete[PendingChange]:
     """Remove the member that `text` names. The result is Incomplete if the operator must confirm.
 
     With Mode.LOST or a `consent`, `typed` must repeat the member's name. `recovery` is the
     recovery key, which may remove any member. `confirm_block` is called before a removal becomes a
-    mere block, unless `typed` repeats the name. It raises an error to cancel the block.
+    mere block. It returns whether it has asked the operator, and raises an error to cancel.
     """
     node = store.require(host)
     removed.refuse_removed(host, node)
@@ -111,33 +113,33 @@ def remove(
     if view.is_signer:
         host.console.say(_signer_notice(view))
     needs_name = mode is Mode.LOST or view.is_signer or consent not in (None, Override())
-    if needs_name and not host.dry_run:
+    options = [] if mode is Mode.PLAIN else [f"--{mode.value}"]
+    options += () if recovery is None else commands.KEY_OPTION
+    command = commands.remove(node.view, member.key, options)
+    check_quorum = partial(
+        member_removal.check_removal, command=command, means=means, warn=cache(host.console.say)
+    )
+    if needs_name and not host.dry_run and typed != member.display:
+        with contextlib.suppress(KeelError):  # Only say what the operator is asked to confirm.
+            check_quorum(replace(host, dry_run=True), node, member, consent)
         removal_policy.require_typed_name(member.display, typed)
     if removal_policy.is_done(view, means):
         return Done(value=_result(host, node, removing))
     commit_confirm.refuse_pending(host)
-    options = [] if mode is Mode.PLAIN else [f"--{mode.value}"]
-    options += () if recovery is None else commands.KEY_OPTION
-    command = commands.remove(node.view, member.key, options)
 
-    def check() -> tuple[tuple[str, ...], Member | None]:
-        """Return the warnings, and the voter that is to take over the leadership."""
+    def check() -> Member | None:
+        """Return the voter that is to take over the leadership."""
         with _offering_stolen(view):
-            notes = member_removal.check_removal(
-                host, node, member, consent, command=command, means=means
-            )
+            check_quorum(host, node, member, consent)
         if means is Means.REMOVAL or view.blocked:
-            return notes, None
-        return notes, leadership.successor_for_block(host, spec, node, member)
+            return None
+        return leadership.successor_for_block(host, spec, node, member)
 
-    notes, successor = check()
-    for note in notes:
-        host.console.say(note)
+    successor = check()
     plan = removal_policy.plan(view, means, successor.display if successor else "")
     host.begin(plan)
-    if means is Means.BLOCK and confirm_block is not None and typed != member.display:
-        confirm_block(view, plan)
-        _, successor = check()  # The question may have waited for hours.
+    if means is Means.BLOCK and confirm_block is not None and confirm_block(view, plan):
+        successor = check()  # The question may have waited for hours.
     if successor is not None:
         _transfer_leadership(host, node, successor)
     # With that consent, the check has already removed the member from etcd.

@@ -30,7 +30,7 @@ from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import commands, dsse, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.membership.records import KeyRemoval
+from keel.mesh.membership.records import KeyRemoval, RecoveryKey
 from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
@@ -72,9 +72,13 @@ def remove_stolen(
     removed.refuse_removed(host, node)
     subject = _find(host, node, text)
     name, is_member = node.name_of(subject), subject not in node.view.removed
-    if is_member and not host.dry_run and typed != text:
-        removal_policy.require_typed_name(name, typed)
     dependents = remove.reached_through(host, spec, node, subject) if is_member else ()
+    if is_member and not host.dry_run:
+        host.console.say(
+            f"warning: the removal of {name} is never undone, {_at_any_cost(dependents)}"
+        )
+        if typed != text:
+            removal_policy.require_typed_name(name, typed)
     host.begin(_plan(node, subject, dependents))
     try:
         records = _lock_out(host, spec, subject, recovery, dependents)
@@ -104,6 +108,7 @@ def remove_stolen(
             has_recovery_key=True,
             begun_on=_begun_on(node, subject),
             next_commands=tuple(_next_commands(State(host), subject, untold, key_file)),
+            exposed=tuple(_exposed(State(host), subject)),
         )
     return Done(value=result, changed=(f"member/{name} removed",) if is_member else ())
 
@@ -133,11 +138,15 @@ def _find(host: Host, node: Node, text: str) -> SigningKey:
     return member.key
 
 
+def _at_any_cost(dependents: Sequence[Member]) -> str:
+    cut_off = join_names(member.display for member in dependents) or "other members"
+    return f"even if that cuts off {cut_off} or costs etcd its quorum"
+
+
 def _plan(node: Node, subject: SigningKey, dependents: Sequence[Member]) -> Plan:
     name, is_member = node.name_of(subject), subject not in node.view.removed
-    cut_off = join_names(member.display for member in dependents) or "other members"
     sign = f"remove {name} from the mesh at once. The removal is never undone"
-    accept = f"disconnect {name}, even if that cuts off {cut_off} or costs etcd its quorum"
+    accept = f"disconnect {name}, {_at_any_cost(dependents)}"
     leave_etcd = f"remove {name} from etcd and revoke its certificates, as soon as that is possible"
     return Plan.of(
         (is_member, "sign-removal", name, sign),
@@ -238,6 +247,34 @@ def _next_commands(
         on = current.display if current else repairs_on  # `replace` makes that member the signer.
         why = f"before you move the signer, because the old {name} has the root's key"
         yield from exposed_root.replace_root(on, why).commands
+
+
+def _exposed(state: State, subject: SigningKey) -> Iterator[str]:
+    """Yield what the removal does not take from the thief. Only the thief has the member's spec."""
+    roster, name = state.node.roster, state.node.name_of(subject)
+    yield "etcd's data. Change every secret that was stored in etcd"
+    yield (
+        f"the URLs and commands for alerts and for the heartbeat in the spec of {name}. Replace"
+        " their secrets, also on the members that share them"
+    )
+    yield (
+        f"the credentials with which {name} copied snapshots or database backups. Revoke them,"
+        " because the thief may read or delete the backups"
+    )
+    yield f"the passwords and SSH keys of other programs on {name}. Change them"
+    if exposed_root.had_key(state, subject):
+        yield "the key of etcd's root certificate, until you have run `replace-ca-now`"
+    keys = [record for record in roster.bodies(RecoveryKey) if record.ed25519 == subject]
+    if state.node.view.recovery_key in keys:
+        yield (
+            f"the recovery key, if its file was still on {name}. In that case, run `keel mesh"
+            " recovery-key NEW --replace --key FILE`"
+        )
+    if subject == roster.founding.genesis.ed25519 or any(not key.handed_over for key in keys):
+        yield (
+            "the means to sign a rival recovery key, which cancels this removal if a member accepts"
+            " it. If `keel mesh recovery-key --check FILE` ever rejects your key, make a new mesh"
+        )
 
 
 def _lock_out_on(other: Member, name: str, exact: str) -> Remedy:

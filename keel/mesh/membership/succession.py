@@ -67,3 +67,8 @@ def find(roster: Roster, view: View, text: str) -> SigningKey:
         if not gone or refusal.rule != "member-unknown":
             raise
         return max(gone)[1]
+
+
+def has_left(roster: Roster, view: View, key: SigningKey) -> bool:
+    """Whether that machine has run `keel mesh leave`, and no other member has removed it."""
+    return {roster.entries[record].signer for record in view.removed.get(key, ())} == {key}

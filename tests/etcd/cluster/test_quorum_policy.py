@@ -160,7 +160,10 @@ def test_after_allowed_removals_the_remaining_voters_can_regain_a_quorum(voters,
 @pytest.mark.parametrize(
     ("cluster", "wanted"),
     [
-        ("a b c d e", ""),
+        ("a b c d e", "etcd has 4 voters, and already stops if 2 more voters fail"),
+        ("a b c d- e", "etcd has 4 voters, and already stops if one more voter fails"),
+        ("a b c d e-", ""),
+        ("a b c e", ""),
         ("a b c d", ""),
         ("a b e", "etcd has only 2 voters, and stops if a voter fails"),
         ("a e", "etcd has only 1 voter, and stops if a voter fails"),

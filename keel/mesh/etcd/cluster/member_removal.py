@@ -13,7 +13,7 @@ Invariants:
      without a quorum is refused while an unreachable member with precedence could make the other.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import timedelta
 from ipaddress import IPv6Address
 
@@ -67,9 +67,10 @@ def check_removal(
     override: Override | None = None,
     *,
     command: str,
+    warn: Callable[[str], None],
     means: Means = Means.REMOVAL,
-) -> tuple[str, ...]:
-    """Refuse a removal that endangers the quorum. Otherwise take a snapshot, and return warnings.
+) -> None:
+    """Refuse a removal that endangers the quorum. Otherwise warn of its cost, and take a snapshot.
 
     One of two voters has left etcd's list when this function returns (R3). `command` is the
     operator's command without the override options.
@@ -77,9 +78,9 @@ def check_removal(
     state = State(host, node)
     override = override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
-        return ()
+        return
     if not (was_capable(node, subject.key) or subject.address in recorded(state)):
-        return ()
+        return
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
     if impact is QuorumImpact.ONE_VOTER and means is not Means.REMOVAL:
@@ -95,14 +96,15 @@ def check_removal(
         )
     quorum_policy.refuse(impact, members, subject.address, override, command=command)
     if means is Means.BLOCK and impact is QuorumImpact.OPEN:
-        return ()
+        return
     if impact is QuorumImpact.NO_QUORUM and means is not Means.BLOCK and not override.end_cluster:
         _refuse_concurrent(host, node, members, subject)
+    for warning in quorum_policy.warnings(impact, members, subject.address):
+        warn(warning)
     if impact is not QuorumImpact.NOT_LISTED and not host.dry_run:
         daily.before_change(host)
         if impact is QuorumImpact.ONE_VOTER:
             _remove_one_of_two(host, members, subject)
-    return quorum_policy.warnings(impact, members, subject.address)
 
 
 def leave_last_of_two(host: Host, node: Node) -> None:

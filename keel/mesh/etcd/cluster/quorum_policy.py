@@ -163,10 +163,15 @@ def warnings(
             f" until {quorum(members)} of these voters are running: {_names(left)}",
         )
     count = len(_voters(members)) - 1
-    if count > 2:
+    without = f"warning: without {leaver.name}, etcd has"
+    if count <= 2:
+        voters = "2 voters" if count == 2 else "1 voter"
+        return (f"{without} only {voters}, and stops if a voter fails",)
+    if count % 2 or not leaver.healthy:  # The quorum shrinks too, or the leaver did not add to it.
         return ()
-    voters = "2 voters" if count == 2 else "1 voter"
-    return (f"warning: without {leaver.name}, etcd has only {voters}, and stops if a voter fails",)
+    fatal = len(_healthy_others(members, leaver)) - count // 2
+    failures = "one more voter fails" if fatal == 1 else f"{fatal} more voters fail"
+    return (f"{without} {count} voters, and already stops if {failures}",)
 
 
 def plan(members: Sequence[ClusterMember]) -> tuple[list[ClusterMember], tuple[Waiting, ...]]:

@@ -8,6 +8,7 @@ from functools import partial
 
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.succession import has_left
 from keel.mesh.monitoring.deciding import path_warnings, silent_members
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.deciding.situation import Situation
@@ -198,11 +199,12 @@ def replace_removed_relay(seen: Situation) -> Remedy:
     view, relays = seen.node.view, seen.lost_relays()
     names = join_names(report.member.display for report in seen.stranded())
     steps = []
-    for key in sorted(relays) if view.recovery_key else ():
+    removed = [key for key in sorted(relays) if not has_left(seen.node.roster, view, key)]
+    for key in removed if view.recovery_key else ():
         command = commands.remove(view, key, ("--stolen", *commands.KEY_OPTION), confirm=True)
         steps.append(when(Case.STOLEN, seen.names([key]), run(command, on=Place.EVERY_OTHER)))
     return Remedy.of(
-        f"{names} may be running, so do not replace {names}" if steps else "",
+        f"{names} may be running, so do not replace {names}" if view.recovery_key else "",
         *steps,
         # The relay's successor may be among the members that are down.
         start_or_replace(seen)

@@ -413,13 +413,12 @@ def test_one_of_two_voters_can_be_neither_voted_against_nor_blocked(tmp_path, mo
 def test_a_block_gives_no_warning_about_fault_tolerance(world):
     subject = world.member("b", "c")
     host, node = replace(world.host("b"), dry_run=True), world.loaded("b")
-    told = {
-        means: member_removal.check_removal(
-            host, node, subject, command="keel mesh remove c", means=means
+    told: dict[Means, list[str]] = {Means.BLOCK: [], Means.REMOVAL: []}
+    for means, warnings in told.items():
+        member_removal.check_removal(
+            host, node, subject, command="keel mesh remove c", means=means, warn=warnings.append
         )
-        for means in (Means.BLOCK, Means.REMOVAL)
-    }
-    assert told[Means.BLOCK] == ()
+    assert told[Means.BLOCK] == []
     assert told[Means.REMOVAL]
 
 
