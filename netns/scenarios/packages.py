@@ -1,5 +1,6 @@
 """The packages are installed, upgraded, removed, purged and reinstalled on running servers. The
-default member that etcd-server starts is stopped only if no key was ever written to it."""
+default member that etcd-server starts is stopped only if no key was ever written to it. The
+manual's commands uninstall a whole mesh, and leave the servers as they were before."""
 
 import json
 import re
@@ -10,8 +11,10 @@ from pathlib import Path
 
 from netns.images import build
 from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
+from netns.steps import etcdcluster, mesh, uninstall
 from netns.steps.repository import APT_SECONDS, install, offer
 
 NAME = "packages"
@@ -29,6 +32,7 @@ SHIPPED = (
     "/usr/share/fish/vendor_completions.d/keel.fish",
     "/usr/share/keel/overlays/etcd",
 )
+REMOVE_ALL = 'APT::AutoRemove { RecommendsImportant "false"; SuggestsImportant "false"; };\n'
 HIGHER = "9:1"
 NEWER = "3.6.5-1"
 TUNNEL = "keel-wireguard@keel7.service"
@@ -37,6 +41,7 @@ TUNNEL = "keel-wireguard@keel7.service"
 def run(lab: Lab, report: Report) -> None:
     for name in (A, B, C):
         offer(lab, name)
+    uninstall_a_mesh(lab, report)
     with ThreadPoolExecutor() as pool:
         for begun in [
             pool.submit(part, lab, report) for part in (empty_stray, written_stray, at_once)
@@ -46,6 +51,40 @@ def run(lab: Lab, report: Report) -> None:
     upgrade(lab, report)
     remove_a_member(lab, report)
     purge_an_outsider(lab, report)
+
+
+def uninstall_a_mesh(lab: Lab, report: Report) -> None:
+    everyone = (A, B, C)
+    for name in everyone:  # apt would keep Python, which a package of the image suggests.
+        lab.put(name, "/etc/apt/apt.conf.d/91autoremove", REMOVE_ALL)
+    before = {  # The lab has already written the spec.
+        name: {line for line in uninstall.inventory(lab, name) if "/etc/keel" not in line}
+        for name in everyone
+    }
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda name: install(lab, name, "keel", "keel-overlay-etcd"), everyone))
+    mesh.join_all(lab, everyone)
+    lab.exec(C, ["keel", "mesh", "etcd", "credentials", "app", "--owner", "nobody"])
+    left, purged, *_ = uninstall.follow_manual(lab, C)
+    warnings, _, notes = left.partition("Type this node's name")
+    report.expect("only 2 voters" in warnings, "leave warns of two voters before its question")
+    report.expect(
+        "certificates for etcd: app" in warnings, "leave names the program before its question"
+    )
+    report.expect("/var/lib/keel-etcd/data.left-" in notes, "leave names etcd's data")
+    report.expect("not encrypted, in /var/lib/keel-etcd" in purged, "the purge names etcd's data")
+    mesh.wait_until_whole(lab, (A, B))
+    lab.wait(lambda: has_two_voters(lab), PATIENCE_SECONDS, "c's removal from etcd")
+    uninstall.follow_manual(lab, B, "--one-voter")
+    uninstall.follow_manual(lab, A)
+    changed = {name: sorted(uninstall.inventory(lab, name) ^ before[name]) for name in everyone}
+    report.expect(
+        not any(changed.values()), f"the servers are as before the installation: {changed}"
+    )
+
+
+def has_two_voters(lab: Lab) -> bool:
+    return len(etcdcluster.query(lab, A, "member", "list")["members"]) == 2
 
 
 def empty_stray(lab: Lab, report: Report) -> None:

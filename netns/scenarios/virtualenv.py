@@ -7,7 +7,7 @@ from netns.images import wheels
 from netns.machines.lab import Lab
 from netns.network.topology import names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, mesh, uninstall
 
 NAME = "virtualenv"
 LINK = "0ms,0ms,0%"
@@ -51,3 +51,10 @@ def leave(lab: Lab, report: Report) -> None:
     mesh.join(lab, C, mesh.invite(lab, A))
     mesh.wait_until_whole(lab, (A, B, C))
     report.expect(True, "c joined again")
+    etcdcluster.wait_for_voters(lab, (C,))
+    uninstall.follow_manual(lab, C, pip=True)
+    paths = uninstall.inventory(lab, C)
+    rest = sorted(
+        path for path in paths if "keel" in path and not path.startswith(wheels.PLACES[1])
+    )
+    report.expect(not rest, f"the manual's commands leave nothing of keel on c: {rest}")
