@@ -45,6 +45,8 @@ def checks(host: Host, *, names: Sequence[str], wait: str | None, quiet: bool) -
     if failed and wait is not None:
         exit = Exit.INCOMPLETE
         notes.append(f"timed out while waiting for {failed}")
+    if rows and not host.files.exists(host.paths.genesis):
+        notes.append("keel does not run these checks automatically until this node is in a mesh")
     return report("keel.checks/1", "" if quiet else text, checks=rows, notes=notes, exit=exit)
 
 

@@ -239,8 +239,8 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
 
     The command shows its steps and what the mesh loses, and then asks you to type this node's name.
     Leaving is permanent: to come back, the node needs a new invite, and it gets new keys and a new
-    address. The old keys and state are moved to /var/lib/keel/left. etcd's data stays in
-    /var/lib/keel-etcd, and its snapshots in /var/lib/keel/snapshots.
+    address. The old keys and state are moved to /var/lib/keel/left. etcd's data and its snapshots
+    are kept too, and the command names their directories.
 
     keel refuses if etcd would lose its quorum, that is, a working majority of its voting members.
     keel also refuses on the signer, the member that issues etcd's certificates. Move that role

@@ -7,7 +7,7 @@ from keel import codec
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.errors import UsageError
 from keel.mesh.membership.members import Member, join_names
-from keel.mesh.node import store
+from keel.mesh.node import spec_file, store
 from keel.mesh.recovery import key as recovery_keys, rollout
 from keel.ports import Host
 from keel.spec.recipient import Format, format_for, parse_recipient
@@ -125,4 +125,23 @@ def _check(host: Host, file: Path) -> Report:
     lines = [f"{file} is the recovery key of this mesh."]
     if copy is not None:
         lines.append(f"The key opens the signer's keys as of {codec.time_text(copy.time)}.")
-    return report("keel.recovery-check/1", "\n".join(lines), signer_copy=copy and copy.time)
+    names = sorted(member.display for member in rollout.unprepared(host))
+    notes = []
+    if names:
+        notes += [
+            f"warning: could not find the files that the key opens on {join_names(names)}. A"
+            " recovery needs those files on a member that survives",
+            f"hint: run `keel mesh sync` and `keel mesh etcd tend` on {join_names(names)}",
+        ]
+    recipient = spec_file.load(host).backup.recipient
+    if recipient not in (None, recovery_keys.require(store.require(host)).recipient):
+        notes.append(
+            "this node encrypts its copies of snapshots to backup.recipient, not to this key"
+        )
+    return report(
+        "keel.recovery-check/1",
+        "\n".join(lines),
+        signer_copy=copy and copy.time,
+        not_reached=names,
+        notes=notes,
+    )

@@ -8,7 +8,7 @@ from pathlib import Path
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
-from keel.mesh.node import hosts_file, pending_change, spec_file, store
+from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences
 from keel.outcome import Done
 from keel.ports import Host
@@ -62,12 +62,16 @@ def check(host: Host, *, file: Path | None) -> Report:
 
     The command reports the first error, with the name of the setting and its line.
 
-    The exit status is 2 if the file is not valid, and 3 if the file changes the name of this node's
-    WireGuard interface, which is not allowed while the node is in a mesh.
+    The exit status is 2 if the file is not valid. Run as root on a member, the command also checks
+    that the file suits this node. The exit status is 3 if `keel spec apply` would refuse a setting,
+    such as a new name for the WireGuard interface.
     """
     path = Path("/dev/stdin") if file == Path("-") else file or host.paths.spec
     try:
         spec = _read_spec(host, path, needed=True)
+        is_member = host.machine.is_root() and store.load(host) is not None
+        if is_member:
+            spec_file.refuse_emptied(host, spec)
     except SpecError as error:
         if file is None or error.problem == spec_file.NO_SUCH_FILE:
             raise
@@ -76,9 +80,11 @@ def check(host: Host, *, file: Path | None) -> Report:
             " lists every setting"
         )
         raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error
-    if host.machine.is_root() and store.load(host) is not None:
-        apply_flow.refuse_interface(host, spec)
-    return report("keel.check/1", f"{path} is valid.", valid=True)
+    notes = list(sandbox.notes_on_spec(host)) if path == host.paths.spec else []
+    if is_member:
+        apply_flow.refuse_unsuitable(host, spec)
+        notes += _fixed(apply_flow.fixed_differences(host, spec))
+    return report("keel.check/1", f"{path} is valid.", valid=True, notes=notes)
 
 
 @changes("keel spec apply --dry-run")

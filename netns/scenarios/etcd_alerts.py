@@ -67,6 +67,7 @@ REMINDED = ["raised", "reminder", "reminder"]
 def run(lab: Lab, report: Report) -> None:
     prepare(lab, report)
     trial(lab, report)
+    trial_in_sandbox(lab, report)
     raised(lab, report)
     reminded(lab, report)
     rebooted(lab, report)
@@ -117,6 +118,17 @@ def trial(lab: Lab, report: Report) -> None:
     report.expect(found == both(["raised"]), f"`keel mesh etcd alert --test`: {found}")
     lab.wait(partial(mailed, lab, "this is a test alert"), ALERT_SECONDS, "the test mail")
     report.note("the test mail is in the mailbox")
+
+
+def trial_in_sandbox(lab: Lab, report: Report) -> None:
+    """Root's shell can read a spec that belongs to another user, but the unit cannot."""
+    lab.exec(A, ["sh", "-euc", f"chown nobody: {SPEC}; chmod 600 {SPEC}"])
+    done = lab.exec(A, ["keel", "mesh", "etcd", "alert", "--test"], check=False)
+    report.expect(done.returncode == 4, f"the test fails like a real alert: {done.stderr}")
+    hint = lab.exec(A, ["keel", "spec", "check"]).stderr.split("`")[1]
+    lab.exec(A, ["sh", "-euc", hint])
+    lab.exec(A, ["keel", "mesh", "etcd", "alert", "--test"])
+    report.note(f"the test succeeds after `{hint}`")
 
 
 def raised(lab: Lab, report: Report) -> None:

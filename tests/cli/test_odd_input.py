@@ -69,8 +69,12 @@ ORDINARY = {
     "PATH": ("export", "directory"),
 }
 """Ordinary values by metavar; any other argument gets the word `new`."""
-ELSEWHERE = {("keel mesh join", "--token-file"): "d", ("keel mesh etcd signer", "--from"): "b"}
-"""The node to run on, where the signer would refuse before it reads the value."""
+ELSEWHERE = {
+    ("keel mesh join", "--token-file"): "d",
+    ("keel mesh etcd signer", "--from"): "b",
+    ("keel spec check", "FILE"): "d",
+}
+"""The node to run on, where the signer would refuse every ordinary value."""
 TRIES, ENOUGH_REFUSALS = 200, 10
 GAP = object()
 LEFT_OUT = ("--wait", "--follow", "--dry-run")

@@ -35,7 +35,7 @@ from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring.alerting import notify
+from keel.mesh.monitoring.alerting import notify, trial
 from keel.mesh.node import pending_change, spec_file, store
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node
@@ -127,7 +127,7 @@ class World:
         node.units.on_start[SYNC_UNIT] = partial(self._start_sync, node)
         node.units.on_start[commit_confirm.UNDO_UNIT] = partial(self._run, node, self._quiet_undo)
         node.units.on_start[TEND_UNIT] = partial(self._kick, node, self._quiet_tend)
-        node.units.on_start[ALERT_UNIT] = partial(self._kick, node, self._alert)
+        node.units.on_start[ALERT_UNIT] = partial(self._start_alert, node)
         node.units.on_start[BACKUP_UNIT] = partial(self._start_backup, node)
         if mode == "cloud_advanced":
             self.etcd.install(node)
@@ -440,8 +440,13 @@ class World:
         except KeelError as error:
             self.refused.append((node.name, error))
 
+    def _start_alert(self, node: FakeNode) -> None:
+        start = self._run if node.units.is_waited_for else self._kick
+        start(node, self._alert)
+
     def _alert(self, node: FakeNode) -> None:
         notify.deliver(node.host, self.spec(node.name))
+        trial.answer(node.host, self.spec(node.name))
 
     def _start_backup(self, node: FakeNode) -> bool:
         """The unit stays active until the backup is done, so a second start does nothing."""

@@ -9,7 +9,7 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.errors import Exit, LockHeld, taking_back
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.etcd.cluster import non_member
-from keel.mesh.node import spec_file, store
+from keel.mesh.node import sandbox, spec_file, store
 from keel.mesh.reconcile import tend
 from keel.ports import Host
 from keel.record_types import replace
@@ -54,6 +54,7 @@ def now(host: Host, *, if_due: bool) -> Report:
         notes.append(f"hint: {daily.UNREADABLE_HINT}")
     copied = _copy_newest(host)
     if not if_due:
+        notes += sandbox.notes_on_snapshots(host)
         _update_warnings(host)
     return report(
         "keel.snapshot/1",

@@ -13,7 +13,7 @@ from keel.mesh.etcd.cluster import (
 )
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring.alerting import notify
+from keel.mesh.monitoring.alerting import notify, trial
 from keel.mesh.monitoring.observing import heartbeat
 from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import etcd_client, tend
@@ -126,20 +126,31 @@ def alert(host: Host, *, test: bool) -> Report:
 
     Each channel is notified when a warning begins, once a day while it lasts, and when it ends.
     keel runs this command automatically (keel-mesh-alert.service). Run it with --test to check your
-    channels.
+    channels. That unit sends the test alert too, so the test takes the same way as a real alert.
 
     The command also requests the URL in monitor.heartbeat, if a request is due or with --test.
 
-    The exit status is 4 if a channel did not accept an alert, or if that request failed.
+    The exit status is 4 if a channel did not accept an alert, or if that request failed. With
+    --test, it is also 4 if the spec is not valid, because only the last valid channels were tested.
     """
     spec = spec_file.load(host)
-    outcome = notify.deliver(host, spec, is_trial=test)
+    if test:
+        outcome = trial.request(host, spec)
+    else:
+        outcome = notify.deliver(host, spec)
+        trial.answer(host, spec)
     heartbeats = [name for name in outcome.value if name.startswith(heartbeat.SETTING)]
     channels = [name for name in outcome.value if name not in heartbeats]
     sent = "a test alert" if test else "the pending alerts"
     lines = [f"Sent {sent} to {name}." for name in channels] or ["No alert was sent."]
     notes = outcome.missing
-    if test and not spec.monitor.channels:
+    is_outdated = test and bool(spec.unread)
+    if is_outdated:
+        notes += (
+            f"only the last valid channels were tested, because the spec is invalid: {spec.unread}",
+            "hint: fix the error that `keel spec check` shows, then repeat the test",
+        )
+    elif test and not spec.monitor.channels:
         lines = ["No alert left this machine, because the spec has no channel."]
         notes += _NO_CHANNEL
     lines += [f"Sent a request to {name}." for name in heartbeats]
@@ -150,7 +161,7 @@ def alert(host: Host, *, test: bool) -> Report:
         heartbeat=bool(heartbeats),
         missing=outcome.missing,
         notes=notes,
-        exit=outcome.exit,
+        exit=Exit.INCOMPLETE if is_outdated else outcome.exit,
     )
     return replace(result, idle=not (test or channels))
 

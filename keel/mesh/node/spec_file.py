@@ -87,7 +87,7 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
     cached = _load_cached(host, raw) if path is None and raw else None
     spec = cached or parse.parse_spec(raw or b"", file=file)
     if path is None:
-        _refuse_emptied(host, spec)
+        refuse_emptied(host, spec)
     return spec
 
 
@@ -134,7 +134,7 @@ def set_etcd(host: Host, state: Overlay) -> bool:
 
     before = read_for_edit(host)
     spec = parse.parse_spec(before)
-    _refuse_emptied(host, spec)
+    refuse_emptied(host, spec)
     if spec.overlays.etcd is state:
         return False
     write(host, edit.set_etcd_overlay(before, state))
@@ -152,7 +152,7 @@ def write(host: Host, raw: bytes) -> None:
     host.files.write(host.paths.spec, raw, mode=0o640)  # A webhook's URL may be a secret.
 
 
-def _refuse_emptied(host: Host, spec: Spec) -> None:
+def refuse_emptied(host: Host, spec: Spec) -> None:
     """Refuse a spec without a mode on a member that can run etcd.
 
     Such a spec was probably emptied or lost, and must not turn etcd off.

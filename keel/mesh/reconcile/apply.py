@@ -85,6 +85,13 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
     )
 
 
+def refuse_unsuitable(host: Host, spec: Spec) -> None:
+    """Refuse a setting that this member cannot use. `keel spec check` must agree with `apply`."""
+    refuse_interface(host, spec)
+    ipv4_loopback.refuse_taken_port(host, spec)
+    access_checks.refuse_unsuitable(host, spec)
+
+
 def refuse_interface(host: Host, spec: Spec) -> None:
     """Refuse a spec that renames a member's interface. The old interface would stay in use."""
     for item in fixed_differences(host, spec):
@@ -99,9 +106,7 @@ def refuse_interface(host: Host, spec: Spec) -> None:
 
 def check(host: Host, spec: Spec, node: Node) -> Plan:
     """Refuse a spec that cannot be applied to this node. Return the steps that would apply it."""
-    refuse_interface(host, spec)
-    ipv4_loopback.refuse_taken_port(host, spec)
-    access_checks.refuse_unsuitable(host, spec)
+    refuse_unsuitable(host, spec)
     units.refuse_masked(host)
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)

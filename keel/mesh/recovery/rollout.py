@@ -88,3 +88,15 @@ def check(host: Host, key_file: Path) -> SignerCopy | None:
     if state.roots:
         signer_record.draft_takeover(host, node, opened.state)  # refuses the key of another root
     return opened.record
+
+
+def unprepared(host: Host) -> list[Member]:
+    """Return the other members that lack a file for the key, or do not respond.
+
+    `check` may open the files of this node, but a recovery runs on a member that survives.
+    """
+    state = State(host)
+    holders = others = list(store.others(state.node))
+    for ref in signer_copy.wanted(state):
+        holders = files.holders(host, state.node, ref, holders)
+    return [member for member in others if member not in holders]

@@ -160,7 +160,7 @@ def test_the_successor_of_a_relay_gets_its_address_when_the_dead_member_is_remov
 def test_a_range_that_overlaps_a_route_is_refused(world, route):
     add_link(world, "c", "eth1", "", route)
     write(world, "c")
-    assert refusal(world, "c") == "ipv4-overlap"
+    assert refusal(world, "c", "spec check") == refusal(world, "c") == "ipv4-overlap"
     world.sync("c")
     assert own(world, "c") is None
 

@@ -1,0 +1,32 @@
+"""Finds what works for root in a shell, but not for the unit that later does the same work.
+
+The units for alerts and snapshots run as root, but may not override file permissions. A command
+that tests their work by hand must not hide that.
+"""
+
+import stat
+from collections.abc import Iterator
+
+from keel.ports import Host
+from keel.unit_names import BACKUP_UNIT
+
+
+def notes_on_spec(host: Host) -> Iterator[str]:
+    """The group root may have access too, which is why these notes say "may"."""
+    spec = host.paths.spec
+    for path, for_others in ((spec.parent, stat.S_IXOTH), (spec, stat.S_IROTH)):
+        mode, owner = host.files.access(path) or (0, "root")
+        if owner != "root" and not mode & for_others:
+            yield (
+                f"warning: {path} belongs to {owner}, so keel's services for alerts and snapshots"
+                " may be unable to read the spec"
+            )
+            yield f"hint: run `chown root: {path}`"
+
+
+def notes_on_snapshots(host: Host) -> Iterator[str]:
+    """Yield the reasons why the daily snapshot may fail, although one by hand has succeeded."""
+    yield from notes_on_spec(host)
+    if host.units.state(BACKUP_UNIT).enabled.startswith("masked"):
+        yield f"warning: keel takes no daily snapshot, because {BACKUP_UNIT} is masked"
+        yield f"hint: run `systemctl unmask {BACKUP_UNIT}`"
