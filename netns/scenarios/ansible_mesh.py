@@ -9,6 +9,7 @@ import shutil
 from typing import Any
 
 from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh, replacing, repository
@@ -157,9 +158,22 @@ def grow(laptop: Laptop) -> None:
     write_inventory(laptop, A, B, C, D)
     laptop.play("mesh", "--limit", "d")
     replacing.expect_whole(lab, report, {name: name for name in (A, B, C, D)})
+    wait_for_passes(laptop, A, B, C)
     write_inventory(laptop, A, B, C)
     report.expect(not laptop.play("mesh").changed, "a run without d changes nothing")
     report.expect(mesh.is_whole(mesh.status(lab, A), (A, B, C, D)), "d is still a member")
+
+
+def wait_for_passes(laptop: Laptop, *hosts: Name) -> None:
+    """After a join, the playbook would do what the members' next passes are about to do."""
+
+    def has_no_steps() -> bool:
+        dry_run = "keel spec apply --dry-run --json"
+        due = {name: json.loads(shell(laptop.lab, name, dry_run))["steps"] for name in hosts}
+        laptop.report.note(f"steps that are due: {due}")
+        return not any(due.values())
+
+    laptop.lab.wait(has_no_steps, PATIENCE_SECONDS, "the passes after the join")
 
 
 def kill_join(laptop: Laptop) -> None:
