@@ -102,4 +102,4 @@ def _story_lines(label: str, story: Story) -> Iterator[str]:
     for each in story.consequences:
         yield f"   - {each.text} ({each.code})"
         yield from (f"     evidence: {x}" for x in each.evidence if not x.startswith(FROM_STATUS))
-    yield f"   hint: {story.remedy}"
+    yield f"   hint: {story.hint}"

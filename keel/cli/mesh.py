@@ -5,9 +5,8 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from keel import codec
 from keel.cli import invite, join_vote, prompt, recovery_key, remove, render, spec_copy
-from keel.cli.command_types import Report, absolute, argument, changes, either, flag, reads, report
+from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
@@ -23,7 +22,7 @@ from keel.mesh.lifecycle import (
 )
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring.alerting import command_log, notify
+from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import self_record, spec_file, store
 from keel.mesh.reconcile.repair import retry
 from keel.mesh.recovery import first_key, key as recovery_keys, rollout
@@ -317,34 +316,3 @@ def up(host: Host) -> Report:
 
 def _node_fields(node: store.Node) -> dict[str, Any]:
     return {"mesh": node.mesh, "prefix": node.prefix.compressed, "address": node.address}
-
-
-@reads("keel mesh log")
-def log(host: Host) -> Report:
-    """Show the history of the mesh.
-
-    The history lists who invited and removed which member, changes of etcd's root certificate and
-    signer, the keel commands that operators ran, and when alerts were raised and resolved. Each
-    member reports its own commands and alerts, so those of an offline member are missing.
-    """
-    node = store.require(host)
-    commands, missing = command_log.gather(host, node)
-    alerts, without_alerts = command_log.gather_alerts(host, node, silent=missing)
-    history = (*command_log.events(node.roster, node.view), *commands, *alerts)
-    events = []
-    rows = []
-    for event in sorted(history, key=lambda event: event.time):
-        time = codec.time_text(event.time)
-        events.append(fields_of(event) | {"time": time, "user": event.user or None})
-        by = f"{event.user}@{event.node}" if event.user else event.node
-        rows.append((time, by, event.command, event.text))
-    return report(
-        "keel.log/1",
-        render.table(("TIME", "BY", "COMMAND", "RESULT"), rows),
-        events=events,
-        notes=(
-            *(f"could not fetch the commands that were run on {name}" for name in missing),
-            *(f"could not fetch the alerts of {name}" for name in without_alerts),
-            "hint: run `journalctl -u 'keel-*' --since yesterday` to see keel's automatic actions",
-        ),
-    )

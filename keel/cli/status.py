@@ -36,7 +36,7 @@ WAIT_PAUSE_SECONDS = 2.0
 
 @reads(
     "keel mesh status --check",
-    flag("--long", "also show addresses, IDs, endpoints, clocks and etcd's list of members"),
+    flag("--long", "also show addresses, IDs, clocks, etcd's members, and hints for rare cases"),
     either(
         flag("--check", "exit with status 1 if there is any warning, or the verdict is critical"),
         flag("--watch", f"refresh the status every {WATCH_SECONDS:g} seconds, until Ctrl-C"),

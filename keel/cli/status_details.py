@@ -1,6 +1,7 @@
 """The text of `keel mesh etcd status`, and the details that `keel mesh status --long` adds."""
 
 from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address
 
 from keel import codec
 from keel.cli import render
@@ -52,9 +53,14 @@ def paragraphs(found: Status) -> Iterator[str]:
         yield "recovery: ready, `keel mesh replace` can replace any dead member"
 
 
-def _ipv4_text(found: Status) -> str:
+def ipv4_addresses(found: Status) -> dict[str, IPv4Address | None]:
     addresses = {member.name: member.ipv4_address for member in found.members}
     addresses[found.node.name or "<removed>"] = found.node.ipv4_address
+    return addresses
+
+
+def _ipv4_text(found: Status) -> str:
+    addresses = ipv4_addresses(found)
     rows = [(name, str(addresses[name] or "-")) for name in sorted(addresses)]
     return render.table(("NAME", f"ADDRESS IN {found.mesh.ipv4_range}"), rows)
 

@@ -50,11 +50,14 @@ _ETCD_CELLS = {
 
 def status_lines(found: Status, *, long: bool = False) -> list[Line]:
     verdict = found.verdict
-    health = Span(health_text(verdict), _HEALTH_COLORS[verdict.health])
+    health = Span(health_text(verdict), _HEALTH_COLORS[verdict.tone])
     paragraphs = [_table(found.overview), _plain(_notes(found))]
     if long:
         paragraphs += [_plain(text.split("\n")) for text in status_details.paragraphs(found)]
-    paragraphs += [list(_problem_lines(found)), list(_note_lines("advice", found.advice))]
+    paragraphs += [
+        list(_problem_lines(found, long=long)),
+        list(_note_lines("advice", found.advice)),
+    ]
     lines: list[Line] = [(health, Span(verdict_text(verdict).removeprefix(health.text)))]
     for paragraph in filter(None, paragraphs):
         lines += [(), *paragraph]
@@ -161,7 +164,7 @@ def _path_notes(found: Status) -> Iterator[str]:
         )
 
 
-def _problem_lines(found: Status) -> Iterator[Line]:
+def _problem_lines(found: Status, *, long: bool) -> Iterator[Line]:
     for story in stories.critical_first(found.warnings):
         is_critical = any(each.severity is Severity.CRITICAL for each in story.consequences)
         for cause in story.causes:
@@ -173,8 +176,9 @@ def _problem_lines(found: Status) -> Iterator[Line]:
             yield (Span("  consequences:"),)
         for each in story.consequences:
             yield from _plain(_wrap(f"{each.text} ({each.code})", first="  - ", indent="    "))
-        yield from _plain(_hint(story.remedy))
-    yield from _note_lines("problem", found.problems_elsewhere, Color.YELLOW)
+        yield from _plain(_hint(story.remedy if long else story.hint))
+    for note in found.problems_elsewhere:
+        yield from _note_lines("problem", [note], _SEVERITY_COLORS[note.severity])
 
 
 def _note_lines(label: str, notes: Iterable[Problem], color: Color | None = None) -> Iterator[Line]:

@@ -8,7 +8,16 @@ import pytest
 
 sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql/files"))
 
-from repair_policy import NoRoom, Refusal, Room, Stall, Step, current_stall, keeps_old_data, next_step
+from repair_policy import (
+    NoRoom,
+    Refusal,
+    Room,
+    Stall,
+    Step,
+    current_stall,
+    keeps_old_data,
+    next_step,
+)
 
 BEFORE = Stall(primary="2 noon", position=100, since=10)
 

@@ -28,7 +28,7 @@ from keel.mesh.invite.files import PendingJoin
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.trust_store import TrustStore
-from keel.mesh.monitoring.alerting.alert_state import Alerts
+from keel.mesh.monitoring.alerting.alert_records import Alerts
 from keel.mesh.monitoring.deciding.liveness import Samples
 from keel.mesh.node import (
     clock_skew,

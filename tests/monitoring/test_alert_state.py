@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime, timedelta
 
-from keel.mesh.monitoring.alerting import alert_state
-from keel.mesh.monitoring.alerting.alert_state import MAX_OPEN, Alerts, Event
+from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
+from keel.mesh.monitoring.alerting.alert_records import MAX_OPEN, Alerts, Event
 from keel.mesh.monitoring.problems.catalog import warn
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -19,8 +19,12 @@ def update(state, *warnings, at=NOW):
 
 
 def send(state, channel, at=NOW):
-    items = alert_state.due(state, channel, at)
-    return alert_state.mark_sent(state, channel, items, at), [item.event for item in items]
+    items = notices.due(state, channel, at)
+    return notices.mark_sent(state, channel, items, at), [item.event for item in items]
+
+
+def fail(state, channel, text, at):
+    return notices.mark_failed(state, channel, notices.due(state, channel, at), text, at)
 
 
 def test_a_channel_is_notified_once_and_reminded_daily():
@@ -43,7 +47,7 @@ def test_a_clock_that_was_ahead_does_not_delay_an_alert():
     state, _ = send(update(Alerts(), AT_ONCE, at=ahead), HOOK, ahead)
     assert send(update(state, AT_ONCE, at=NOW), HOOK)[1] == [Event.REMINDER]
     slow = update(update(Alerts(), SLOW, at=ahead), SLOW, at=NOW)
-    assert [item.event for item in alert_state.due(slow, HOOK, NOW)] == [Event.RAISED]
+    assert [item.event for item in notices.due(slow, HOOK, NOW)] == [Event.RAISED]
 
 
 def test_a_resolved_alert_is_kept_until_every_notified_channel_knows():
@@ -51,16 +55,16 @@ def test_a_resolved_alert_is_kept_until_every_notified_channel_knows():
     state, _ = send(state, MAIL)
     state, _ = send(update(state), HOOK)
     assert len(state.open) == 1
-    assert alert_state.due(state, HOOK, NOW) == ()
+    assert notices.due(state, HOOK, NOW) == ()
     state, events = send(update(state), MAIL)
     assert (events, state.open) == ([Event.CLOSED], ())
 
 
 def test_a_warning_that_clears_within_five_minutes_raises_no_alert():
     state = update(Alerts(), SLOW)
-    assert alert_state.due(state, HOOK, NOW + HOLD - SECOND) == ()
+    assert notices.due(state, HOOK, NOW + HOLD - SECOND) == ()
     assert update(state, at=NOW + HOLD - SECOND).open == ()
-    assert [item.event for item in alert_state.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
+    assert [item.event for item in notices.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
 
 
 def test_an_alert_stays_the_same_when_its_text_changes():
@@ -68,19 +72,19 @@ def test_an_alert_stays_the_same_when_its_text_changes():
     later = warn("member-down", subject="b", detail="no answer for 600 s")
     state = update(state, later, at=NOW + 2 * HOLD)
     assert (len(state.open), state.open[0].text, state.open[0].since) == (1, later.text, NOW)
-    assert alert_state.due(state, HOOK, NOW + 2 * HOLD) == ()
+    assert notices.due(state, HOOK, NOW + 2 * HOLD) == ()
 
 
 def test_a_warning_that_returns_before_its_resolution_was_sent_is_raised_again():
     state, _ = send(update(Alerts(), AT_ONCE), HOOK)
     state = update(update(state), AT_ONCE, at=NOW + HOLD)
     assert state.open[0].since == NOW + HOLD
-    assert [item.event for item in alert_state.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
+    assert [item.event for item in notices.due(state, HOOK, NOW + HOLD)] == [Event.RAISED]
 
 
 def test_a_failed_notice_stays_due_and_the_failure_keeps_its_start_time():
-    state = alert_state.mark_failed(update(Alerts(), AT_ONCE), HOOK, "no answer", NOW)
-    state = alert_state.mark_failed(state, HOOK, "it answered 500", NOW + HOLD)
+    state = fail(update(Alerts(), AT_ONCE), HOOK, "no answer", NOW)
+    state = fail(state, HOOK, "it answered 500", NOW + HOLD)
     (failing,) = state.failing
     assert (failing.since, failing.text) == (NOW, "it answered 500")
     state, events = send(state, HOOK, NOW + HOLD)
@@ -90,7 +94,7 @@ def test_a_failed_notice_stays_due_and_the_failure_keeps_its_start_time():
 def test_sending_one_alert_keeps_an_alert_that_is_not_due_yet():
     state, events = send(update(Alerts(), AT_ONCE, SLOW), HOOK)
     assert events == [Event.RAISED]
-    state = alert_state.keep_channels(state, [HOOK])
+    state = notices.keep_channels(state, [HOOK])
     assert [one.code for one in state.open] == ["etcd-failed", "member-down"]
     later = NOW + HOLD
     assert send(update(state, AT_ONCE, SLOW, at=later), HOOK, later)[1] == [Event.RAISED]
@@ -98,14 +102,14 @@ def test_sending_one_alert_keeps_an_alert_that_is_not_due_yet():
 
 def test_a_channel_that_was_removed_from_the_spec_keeps_no_alert_open():
     state, _ = send(update(Alerts(), AT_ONCE), HOOK)
-    state = alert_state.mark_failed(update(state), HOOK, "no answer", NOW)
-    state = alert_state.keep_channels(state, [MAIL])
+    state = fail(update(state), HOOK, "no answer", NOW)
+    state = notices.keep_channels(state, [MAIL])
     assert (state.open, state.failing) == ((), ())
 
 
 def test_the_journal_is_always_a_channel():
-    state, _ = send(update(Alerts(), AT_ONCE), alert_state.JOURNAL)
-    assert alert_state.keep_channels(state, []) == state
+    state, _ = send(update(Alerts(), AT_ONCE), alert_records.JOURNAL)
+    assert notices.keep_channels(state, []) == state
 
 
 def test_the_number_of_open_alerts_is_limited():

@@ -6,7 +6,8 @@ import pytest
 
 from keel import codec
 from keel.mesh.monitoring.alerting import alert_state, chat_text
-from keel.mesh.monitoring.alerting.alert_state import MAX_HISTORY, MAX_OPEN, Alerts, Event, Notice
+from keel.mesh.monitoring.alerting.alert_records import MAX_HISTORY, MAX_OPEN, Alerts, Event
+from keel.mesh.monitoring.alerting.notices import Notice, mark_logged
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -50,6 +51,6 @@ def test_a_long_hint_is_replaced_instead_of_cut():
 
 def test_the_history_is_bounded_and_has_no_reminders():
     notices = [notice("\N{FIRE}" * 999)] * MAX_OPEN + [notice("again", event=Event.REMINDER)]
-    alerts = alert_state.mark_logged(Alerts(), notices, NOW)
+    alerts = mark_logged(Alerts(), notices, NOW)
     assert [past.event for past in alerts.history] == [Event.RAISED] * MAX_HISTORY
     assert len(codec.dumps(alerts)) < 100_000

@@ -81,8 +81,8 @@ def test_a_healthy_mesh(world, tab, show):
     assert len(tab.each("#drawing .line.direct")) == 3
     assert "250 ms" in tab.each("#drawing .label")
     assert tab.each("#warnings") == []
-    assert all(tab.each("#certificates .bar", "e.getBoundingClientRect().width > 100"))
-    assert len(tab.each("#certificates .bar")) == 6
+    assert tab.each("#certificates .bar") == []
+    assert tab.each("#certificates .state") == ["Valid."]
     assert (tab.requests(), tab.complaints()) == ([url], [])
 
 

@@ -11,7 +11,8 @@ from keel.cli.status import collect_status
 from keel.mesh.etcd.backup.copies import Copied
 from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
-from keel.mesh.monitoring.deciding.status_document import FailureRow, PathRow, WaitRow
+from keel.mesh.monitoring.deciding.check_results import CheckState
+from keel.mesh.monitoring.deciding.status_document import CheckRow, FailureRow, PathRow, WaitRow
 from keel.mesh.monitoring.deciding.verdict import MemberState
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
@@ -75,12 +76,17 @@ def page_with_markup(world, name):
         failures=(FailureRow(code="failure-code", text="failure-text", since=now),),
     )
     warning = Problem(
-        code="warning-code", severity=Severity.CRITICAL, text="warning-text", remedy="its-remedy"
+        code="warning-code",
+        severity=Severity.CRITICAL,
+        text="warning-text",
+        remedy="its-remedy",
     )
     status = replace(
         status,
         etcd=etcd,
         warnings=(warning,),
+        checks=(CheckRow(name="check-name", state=CheckState.OK, text="check-text"),),
+        mesh=replace(status.mesh, ipv4_range="10.200.0.0/16"),
         advice=(
             Problem(
                 code="advice-code",
@@ -101,7 +107,7 @@ MARKED_TEXTS = (
     *("server-01", "server-05", "removed-signer", "running-version", "new-version"),
     *("wait-what", "wait-for", "wait-why", "failure-code", "failure-text", "warning-code"),
     *("warning-text", "its-remedy", "lagging", "not-why", "advice-text", "advice-remedy"),
-    *("copy-place", "copy-problem"),
+    *("copy-place", "copy-problem", "check-name", "check-text"),
 )
 """The texts of `page_with_markup` that a reader must see."""
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import jinja2
 
 import keel
-from keel.cli import render
+from keel.cli import render, status_details
 from keel.cli.page import backups, drawing, timeline
 from keel.errors import KeelError, Refused, StateCorrupt
 from keel.mesh.monitoring.deciding import stories, verdict
@@ -48,6 +48,7 @@ def status_page(
         facts_text=verdict.facts_text(status.verdict),
         groups=groups,
         drawing=drawing.draw([row for _, rows in groups for row in rows], status.paths),
+        ipv4_addresses=sorted(status_details.ipv4_addresses(status).items()),
         bars=timeline.bars(status.etcd, now),
         marks=timeline.marks(),
     )

@@ -68,10 +68,15 @@ def udp(mesh: MeshReport, now: datetime, *, is_blocked_here: bool) -> Check:
     if relayed:
         detail += f", {join_names(relayed)} through a relay"
     is_silent = not any(report.heard or report.state is Liveness.UP for report in mesh.members)
-    is_explained = is_blocked_here or unreachable.members(mesh)
+    is_explained = is_blocked_here or unreachable.members(mesh) or _lacks_addresses(mesh)
     if is_silent and len(mesh.members) > 1 and mesh.device and not is_explained:
         return Check(Topic.UDP, detail, (_no_packets(mesh, now),))
     return Check(Topic.UDP, detail)
+
+
+def _lacks_addresses(mesh: MeshReport) -> bool:
+    """Whether the host name of every other member has failed to resolve."""
+    return all(report.member.display in mesh.failed_lookups for report in mesh.members)
 
 
 def with_peer(problem: Problem, mesh: MeshReport, now: datetime) -> Problem:

@@ -36,6 +36,8 @@ from keel.mesh.membership.records import (
     ALERT_LOG,
     CALL_BACK,
     ELECTION,
+    HEALTH,
+    HISTORY,
     PACKAGE,
     REACH,
     RECOVERY_FILE,
@@ -50,6 +52,7 @@ from keel.mesh.membership.records import (
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
+from keel.mesh.monitoring.alerting import history, own_health
 from keel.mesh.monitoring.alerting.command_log import AlertLog, TypedAnswer, alert_log
 from keel.mesh.node import self_record, store, units
 from keel.mesh.node.store import Node
@@ -96,6 +99,8 @@ def kinds() -> Mapping[str, Handler]:
         LOG: Handler(Ask, _log, SLOW),
         TYPED: Handler(Ask, _typed),
         ALERT_LOG: Handler(Ask, _alert_log),
+        HISTORY: Handler(Ask, history.answer),
+        HEALTH: Handler(Ask, own_health.answer),
         PACKAGE: Handler(Ask, etcd_package.answer),
         ELECTION: Handler(Ask, election_timeout.answer),
         RESET: Handler(AskReset, _reset, SLOW),

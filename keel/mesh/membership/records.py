@@ -48,6 +48,8 @@ ROTATION_PHASE = "rotation-phase"  # asks the signer where a rotation stands
 REFUSED_CLIENTS = "refused-clients"  # asks which clients a member's etcd has refused
 TYPED = "typed"  # asks for a member's log of commands
 ALERT_LOG = "alert-log"  # asks when a member raised and resolved alerts
+HISTORY = "history"  # asks for the outages, problems and elections that a member has seen
+HEALTH = "health"  # asks for a member's paths, and for its own critical problems
 PACKAGE = "package"  # asks for the versions of a member's etcd package
 ELECTION = "election"  # asks for the election timeout of a member's etcd
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
@@ -411,6 +413,8 @@ _MESSAGES = (
     REFUSED_CLIENTS,
     TYPED,
     ALERT_LOG,
+    HISTORY,
+    HEALTH,
     PACKAGE,
     ELECTION,
     RECOVERY_FILE,

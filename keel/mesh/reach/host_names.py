@@ -27,6 +27,17 @@ def by_member(host: Host, spec: Spec, node: Node) -> Mapping[str, tuple[str, ...
     return {member: names[member] for member in sorted(names) if names[member]}
 
 
+def failures(host: Host, spec: Spec, node: Node) -> Mapping[str, Mapping[str, str]]:
+    """Return by member name the endpoints whose last lookup has failed, each with the reason."""
+    lookups = resolved_names.load(host)
+    problems = {name: lookup.problem for name, lookup in lookups.items() if lookup.problem}
+    return {
+        member: {name: problems[name] for name in names if name in problems}
+        for member, names in by_member(host, spec, node).items()
+        if not problems.keys().isdisjoint(names)
+    }
+
+
 def start_lookup(host: Host, spec: Spec, node: Node, *, unreached: Collection[str]) -> None:
     """Start the resolver if a lookup is due. `unreached` has the members that did not respond."""
     if not _is_due(host, spec, node, unreached):

@@ -47,14 +47,17 @@ def indispensable(layout: Layout, topology: Topology) -> Iterator[Site]:
             yield site
 
 
-def describe(layout: Layout, site: Site) -> str:
+def title(site: Site) -> str:
     names = join_names(site.member_names)
-    title = f"the site {site.name} ({names})" if site.name else f"the site of {names}"
+    return f"the site {site.name} ({names})" if site.name else f"the site of {names}"
+
+
+def describe(layout: Layout, site: Site) -> str:
     why = "no quorum of the other voters reaches each other without that site"
     if layout.missing_votes(site):
         votes = len(layout.voters & site.keys)
         why = f"it has {votes} of {len(layout.voters)} voters, and the quorum is {layout.quorum}"
-    text = f"etcd stops if {title} is lost: {why}"
+    text = f"etcd stops if {title(site)} is lost: {why}"
     if site.guessed_from:
         text += f". The site is a guess from the shared public address {site.guessed_from}"
     return text

@@ -13,7 +13,7 @@ from keel import codec
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.token import encode_token
 from keel.mesh.membership.trust_store import with_block
-from keel.mesh.monitoring.alerting import alert_state, notify
+from keel.mesh.monitoring.alerting import alert_records, notify
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
 from keel.ports import WgPeer
@@ -417,7 +417,7 @@ def test_alert_shows_the_channels_and_the_alerts(tmp_path):
     assert shown(world, "a", line) == []
     assert shown(world, "a", f"{line} --test") == [("tell", name) for name in names]
     assert "this is a test alert" in typed(world, "a", f"{line} --test --dry-run")[1]
-    broken = alert_state.Alert(
+    broken = alert_records.Alert(
         code="etcd-failed",
         subject="etcd",
         severity=Severity.CRITICAL,
@@ -426,7 +426,7 @@ def test_alert_shows_the_channels_and_the_alerts(tmp_path):
         since=world.host("a").clock.now() - timedelta(hours=1),
     )
     world.host("a").files.write(
-        world.host("a").paths.alerts, codec.dumps(alert_state.Alerts(open=(broken,)))
+        world.host("a").paths.alerts, codec.dumps(alert_records.Alerts(open=(broken,)))
     )
     assert shown(world, "a", line) == [("tell", name) for name in names]
     expected = [f"Sent the pending alerts to {name}." for name in names]

@@ -7,7 +7,7 @@ import pytest
 from keel.errors import DeadlinePassed, EtcdError, LockHeld, PeerError, ProcFailed
 from keel.mesh.channel.exchange import ETCD_PATH, JOIN_PATH
 from keel.mesh.etcdstate import Failure
-from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
 from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
@@ -83,9 +83,9 @@ def test_a_timeout_of_the_status_resolves_no_alert(pair):
 )
 def test_a_failed_task_is_alerted_at_once_unless_slowness_can_cause_its_error(kind, at_once):
     failure = Failure(code=kind.code, subject="etcd", text="", remedy="", since=START, last=START)
-    alerts = alert_state.update(alert_state.Alerts(), [of_failure(failure)], START)
-    assert bool(alert_state.due(alerts, alert_state.JOURNAL, START)) is at_once
-    assert alert_state.due(alerts, alert_state.JOURNAL, START + alert_state.HOLD)
+    alerts = alert_state.update(alert_records.Alerts(), [of_failure(failure)], START)
+    assert bool(notices.due(alerts, alert_records.JOURNAL, START)) is at_once
+    assert notices.due(alerts, alert_records.JOURNAL, START + alert_state.HOLD)
 
 
 def fast_timer_runs(world):

@@ -7,6 +7,7 @@ from keel.cli import doctor
 from keel.cli.status import collect_status
 from keel.mesh.monitoring.deciding import stories, verdict
 from keel.mesh.monitoring.deciding.verdict import Health
+from keel.mesh.monitoring.problems.problem import OTHER_CASES
 from tests.flow.steady import status_text
 from tests.page.pages_kit import page_of
 
@@ -23,6 +24,10 @@ def plain(text):
 def page_text(world, name, found):
     page = page_of(world, name, found).html.decode()
     return plain(html.unescape(re.sub(r"<[^>]+>", "", page)))
+
+
+def likely(story_or_note):
+    return story_or_note.hint.removesuffix(OTHER_CASES)
 
 
 def assert_one_story(world, name):
@@ -43,6 +48,6 @@ def assert_one_story(world, name):
     for shown in (plain(status_text(found)), page_text(world, name, found)):
         assert plain(verdict.health_text(found.verdict)) in shown
         assert [one for one in (*found.warnings, *notes) if plain(one.text) not in shown] == []
-        assert [one for one in (*told, *notes) if plain(one.remedy) not in shown] == []
+        assert [one for one in (*told, *notes) if plain(likely(one)) not in shown] == []
     for shown in (status_text(found), diagnosis.text):
         assert len(re.findall("`keel mesh replace ", shown)) <= 1, shown

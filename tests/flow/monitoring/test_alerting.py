@@ -72,9 +72,18 @@ def test_an_alert_document_names_the_mesh_the_node_and_the_remedy(world):
         world.loaded("a").mesh,
         "a",
     )
-    assert {"event", "code", "subject", "severity", "text", "remedy", "next", "since"} == set(
-        found["alerts"][0]
-    )
+    assert {
+        "event",
+        "code",
+        "subject",
+        "severity",
+        "text",
+        "remedy",
+        "next",
+        "caused_by",
+        "since",
+        "until",
+    } == set(found["alerts"][0])
 
 
 def test_simultaneous_alerts_are_sent_in_one_message(world):

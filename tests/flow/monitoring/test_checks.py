@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from keel.cli.status import collect_status
 from keel.errors import Exit
 from keel.mesh.monitoring.observing.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
 from keel.ports import Completed
@@ -13,6 +14,7 @@ from keel.unit_names import CHECKS_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.faults.full_disk import GROWS
+from tests.flow.monitoring.agreement_kit import assert_one_story, page_text
 from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels
 from tests.flow.monitoring.checks_kit import put_check, run_script
 from tests.monitoring.textfile import exporter_on, gauges
@@ -225,3 +227,55 @@ def test_a_result_that_cannot_be_stored_does_not_leave_the_check_ok(world):
 def test_a_name_that_looks_like_an_option_gets_the_rule_that_it_breaks(world):
     put_check(world, "echo fine", name="-db")
     assert "do not begin with a hyphen" in results(world)[0][1]
+
+
+@pytest.mark.lives
+def test_a_service_in_a_crash_loop_is_one_alert(world):
+    for status in "2202002202020220020220":
+        put_check(world, f"exit {status}")
+        syncs(world, 1)
+    assert alerts(world) == [("raised", "critical")]
+    assert "on and off" in typed(world, "b", "mesh log")[1]
+    world.timers(seconds=300, rounds=8)
+    assert alerts(world) == [("raised", "critical"), ("closed", "critical")]
+
+
+def test_two_restarts_of_a_service_are_no_alert(world):
+    for status in "220022000000":
+        put_check(world, f"exit {status}")
+        syncs(world, 1)
+    assert alerts(world) == []
+
+
+def test_the_other_members_count_a_critical_check_but_raise_no_alert(world):
+    put_check(world, "echo 'no `rm` here'; exit 2")
+    results(world)
+    status, text, _ = typed(world, "b", "mesh status --check")
+    assert (status, text.partition(" 2 of 2")[0]) == (Exit.DONE, "Critical on a.")
+    assert "a reports: the check db has the state critical: no 'rm' here" in text
+    found = document(world, "b", "mesh status")[1]
+    assert (found["verdict"]["health"], found["warnings"]) == ("warning", [])
+    assert [one["code"] for one in found["problems_elsewhere"]] == ["member-critical"]
+    assert_one_story(world, "b")
+    put_check(world, "exit 1")
+    results(world)
+    assert typed(world, "b", "mesh status")[1].startswith("All is well.")
+
+
+def test_the_other_members_see_any_critical_problem_end_within_a_minute(world):
+    world.host("a").paths.mesh.chmod(0o755)
+    world.timers(seconds=300, rounds=2)
+    assert "(file-exposed)" in typed(world, "b", "mesh status")[1]
+    syncs(world, 1)
+    world.host("a").paths.mesh.chmod(0o700)
+    syncs(world, 1)
+    assert typed(world, "b", "mesh status")[1].startswith("All is well.")
+
+
+def test_the_healthy_page_has_the_checks_but_no_list_of_certificates(world):
+    put_check(world, "echo 3 standbys")
+    results(world)
+    text = page_text(world, "a", collect_status(world.host("a")))
+    assert "db ok 3 standbys" in text
+    assert "valid. none expires" in text
+    assert "intermediate" not in text

@@ -56,8 +56,8 @@ def test_every_member_tells_who_came_and_went(world):
     for name in "ab":
         assert log(world, name) == [*members, ("a", "keel mesh remove c", "done")]
     text = typed(world, "a", "mesh log")[1].splitlines()
-    assert text[-2].split(maxsplit=2)[1:] == ["a", "keel mesh remove c  c was removed"]
-    assert text[-1].split(maxsplit=2)[1].endswith("@a")
+    assert text[-2].endswith(" c was removed (`keel mesh remove c` on a)")
+    assert text[-1].endswith(" ran `keel mesh remove c` on a: done")
 
 
 def test_a_member_whose_commands_cannot_be_fetched_is_named(world):

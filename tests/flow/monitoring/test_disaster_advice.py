@@ -28,13 +28,14 @@ from tests.flow.etcd.signer import missed_kit, move_and_replace_kit as signer_ki
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import warned
 from tests.flow.lifecycle.stolen_kit import removed_on_b
+from tests.flow.network import host_names_kit
 from tests.flow.replace.relay_kit import pass_time, reconnected, relay_dead, successor_joined
 from tests.flow.replace.replace_kit import die, join_line, key, member_names, run, three, with_key
 
 pytestmark = pytest.mark.lives
 
 SCENES = {}
-READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl")
+READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl", "keel mesh resolve")
 DOCTOR = ("fix_earlier_findings", "examine_there", "check_udp")
 """These rows apply only while the doctor runs."""
 NO_DATA = ("restore_own_key", "join_with_new_keys", "examine_there")
@@ -360,6 +361,14 @@ def examine_there(scratch):
 @scene
 def check_udp(scratch):
     return lose(three(scratch), "bc", "a")
+
+
+@scene
+def repair_name(scratch):
+    world = host_names_kit.founder_with_a_name(scratch)
+    host_names_kit.publish(world)
+    typed(world, "b", "mesh resolve")
+    return lose(world, "a", "b")
 
 
 def assert_invariants(seen):

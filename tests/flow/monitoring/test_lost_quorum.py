@@ -32,10 +32,11 @@ world = given(three_with_alert_channels)
 
 
 def sent(world, name):
+    """Return the last alert of each message. The members that are down come before the quorum."""
     documents = [
         json.loads(what) for who, what in world.net.nodes[name].alerts.taken if who == HOOK
     ]
-    return [(one["event"], one["code"]) for each in documents for one in each["alerts"]]
+    return [(each["alerts"][-1]["event"], each["alerts"][-1]["code"]) for each in documents]
 
 
 def sync(world, name):
@@ -69,10 +70,13 @@ def test_a_lost_quorum_is_alerted_within_two_minutes(world, name, cause):
     assert world.net.clock.monotonic() - lost <= GOAL_SECONDS
 
 
+@pytest.mark.lives
 def test_the_alert_is_sent_once_and_the_next_sync_resolves_it(world):
     isolate_all(world)
     sync(world, "b")
-    world.net.clock.sleep(60)
+    for _ in range(6):
+        world.net.clock.sleep(60)
+        sync(world, "b")
     world.sync("b")
     assert not world.kicks
     world.net.heal()

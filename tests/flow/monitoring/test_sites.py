@@ -7,6 +7,7 @@ import pytest
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.growing import grow, voters
+from tests.flow.monitoring.sites_kit import join_at_home, settle, three_sites
 from tests.flow.network.paths_kit import mesh_behind_nat
 from tests.flow.replace.replace_kit import join_line, run
 
@@ -16,28 +17,6 @@ LOSS = (
     "etcd stops if the site of c and d is lost: it has 2 of 4 voters, and the quorum is 3."
     f" The site is a guess from the shared public address {HOME}"
 )
-
-
-def settle(world):
-    for _ in range(2):
-        world.timers(seconds=0)
-        world.find_paths(seconds=60)
-
-
-@arranged
-def three_sites(scratch):
-    world = mesh_behind_nat(scratch, "masquerade", "ab", "c", "cloud_advanced")
-    settle(world)
-    return world
-
-
-def join_at_home(world, name, option=""):
-    world.node(name, nat="random").move(world.node("c").outside)
-    line = join_line(world, name, run(world, "a", "mesh invite"))
-    status, _, notes = typed(world, name, f"{line} {option}")
-    assert status == 0
-    settle(world)
-    return " ".join(" ".join(notes).split())
 
 
 @given

@@ -11,7 +11,7 @@ import pytest
 from keel.cli import render, status as cli
 from keel.entrypoints.command import main
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import REACH
+from keel.mesh.membership.records import HEALTH
 from keel.mesh.monitoring.deciding.verdict import (
     ClusterState,
     Health,
@@ -134,7 +134,7 @@ def test_a_removed_node_says_only_that_it_was_removed(world, has_record):
 def test_members_that_report_no_paths_have_the_same_rows(world):
     before = lines(world)[:7]
     for name in "ac":
-        world.net.unanswered.add((name, REACH))
+        world.net.unanswered.add((name, HEALTH))
     found = lines(world)
     assert found[:7] == before
     assert found[8].startswith("a and c did not report their paths.")

@@ -7,7 +7,7 @@ import pytest
 
 from keel.cli import status as cli
 from keel.mesh.channel.exchange import ETCD_PATH
-from keel.mesh.membership.records import REACH
+from keel.mesh.membership.records import HEALTH
 from keel.mesh.monitoring.alerting import notify
 from keel.mesh.monitoring.deciding.notes import limited_tolerance
 from keel.mesh.wireguard import firewall
@@ -157,7 +157,7 @@ def test_a_member_that_is_too_old_does_not_count_as_a_relay(world):
 
 def test_a_voter_without_a_report_is_apart_by_the_report_of_the_other_end(tmp_path):
     world = behind_nat(tmp_path, search=False)
-    world.net.unanswered.add(("c", REACH))
+    world.net.unanswered.add(("c", HEALTH))
     (apart,) = warned(world)
     assert apart["code"] == "etcd-voters-apart"
     assert tolerances(world, "a") == [(0, ["a"])]
@@ -172,7 +172,7 @@ def test_voters_without_a_possible_relay_need_a_reachable_member(tmp_path):
 
 def test_a_path_that_neither_end_reports_is_shown_as_an_assumption(world):
     for name in "bc":
-        world.net.unanswered.add((name, REACH))
+        world.net.unanswered.add((name, HEALTH))
     found = status_json(world.host("a"))
     assert (found["paths"][-1]["path"], found["warnings"]) == ("unknown", [])
     assert "b and c did not report their paths. keel assumes that" in text(world, "a")

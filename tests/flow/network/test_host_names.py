@@ -8,41 +8,12 @@ from keel.errors import DeadlinePassed, Exit
 from keel.mesh.node import net_settings
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.unit_names import RESOLVE_UNIT
-from tests.flow.arranged import arranged, given
+from tests.flow.arranged import given
 from tests.flow.commands import document, typed
+from tests.flow.network.host_names_kit import ENDPOINT, NAME, founder_with_a_name, publish, use_name
 from tests.flow.network.pending_change_kit import edit
-from tests.flow.world import World
 
-NAME = "home.example.org"
-ENDPOINT = f"{NAME}:51820"
 NEW = "203.0.113.77"
-
-
-def publish(world, *addresses):
-    """Set the addresses that every node's name server returns."""
-    kinds = (f"STREAM {NAME}", "DGRAM  ", "RAW    ")
-    lines = "".join(f"{address:15} {kind}\n" for address in addresses for kind in kinds)
-    for node in world.net.nodes.values():
-        node.proc.answers["getent", "ahosts", NAME] = lines.encode()
-
-
-def use_name(world, name):
-    edit(world, name, "port: 51820", f"port: 51820, endpoints: ['{ENDPOINT}']")
-
-
-@arranged
-def founder_with_a_name(scratch):
-    world = World(scratch)
-    for name in "abc":
-        world.node(name, mode="cloud")
-    publish(world, str(world.net.nodes["a"].outside))
-    use_name(world, "a")
-    world.create("a")
-    world.admit("b")
-    world.timers("a", "b", seconds=1)
-    for name in "ab":
-        typed(world, name, "mesh resolve")
-    return world
 
 
 world = given(founder_with_a_name)
@@ -177,3 +148,21 @@ def test_a_dry_run_looks_nothing_up_and_a_damaged_file_is_replaced(world):
     assert sync_starts_lookup(world)
     assert typed(world, "b", "mesh resolve")[0] == Exit.DONE
     assert not sync_starts_lookup(world)
+
+
+def test_status_and_doctor_name_the_failed_lookup_that_cuts_a_member_off(world):
+    publish(world)
+    for name in "ab":
+        typed(world, name, "mesh resolve")
+    assert document(world, "b", "mesh status")[1]["warnings"] == []
+    world.net.cut("a", "b")
+    world.timers(rounds=2)
+    for line, field in (("mesh status", "warnings"), ("mesh doctor", "findings")):
+        found = {one["code"]: one for one in document(world, "b", line)[1][field]}
+        assert f"{NAME}: the name has no address" in found["host-name-unresolved"]["text"]
+        assert found["member-down"]["caused_by"] == "host-name-unresolved"
+        assert "keel mesh replace" not in typed(world, "b", line)[1]
+    assert "host name of a does not resolve" in typed(world, "a", "mesh status")[1]
+    publish(world, NEW)
+    typed(world, "b", "mesh resolve")
+    assert "host-name-unresolved" not in typed(world, "b", "mesh status")[1]

@@ -6,6 +6,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from keel.cli.status import collect_status
 from keel.errors import Exit, Refused
 from keel.mesh.doctor.findings import SEE_BELOW
 from keel.mesh.membership.ipv4_addresses import address_of
@@ -17,6 +18,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.doctor import doctor_kit
 from tests.flow.held import codes, says
+from tests.flow.monitoring.agreement_kit import page_text
 from tests.flow.network.pending_change_kit import edit, over_ssh
 from tests.flow.node.hosts_kit import hosts, two_with_hosts
 from tests.flow.replace import relay_kit
@@ -106,6 +108,15 @@ def test_the_status_shows_the_addresses(world):
     assert shown == [str(own(world, "a")), str(own(world, "b")), None]
     assert status["mesh"]["ipv4_range"] == str(RANGE)
     assert re.search(rf"\nb +{own(world, 'b')}\nc +-", typed(world, "a", "mesh status --long")[1])
+
+
+def test_the_page_shows_the_addresses(world):
+    found = collect_status(world.host("a"))
+    text = page_text(world, "a", found)
+    assert (
+        f"ipv4 addresses a {found.node.ipv4_address} b {found.members[0].ipv4_address} c none"
+        in text
+    )
 
 
 def test_an_edit_takes_effect_only_when_it_is_applied(world):

@@ -24,7 +24,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
-from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.alerting import alert_records
 from keel.mesh.node import clock_skew, last_pass, net_settings, store
 from keel.mesh.reach import hints
 from keel.mesh.reconcile import apply
@@ -180,7 +180,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER[release])
     write_again(node.host)
-    store.load_anyway(node.host, alert_state.Alerts, node.paths.alerts)
+    store.load_anyway(node.host, alert_records.Alerts, node.paths.alerts)
     store.load_anyway(node.host, clock_skew.HighestTime, node.paths.mesh / "clock.json")
     for program in files.load_credentials(node.host):
         files.make_key(node.host, node.paths.credential_key(program))

@@ -76,6 +76,7 @@ SYNC = {
     "for the peers, and under the lock before the hints are written": "reach.json " * 2,
     "the members' answers may have made a token needless": "invite " * 2,
     "the members' answers may have brought host names": "reach.json",
+    "the new samples show whether an outage has begun or ended": "liveness.json",
 }
 READ_AGAIN = {
     tend_without_status: TEND,

@@ -5,7 +5,7 @@ from functools import partial
 from keel import codec
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH
-from keel.mesh.membership.records import REACH
+from keel.mesh.membership.records import HEALTH, REACH
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach import hints
@@ -30,8 +30,10 @@ def _answer(world, liar, answer, honest, route, source, body):
     node = world.loaded(liar)
     sender = node.view.by_address(source).key
     message = messages.authenticate(body, mesh=node.mesh, sender=sender, me=node.key)
-    if (route, message.kind) != (ETCD_PATH, REACH):
+    if route != ETCD_PATH or message.kind not in (REACH, HEALTH):
         return honest(route, source, body)
+    if message.kind == HEALTH:
+        answer = {"paths": answer}
     now = world.net.clock.now()
     return 200, messages.answer(message, body, answer, pair=node.identity.signing, now=now)
 

@@ -1,92 +1,40 @@
-"""The content of alerts.json, and the notices that are due for each alert channel. Pure.
+"""Opens and resolves alerts to match the warnings. Pure.
 
 An alert is identified by its code and subject. Its text may change while it is open. Once it is
 raised, its severity can only rise, which causes a reminder at once.
 
-An alert is raised after the delay of its code. A warning's own `at_once` overrides that delay. Each
-channel is notified once, then once a day, and once more when the alert is resolved. A channel that
-never accepted an alert is not notified of its resolution.
+Invariants:
+(I1) The alerts of one event form an incident: outages that begin together, and a cause with its
+     consequences. keel.mesh.monitoring.alerting.notices sends one message for an incident.
+(I2) The alerts of an outage are resolved together, unless some of them last much longer.
+(I3) A good result does not restart the delay of a warning that keeps returning. Its alert is
+     resolved only after a long pause, so an intermittent problem is one alert.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from enum import StrEnum
 
-from msgspec import Struct, field
-
-from keel.mesh.monitoring.problems.catalog import entry_of
-from keel.mesh.monitoring.problems.problem import AT_ONCE, HOLD, Problem, Severity
-from keel.record_types import StateRecord, replace
-from keel.remedy import NextCommand
+from keel.mesh.monitoring.alerting.alert_records import (
+    JOURNAL,
+    MAX_HISTORY,
+    MAX_OPEN,
+    NOT_SENT_KEY,
+    Alert,
+    Alerts,
+    Episode,
+    Recent,
+    shortened,
+)
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import TOGETHER, Problem, Severity
+from keel.record_types import replace
 
 REMIND = timedelta(days=1)
-RESOLVED = "resolved: no longer true"
-"""Precedes the text of a resolved alert, which still describes the problem in the present tense."""
-JOURNAL = "journal"  # This channel always exists.
-MAX_OPEN = 256
-MAX_HISTORY = 100
-MAX_HISTORY_TEXT_BYTES = 200  # The history must fit into one response on the channel.
-
-
-class Event(StrEnum):
-    RAISED = "raised"
-    REMINDER = "reminder"
-    CLOSED = "closed"
-
-
-class Alert(StateRecord, frozen=True, kw_only=True):
-    """`told` is when each channel last accepted a notice. `over` is when the warning cleared.
-
-    A resolved alert is kept until every channel in `told` has been notified of the resolution.
-    """
-
-    code: str
-    subject: str
-    severity: Severity
-    text: str
-    remedy: str
-    next: tuple[NextCommand, ...] = ()
-    since: datetime
-    at_once: bool | None = None
-    over: datetime | None = None
-    told: Mapping[str, datetime] = field(default_factory=dict)
-
-
-class Failing(StateRecord, frozen=True, kw_only=True):
-    """A channel that did not accept its last message."""
-
-    channel: str
-    text: str
-    since: datetime
-
-
-class PastEvent(Struct, frozen=True, kw_only=True):
-    """An alert was raised or resolved. This is part of a message, so it gains no field."""
-
-    time: datetime
-    event: Event
-    code: str
-    subject: str
-    severity: Severity
-    since: datetime
-    text: str
-
-
-class Alerts(StateRecord, frozen=True, kw_only=True):
-    open: tuple[Alert, ...] = ()
-    failing: tuple[Failing, ...] = ()
-    history: tuple[PastEvent, ...] = ()
-
-
-class Notice(Struct, frozen=True):
-    event: Event
-    alert: Alert
-
-    @property
-    def text(self) -> str:
-        alert = self.alert
-        prefixes = {Event.REMINDER: f"{alert.severity} (reminder)", Event.CLOSED: RESOLVED}
-        return f"{prefixes.get(self.event, alert.severity)}: {alert.text} ({alert.code})"
+INTERMITTENT = 3  # A warning with this many episodes is intermittent. A restart causes only one.
+COMES_AND_GOES = "The problem comes and goes"
+PAUSE = timedelta(minutes=30)  # After this time without the warning, the episodes are forgotten.
+SHORTEST_OUTAGE = timedelta(seconds=90)
+"""The log leaves out shorter silences, because a node that has just booted sees them too."""
 
 
 def new_alert(warning: Problem, now: datetime) -> Alert:
@@ -96,32 +44,94 @@ def new_alert(warning: Problem, now: datetime) -> Alert:
         severity=warning.severity,
         text=warning.text,
         remedy=warning.remedy,
+        hint=warning.hint if warning.likely else "",
         next=warning.next,
+        caused_by=warning.caused_by,
         since=warning.since or now,
         at_once=warning.at_once,
     )
 
 
 def update(
-    alerts: Alerts, warnings: Iterable[Problem], now: datetime, *, complete: bool = True
+    alerts: Alerts,
+    warnings: Iterable[Problem],
+    now: datetime,
+    *,
+    complete: bool = True,
+    etcd_serves: bool = False,
 ) -> Alerts:
-    """Open and resolve alerts to match the warnings. A warning that returns is a new alert.
-
-    If the list of warnings is not `complete`, no alert that was raised is resolved.
-    """
-    new = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
-    kept = []
+    """If the list of warnings is not `complete`, no alert is resolved."""
+    found = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
+    recent = {
+        (one.code, one.subject): one for one in alerts.recent if abs(now - one.cleared) < PAUSE
+    }
+    current = []
+    ended = []
     for old in alerts.open:
-        key = old.code, old.subject
-        if key in new and old.over is None:
-            kept.append(_continued(old, new.pop(key), now))
-        elif key not in new and old.told:
-            kept.append(replace(old, over=old.over or now) if complete else old)
-    return replace(alerts, open=(*kept, *new.values())[:MAX_OPEN])
+        if old.key in found and old.over is None:
+            current.append(_continued(old, found.pop(old.key), now))
+        elif old.is_present and complete:
+            current.append(replace(old, cleared=now))
+            ended += [_episode(old, now)] if old.is_outage else []
+        elif old.key not in found:  # A warning that returns after its resolution is a new alert.
+            current.append(old)
+    if NOT_SENT_KEY in found and any(
+        one.is_outage and one.missed and one.cleared == now for one in current
+    ):
+        # The delivery failed during an outage that has just ended, so the next one should work.
+        found[NOT_SENT_KEY] = replace(found[NOT_SENT_KEY], orphaned=now)
+    current += [_opened(new, recent.pop(key, None)) for key, new in found.items()]
+    current = _with_incidents(current)
+    resolved = [alert for alert in current if _is_resolved(alert, current, now)]
+    for alert in resolved:
+        recent[alert.key] = _recent(alert, now)
+        ended += [] if alert.is_outage else [_episode(alert, alert.cleared)]
+    kept = (_settled(alert, resolved, etcd_serves=etcd_serves) for alert in current)
+    return replace(
+        alerts,
+        open=tuple(alert for alert in kept if alert.over is None or alert.told or alert.missed)[
+            :MAX_OPEN
+        ],
+        recent=tuple(recent.values())[-MAX_OPEN:],
+        episodes=(*alerts.episodes, *filter(None, ended))[-MAX_HISTORY:],
+    )
+
+
+def resolve_all(alerts: Alerts, now: datetime) -> Alerts:
+    """Resolve every alert without waiting for its warning to return."""
+    cleared = update(alerts, (), now)
+    told = (alert for alert in cleared.open if alert.told or alert.missed)
+    return replace(cleared, open=tuple(replace(alert, over=alert.over or now) for alert in told))
+
+
+def _opened(new: Alert, earlier: Recent | None) -> Alert:
+    if earlier is None:
+        return new
+    alert = replace(new, episodes=earlier.episodes + 1)
+    if alert.episodes < INTERMITTENT:
+        return alert
+    return replace(alert, since=earlier.since, returned=new.since)  # (I3)
 
 
 def _continued(old: Alert, new: Alert, now: datetime) -> Alert:
-    alert = replace(new, since=old.since, told=old.told, extra=old.extra)
+    alert = replace(
+        old,
+        severity=new.severity,
+        text=new.text,
+        remedy=new.remedy,
+        hint=new.hint,
+        next=new.next,
+        caused_by=new.caused_by,
+        at_once=new.at_once,
+    )
+    if old.caused_by and not new.caused_by and not old.is_outage:
+        alert = replace(alert, orphaned=now)
+    elif old.orphaned and abs(now - old.orphaned) >= TOGETHER:
+        alert = replace(alert, orphaned=None)
+    if old.cleared is not None:
+        alert = replace(
+            alert, episodes=old.episodes + 1, returned=new.since, cleared=None, etcd_served=False
+        )
     if not old.told or new.severity is old.severity:
         return alert
     if new.severity is Severity.CRITICAL:
@@ -129,78 +139,96 @@ def _continued(old: Alert, new: Alert, now: datetime) -> Alert:
     return replace(alert, severity=old.severity)  # Otherwise each new rise would be a message.
 
 
-def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
-    events = ((_event(alert, alert.told.get(channel), now), alert) for alert in alerts.open)
-    return tuple(Notice(event, alert) for event, alert in events if event is not None)
+def _with_incidents(alerts: Sequence[Alert]) -> list[Alert]:
+    """Give each new alert its incident (I1). The causes come first, so that the rest finds them."""
+    placed = {alert.key: alert for alert in alerts if alert.incident or alert.over}
+    new = (alert for alert in alerts if alert.key not in placed)
+    for alert in sorted(new, key=lambda alert: (not alert.is_outage, alert.caused_by is not None)):
+        related = (one for one in placed.values() if _are_related(alert, one))
+        own = f"{alert.code} {alert.subject} {alert.began.timestamp():.0f}"
+        placed[alert.key] = replace(alert, incident=next((one.incident for one in related), own))
+    return [placed[alert.key] for alert in alerts]
 
 
-def _event(alert: Alert, sent: datetime | None, now: datetime) -> Event | None:
-    if alert.over is not None:
-        return Event.CLOSED if sent is not None else None
-    # abs() keeps a time that was recorded while the clock was ahead from delaying an alert.
-    if sent is not None:
-        return Event.REMINDER if abs(now - sent) >= REMIND else None
-    delay = {None: entry_of(alert.code).delay, True: AT_ONCE, False: HOLD}[alert.at_once]
-    return Event.RAISED if abs(now - alert.since) >= delay else None
+def _are_related(new: Alert, other: Alert) -> bool:
+    if other.over is not None:
+        return False
+    if new.is_outage and other.is_outage:  # A member that fails an hour later is a new event.
+        return abs(new.began - other.began) <= TOGETHER
+    return new.caused_by == other.code or (other.caused_by == new.code and not other.told)
 
 
-def is_raised(alerts: Alerts, code: str) -> bool:
-    """Whether an alert with this code was raised, and is not resolved."""
-    unresolved = (alert for alert in alerts.open if alert.over is None)
-    return any(alert.code == code and JOURNAL in alert.told for alert in unresolved)
+def siblings(alert: Alert, alerts: Iterable[Alert]) -> Iterator[Alert]:
+    """Yield the other alerts of the incident."""
+    same = (one for one in alerts if alert.incident and one.incident == alert.incident)
+    return (one for one in same if one.key != alert.key)
 
 
-def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: datetime) -> Alerts:
-    """Record that a channel accepted the notices, and drop resolved alerts with no notice left."""
-    events = {(notice.alert.code, notice.alert.subject): notice.event for notice in notices}
-    kept = []
-    for alert in alerts.open:
-        event = events.get((alert.code, alert.subject))
-        told = dict(alert.told)
-        if event is Event.CLOSED:
-            told.pop(channel, None)
-        elif event is not None:
-            told[channel] = now
-        if told or alert.over is None:
-            kept.append(replace(alert, told=told))
-    failing = tuple(entry for entry in alerts.failing if entry.channel != channel)
-    return replace(alerts, open=tuple(kept), failing=failing)
+def _is_resolved(alert: Alert, alerts: Sequence[Alert], now: datetime) -> bool:
+    if alert.cleared is None or alert.over is not None:
+        return False
+    if not alert.told:
+        return True
+    if alert.episodes >= INTERMITTENT:  # (I3)
+        return abs(now - alert.cleared) >= PAUSE
+    goes_on = any(one.is_present and one.is_outage for one in siblings(alert, alerts))  # (I2)
+    may_return = alert.episodes > 1 and not alert.is_outage
+    return not (goes_on or may_return) or abs(now - alert.cleared) >= TOGETHER
 
 
-def mark_logged(alerts: Alerts, notices: Sequence[Notice], now: datetime) -> Alerts:
-    """Record that the journal has the notices, and keep them for `keel mesh log`."""
-    events = (_past_event(notice, now) for notice in notices if notice.event is not Event.REMINDER)
-    history = (*alerts.history, *events)[-MAX_HISTORY:]
-    return replace(mark_sent(alerts, JOURNAL, notices, now), history=history)
+def has_resolution(alerts: Alerts, now: datetime) -> bool:
+    """Whether the next update would resolve an alert whose warning has cleared earlier."""
+    return any(_is_resolved(alert, alerts.open, now) for alert in alerts.open)
 
 
-def _past_event(notice: Notice, now: datetime) -> PastEvent:
-    alert = notice.alert
-    text = alert.text.encode(errors="replace")[:MAX_HISTORY_TEXT_BYTES].decode(errors="ignore")
-    return PastEvent(
-        time=now,
-        event=notice.event,
+def _settled(alert: Alert, resolved: Sequence[Alert], *, etcd_serves: bool) -> Alert:
+    if alert in resolved:
+        return replace(alert, over=alert.cleared)
+    is_seen = alert.is_present and alert.is_outage and etcd_serves
+    return replace(alert, etcd_served=True) if is_seen else alert
+
+
+def _recent(alert: Alert, now: datetime) -> Recent:
+    return Recent(
         code=alert.code,
         subject=alert.subject,
-        severity=alert.severity,
         since=alert.since,
-        text=text if text == alert.text else f"{text}...",
+        cleared=alert.cleared or now,
+        episodes=alert.episodes,
     )
 
 
-def mark_failed(alerts: Alerts, channel: str, text: str, now: datetime) -> Alerts:
-    since = next((entry.since for entry in alerts.failing if entry.channel == channel), now)
-    others = (entry for entry in alerts.failing if entry.channel != channel)
-    return replace(alerts, failing=(*others, Failing(channel=channel, text=text, since=since)))
+def text_of(alert: Alert) -> str:
+    is_intermittent = alert.episodes >= INTERMITTENT
+    return f"{alert.text}. {COMES_AND_GOES}" if is_intermittent else alert.text
 
 
-def keep_channels(alerts: Alerts, channels: Iterable[str]) -> Alerts:
-    """Forget the channels that were removed from the spec, so that they keep no alert open."""
-    known = {JOURNAL, *channels}
-    kept = []
-    for alert in alerts.open:
-        told = {channel: when for channel, when in alert.told.items() if channel in known}
-        if told or alert.over is None:
-            kept.append(replace(alert, told=told))
-    failing = tuple(entry for entry in alerts.failing if entry.channel in known)
-    return replace(alerts, open=tuple(kept), failing=failing)
+def _episode(alert: Alert, until: datetime | None) -> Episode | None:
+    """The log has the raised alerts without their consequences, and shorter outages as well."""
+    is_raised = JOURNAL in alert.told
+    if alert.is_outage and alert.code != Code.MEMBER_SUSPECT:
+        if not is_raised and until is not None and until - alert.began < SHORTEST_OUTAGE:
+            return None
+    elif not is_raised or alert.is_consequence:
+        return None
+    return Episode(
+        code=alert.code,
+        subject=shortened(alert.subject),
+        text=text_of(replace(alert, text=shortened(alert.text))),
+        since=alert.began if alert.is_outage else alert.since,
+        until=until,
+        etcd_served=alert.etcd_served,
+    )
+
+
+def episodes(alerts: Alerts) -> tuple[Episode, ...]:
+    """Return the episodes for the log, including those that are not over."""
+    lasting = (one for one in alerts.open if (one.is_present if one.is_outage else not one.over))
+    return (*alerts.episodes, *filter(None, (_episode(one, None) for one in lasting)))[
+        -MAX_HISTORY:
+    ]
+
+
+def is_raised(alerts: Alerts, code: Code) -> bool:
+    """Whether an alert with this code was raised, and its warning has not cleared."""
+    return any(one.code == code and one.is_present and JOURNAL in one.told for one in alerts.open)

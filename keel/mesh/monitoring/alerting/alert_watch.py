@@ -10,23 +10,33 @@ minute.
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.etcd.errors import alarm_in
-from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.etcd.ids import id_text
+from keel.mesh.monitoring.alerting import alert_state, notices
+from keel.mesh.monitoring.alerting.alert_records import (
+    JOURNAL,
+    MAX_HISTORY,
+    Alert,
+    Alerts,
+    Election,
+)
 from keel.mesh.monitoring.alerting.textfile import Gauge, gauge
+from keel.mesh.monitoring.deciding import liveness
 from keel.mesh.monitoring.deciding.check_results import failing
-from keel.mesh.monitoring.observing import checks
+from keel.mesh.monitoring.observing import checks, liveness_file
 from keel.mesh.monitoring.problems import catalog
 from keel.mesh.monitoring.problems.catalog import entry_of, warn
-from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Severity
+from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Scope, Severity
 from keel.mesh.node import last_pass, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
+from keel.record_types import replace
 from keel.spec.model import Monitor, Spec
 from keel.types import LOCALHOST
 
@@ -38,8 +48,8 @@ POLL_SECONDS = 1.0
 STATUS_SECONDS = 5.0
 
 
-def load_alerts(host: Host) -> alert_state.Alerts:
-    return store.load_anyway(host, alert_state.Alerts, host.paths.alerts) or alert_state.Alerts()
+def load_alerts(host: Host) -> Alerts:
+    return store.load_anyway(host, Alerts, host.paths.alerts) or Alerts()
 
 
 def allow_tend(host: Host, spec: Spec) -> None:
@@ -61,26 +71,82 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
 
 
 def _is_alert_due(host: Host, node: Node) -> bool:
-    """Whether an open alert is due, or an urgent change can be seen without a ping."""
+    """Whether an open alert is due, or a change can be seen without a ping."""
     alerts = load_alerts(host)
+    now = host.clock.now()
     local = _ask_etcd(host)
     _note_leader(host, local)
-    if alert_state.due(alerts, alert_state.JOURNAL, host.clock.now()):
+    if local is not None and local.leader:
+        _note_election(host, node, alerts, local)
+    if notices.due(alerts, JOURNAL, now) or alert_state.has_resolution(alerts, now):
         return True
-    if local is not None and _is_leaderless(local) != alert_state.is_raised(
-        alerts, Code.ETCD_NO_QUORUM
-    ):
+    has_lost_quorum = alert_state.is_raised(alerts, Code.ETCD_NO_QUORUM)
+    if local is not None and _is_leaderless(local) != has_lost_quorum:
         return True
-    known = {
-        one.subject for one in alerts.open if one.code == Code.CHECK_FAILED and one.over is None
-    }
+    present = [alert for alert in alerts.open if alert.is_present]
+    known = {alert.subject for alert in present if alert.code == Code.CHECK_FAILED}
     if known != {result.name for result in failing(checks.current(host))}:
+        return True
+    # The end of these alerts must be noticed soon: the other members show them, or it is overdue.
+    if any(is_shared(alert) or alert.orphaned for alert in present):
+        return True
+    # The diagnosis of an outage changes in its first minutes, as more members count as down.
+    if any(alert.is_outage and JOURNAL not in alert.told for alert in present):
+        return True
+    if _has_silence_changed(host, node, present):
         return True
     errors = local.errors if local else ()
     codes = {catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
     codes |= {Code(clash.code) for clash in node.view.warnings}
     urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
-    return not urgent <= {alert.code for alert in alerts.open}
+    return not urgent <= {alert.code for alert in present}
+
+
+def is_shared(alert: Alert) -> bool:
+    """Whether the other members learn this problem from alerts.json. Checks have newer results."""
+    is_own = entry_of(alert.code).scope is Scope.NODE and alert.code != Code.CHECK_FAILED
+    return (
+        is_own
+        and alert.is_present
+        and alert.severity is Severity.CRITICAL
+        and not alert.is_consequence
+    )
+
+
+def _has_silence_changed(host: Host, node: Node, present: Sequence[Alert]) -> bool:
+    """Whether an outage has begun or ended. The tend's own period would blur its times."""
+    samples = liveness_file.load(host).peers
+    now = host.clock.monotonic()
+    known = {alert.subject: alert.code for alert in present if alert.code in SILENT_MEMBER}
+    for member in store.others(node):
+        silence = liveness.silent_seconds(samples.get(member.wireguard or ""), now=now)
+        was_down = known.get(member.display) == Code.MEMBER_DOWN
+        if silence is not None and (silence >= liveness.DOWN_SECONDS) != was_down:
+            return True
+    return False
+
+
+def _note_election(host: Host, node: Node, alerts: Alerts, local: EtcdStatus) -> None:
+    """Keep a new leader for `keel mesh log`. Each election begins a new term."""
+    last = alerts.elections[-1] if alerts.elections else None
+    if last is not None and (last.cluster_id, last.term) == (local.cluster_id, local.raft_term):
+        return
+    try:
+        listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=STATUS_SECONDS)
+    except EtcdError:
+        return  # The next sync tries again.
+    address = next((entry.address for entry in listed if entry.id == local.leader), None)
+    leader = node.view.by_address(address) if address else None
+    election = Election(
+        time=host.clock.now(),
+        cluster_id=local.cluster_id,
+        term=local.raft_term,
+        leader=leader.display if leader else id_text(local.leader),
+    )
+    with store.locked(host):
+        alerts = load_alerts(host)
+        elections = (*alerts.elections, election)[-MAX_HISTORY:]
+        store.save_anyway(host, host.paths.alerts, replace(alerts, elections=elections))
 
 
 def is_leader_lost(host: Host) -> bool:

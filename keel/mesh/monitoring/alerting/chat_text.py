@@ -14,7 +14,8 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 
-from keel.mesh.monitoring.alerting.alert_state import Event, Notice
+from keel.mesh.monitoring.alerting.alert_records import Event
+from keel.mesh.monitoring.alerting.notices import Notice
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.ports.alerts import News
 
@@ -69,9 +70,9 @@ def _worst_first(notices: Sequence[Notice]) -> list[Notice]:
 
 def _with_hint(notice: Notice) -> str:
     """A hint is never cut, because half a command or half a condition could do harm."""
-    if notice.event is Event.CLOSED:
+    if not notice.hint:
         return _line(notice.text)
-    hint = _harmless(notice.alert.remedy)
+    hint = _harmless(notice.hint)
     if _size(hint) > MAX_LINE_BYTES:
         hint = "run 'keel mesh status'"
     return f"{_line(notice.text)}\nhint: {hint}"

@@ -30,7 +30,7 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
-from keel.mesh.monitoring.alerting import alert_state
+from keel.mesh.monitoring.alerting import alert_records, notices
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
@@ -61,7 +61,7 @@ class TypedAnswer(Struct, frozen=True, kw_only=True):
 
 
 class AlertLog(Struct, frozen=True, kw_only=True):
-    events: tuple[alert_state.PastEvent, ...]
+    events: tuple[alert_records.PastEvent, ...]
 
 
 def alert_log(host: Host) -> AlertLog:
@@ -96,7 +96,7 @@ class Event(TypedCommand, frozen=True, kw_only=True):
     """An entry of the log. `user` ran `command` on `node`; an unknown field is empty."""
 
     node: str
-    alert: alert_state.PastEvent | None = None
+    alert: alert_records.PastEvent | None = None
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
@@ -126,9 +126,9 @@ def gather_alerts(
     return tuple(alerts), tuple(sorted(missing))
 
 
-def _of_alert(node: str, past: alert_state.PastEvent) -> Event:
-    if past.event is alert_state.Event.CLOSED:
-        text = f"alert {alert_state.RESOLVED}: {past.text} ({past.code})"
+def _of_alert(node: str, past: alert_records.PastEvent) -> Event:
+    if past.event is alert_records.Event.CLOSED:
+        text = f"alert {notices.RESOLVED}: {past.text} ({past.code})"
     else:
         since = codec.time_text(past.since)
         text = f"alert raised: {past.text} ({past.code}, {past.severity} since {since})"

@@ -16,7 +16,7 @@ Invariants:
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from urllib.parse import urlsplit
@@ -26,17 +26,25 @@ from keel.errors import AlertFailed, KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.alerting import alert_state, chat_text, metrics
-from keel.mesh.monitoring.alerting.alert_state import JOURNAL, Event, Notice
+from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alerts, Event
 from keel.mesh.monitoring.alerting.alert_watch import (
     is_leader_lost,
     load_alerts,
     write_textfile,
 )
+from keel.mesh.monitoring.alerting.notices import (
+    Notice,
+    due,
+    for_people,
+    keep_channels,
+    mark_failed,
+    mark_logged,
+    mark_sent,
+)
 from keel.mesh.monitoring.alerting.textfile import Gauge
-from keel.mesh.monitoring.deciding import disaster_advice, status_warnings, verdict
-from keel.mesh.monitoring.deciding.situation import situations
+from keel.mesh.monitoring.deciding import status_warnings, verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
-from keel.mesh.monitoring.problems.catalog import of_failure, task_failed
+from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import last_pass, store
@@ -59,6 +67,7 @@ STATUS_INTERVAL_SECONDS = 60.0
 QUIET_INTERVAL_SECONDS = 240.0
 """The minimum while no alert is open and no step fails. It is just below the timer's period."""
 SEND_SECONDS = 30.0
+SERVING = (verdict.ClusterState.SERVING, verdict.ClusterState.HAS_LEADER)
 REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
 
 
@@ -69,52 +78,70 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     leader_lost = is_leader_lost(host)
     is_urgent = leader_lost and not alert_state.is_raised(load_alerts(host), Code.ETCD_NO_QUORUM)
     if not is_urgent and _is_status_recent(host, failures):
+        # A success would clear this step's failure, and its alert would come and go.
+        if any(failure.code == NOT_SENT for failure in failures.entries):
+            _refuse_if_unsent(load_alerts(host), channels, unit_failed=_has_unit_failed(host))
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
-    warnings, gauges, health = _take_status(state, failures, now)
+    warnings, gauges, seen = _take_status(state, _without_outdated(host, failures), now)
     if leader_lost:
         warnings = [
             replace(w, at_once=True) if w.code == Code.ETCD_NO_QUORUM else w for w in warnings
         ]
     with store.locked(host):
         before = load_alerts(host)
-        alerts = alert_state.update(before, warnings, now, complete=gauges is not None)  # (A4)
-        alerts = alert_state.keep_channels(alerts, channels)
-        notices = alert_state.due(alerts, JOURNAL, now)
-        alerts = alert_state.mark_logged(alerts, notices, now)
+        serves = seen is not None and seen.etcd in SERVING
+        is_complete = seen is not None  # (A4)
+        alerts = alert_state.update(before, warnings, now, complete=is_complete, etcd_serves=serves)
+        alerts = keep_channels(alerts, channels)
+        notices = due(alerts, JOURNAL, now)
+        alerts = mark_logged(alerts, notices, now)
         if alerts != before:
             store.save_anyway(host, host.paths.alerts, alerts)
-    for notice in notices:
+    for notice in for_people(notices):
         host.console.say(f"alert: {_with_hint(notice, separator='; ')}")
-    heartbeat.note_verdict(host, state.spec, is_well=health is not verdict.Health.CRITICAL)
+    is_well = seen is not None and seen.health is not verdict.Health.CRITICAL
+    heartbeat.note_verdict(host, state.spec, is_well=is_well)
     unit_failed = False
-    if heartbeat.is_due(host) or any(alert_state.due(alerts, key, now) for key in channels):
-        unit_failed = host.units.state(ALERT_UNIT).active == "failed"
+    if heartbeat.is_due(host) or any(due(alerts, key, now) for key in channels):
+        unit_failed = _has_unit_failed(host)
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    write_textfile(host, now, warnings, gauges or ())  # (A3)
-    if unit_failed:
-        raise Refused(
-            "alert-not-told",
-            f"alerts may not have been sent, because {ALERT_UNIT} failed",
-            f"fix the error that `journalctl -u {ALERT_UNIT}` shows, then run `keel mesh etcd"
-            " alert --test`",
-        )
-    if alerts.failing:
-        first = alerts.failing[0]
-        since = codec.time_text(first.since)
-        text = f"the channel {channels[first.channel]} has accepted no alerts since {since}"
-        raise Refused("alert-not-told", f"{text}: {first.text}", REMEDY)
+    write_textfile(host, now, warnings, gauges)  # (A3)
+    _refuse_if_unsent(alerts, channels, unit_failed=unit_failed)
     if notices:
         return done("; ".join(notice.text for notice in notices))
     return nothing(f"no new alerts, {len(alerts.open)} open")
 
 
+def _refuse_if_unsent(alerts: Alerts, channels: Mapping[str, str], *, unit_failed: bool) -> None:
+    if unit_failed:
+        raise Refused(
+            NOT_SENT,
+            f"alerts may not have been sent, because {ALERT_UNIT} failed",
+            f"fix the error that `journalctl -u {ALERT_UNIT}` shows, then run `keel mesh etcd"
+            " alert --test`",
+        )
+    if first := next((entry for entry in alerts.failing if entry.channel in channels), None):
+        since = codec.time_text(first.since)
+        text = f"the channel {channels[first.channel]} has accepted no alerts since {since}"
+        raise Refused(NOT_SENT, f"{text}: {first.text}", REMEDY)
+
+
 def _with_hint(notice: Notice, *, separator: str) -> str:
-    """Return the text of a notice, followed by its remedy unless the alert is resolved."""
-    if notice.event is Event.CLOSED:
-        return notice.text
-    return f"{notice.text}{separator}hint: {notice.alert.remedy}"
+    return f"{notice.text}{separator}hint: {notice.hint}" if notice.hint else notice.text
+
+
+def _without_outdated(host: Host, failures: Failures) -> Failures:
+    """This step's last failure is over if the delivery has succeeded since."""
+    others = tuple(failure for failure in failures.entries if failure.code != NOT_SENT)
+    if others == failures.entries or load_alerts(host).failing or _has_unit_failed(host):
+        return failures
+    return replace(failures, entries=others)
+
+
+def _has_unit_failed(host: Host) -> bool:
+    return host.units.state(ALERT_UNIT).active == "failed"
 
 
 def _is_status_recent(host: Host, failures: Failures) -> bool:
@@ -126,8 +153,8 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 
 def _take_status(
     state: State, failures: Failures, now: datetime
-) -> tuple[list[Problem], list[Gauge] | None, verdict.Health]:
-    """Return the warnings, the gauges or None if the status cannot be collected, and the verdict.
+) -> tuple[list[Problem], list[Gauge], verdict.Verdict | None]:
+    """Return the warnings, the gauges, and the verdict or None if the status cannot be collected.
 
     A failed step usually raises an alert immediately. So each failure gets its own warning, even if
     the status has merged it into another warning, or if the status cannot be collected.
@@ -135,16 +162,15 @@ def _take_status(
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
-        warnings = status_warnings.warnings(state.spec, mesh, etcd, now)
+        warnings = status_warnings.detect(state.spec, mesh, etcd, now)
     except KeelError as error:
         failed.append(task_failed("status", error.rule, error.summary(), error.remedy()))
-        return failed, None, verdict.Health.CRITICAL
+        return failed, [], None
     shown = {(warning.code, warning.subject) for warning in warnings}
     merged = [warning for warning in failed if (warning.code, warning.subject) not in shown]
-    found = situations([*warnings, *merged], mesh, etcd, now)
+    found = status_warnings.explain([*warnings, *merged], mesh, etcd, now)
     gauges = [*metrics.gauges(mesh, etcd), *metrics.check_gauges(checks.current(state.host))]
-    health = verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings).health
-    return list(map(disaster_advice.advise, found)), gauges, health
+    return list(found), gauges, verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings)
 
 
 def deliver(
@@ -154,7 +180,7 @@ def deliver(
     labels = channel_names(spec)
     alerts = load_alerts(host)
     now = host.clock.now()
-    due = {key: notices for key in labels if (notices := alert_state.due(alerts, key, now))}
+    unsent = {key: notices for key in labels if (notices := due(alerts, key, now))}
     if is_trial:
         trial = Problem(
             code="trial",
@@ -162,15 +188,15 @@ def deliver(
             text="this is a test alert",
             remedy="no action is needed",
         )
-        due = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
+        unsent = dict.fromkeys(labels, (Notice(Event.RAISED, alert_state.new_alert(trial, now)),))
     heartbeat_url = spec.monitor.heartbeat if is_trial or heartbeat.is_due(host) else None
-    if not due and not heartbeat_url:
+    if not unsent and not heartbeat_url:
         host.begin(Plan())
         return Done(value=())
     node = store.require(host)
-    texts = {key: "; ".join(notice.text for notice in due[key]) for key in due}
+    texts = {key: "; ".join(notice.text for notice in unsent[key]) for key in unsent}
     channels = {_identify(channel)[0]: channel for channel in spec.monitor.channels}
-    sends = {key: partial(_send, host, node, channels[key], due[key], now) for key in due}
+    sends = {key: partial(_send, host, node, channels[key], unsent[key], now) for key in unsent}
     if heartbeat_url:
         key = heartbeat.SETTING
         labels[key] = heartbeat.label(heartbeat_url)
@@ -187,7 +213,7 @@ def deliver(
         if key == heartbeat.SETTING:
             heartbeat.note_result(host, error)
         elif not is_trial:
-            _note_delivery(host, key, due[key], error)
+            _note_delivery(host, key, unsent[key], error)
     if missing:
         return Incomplete(value=tuple(accepted), missing=tuple(missing), remedy=REMEDY)
     return Done(value=tuple(accepted), changed=tuple(f"notified {label}" for label in accepted))
@@ -200,9 +226,9 @@ def _note_delivery(
         alerts = load_alerts(host)
         now = host.clock.now()
         if error is None:
-            alerts = alert_state.mark_sent(alerts, channel, notices, now)
+            alerts = mark_sent(alerts, channel, notices, now)
         else:
-            alerts = alert_state.mark_failed(alerts, channel, error.problem, now)
+            alerts = mark_failed(alerts, channel, notices, error.problem, now)
         store.save_anyway(host, host.paths.alerts, alerts)
 
 
@@ -212,16 +238,16 @@ def resolve_all(host: Host, spec: Spec) -> bool:
     Return False if a channel still has to be notified.
     """
     now = host.clock.now()
-    alerts = alert_state.Alerts()
+    alerts = Alerts()
     try:
         with store.locked(host):
             alerts = load_alerts(host)
             if not alerts.open:
                 return True
-            alerts = alert_state.update(alerts, (), now)
-            alerts = alert_state.keep_channels(alerts, channel_names(spec))
-            notices = alert_state.due(alerts, JOURNAL, now)
-            alerts = alert_state.mark_logged(alerts, notices, now)
+            alerts = alert_state.resolve_all(alerts, now)
+            alerts = keep_channels(alerts, channel_names(spec))
+            notices = due(alerts, JOURNAL, now)
+            alerts = mark_logged(alerts, notices, now)
             store.save_anyway(host, host.paths.alerts, alerts)
         for notice in notices:
             host.console.say(f"alert: {notice.text}")
@@ -262,19 +288,20 @@ def _short_hash(text: str) -> str:
 def _send(
     host: Host, node: Node, channel: AlertChannel, notices: Sequence[Notice], now: datetime
 ) -> None:
+    shown = for_people(notices)
     match channel:
         case WebhookChannel(url=url):
             host.alerts.webhook(url, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
         case AppriseChannel(url=url):
-            title = chat_text.title(node.name, notices)
-            body = chat_text.body(notices)
-            news = chat_text.worst_news(notices)
+            title = chat_text.title(node.name, shown)
+            body = chat_text.body(shown)
+            news = chat_text.worst_news(shown)
             host.alerts.apprise(url, title, body, news, timeout_seconds=SEND_SECONDS)
         case MailChannel(to=to):
-            subject = f"keel on {node.name}: {notices[0].text}"
-            if len(notices) > 1:
-                subject += f" and {len(notices) - 1} more"
-            text = "\n\n".join(_with_hint(notice, separator="\n  ") for notice in notices)
+            subject = f"keel on {node.name}: {shown[0].text}"
+            if len(shown) > 1:
+                subject += f" and {len(shown) - 1} more"
+            text = "\n\n".join(_with_hint(notice, separator="\n  ") for notice in shown)
             host.alerts.mail(to, subject, text, timeout_seconds=SEND_SECONDS)
         case CommandTarget(argv=argv):
             host.alerts.command(argv, _document(node, notices, now), timeout_seconds=SEND_SECONDS)
@@ -282,11 +309,12 @@ def _send(
 
 def _document(node: Node, notices: Sequence[Notice], now: datetime) -> bytes:
     """Return the JSON that a webhook receives as its body, and a command on standard input."""
-    fields = ("code", "subject", "severity", "text", "remedy", "next", "since")
+    fields = ("code", "subject", "severity", "text", "remedy", "next", "caused_by", "since")
     alerts = [
         {"event": notice.event, **{name: getattr(notice.alert, name) for name in fields}}
+        | {"until": notice.alert.over}
         for notice in notices
     ]
     head = {"schema": "keel.alert/1", "mesh": node.mesh, "node": node.name, "time": now}
-    for_chats = chat_text.webhook_fields(node.name, notices)
+    for_chats = chat_text.webhook_fields(node.name, for_people(notices))
     return json.dumps(codec.to_json({**head, "alerts": alerts, **for_chats})).encode()

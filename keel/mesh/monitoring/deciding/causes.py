@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from keel.mesh.monitoring.deciding import unreachable
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
 from keel.mesh.monitoring.deciding.situation import Situation
-from keel.mesh.monitoring.problems.catalog import entry_of
+from keel.mesh.monitoring.problems.catalog import NETWORK_ERRORS, entry_of
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.record_types import replace
@@ -47,6 +47,11 @@ def _explains(cause: Problem, seen: Situation) -> bool:
             return cause.subject == seen.node.name
         case Code.DISK_SPACE, _:
             return cause.origin is Origin.FINDING
+        case _, Code.ETCD_FAILED:
+            is_cut_off = cause.code == Code.SITE_CUT_OFF or seen.mesh.cut_off
+            return is_cut_off and seen.warning.reason in NETWORK_ERRORS
+        case Code.SITE_CUT_OFF | Code.SITE_OFFLINE | Code.HOST_NAME_UNRESOLVED, _:
+            return _silences(cause, seen)
         case _, Code.ETCD_WAITS:
             waits = (wait for wait in seen.etcd.waiting if wait.what == seen.warning.subject)
             return any(wait.waiting_for == cause.subject for wait in waits)
@@ -59,6 +64,13 @@ def _explains(cause: Problem, seen: Situation) -> bool:
             return cause.subject == _lost_relay(seen)
         case _:
             return True
+
+
+def _silences(cause: Problem, seen: Situation) -> bool:
+    """Whether the cause explains the concerned members, but for those that need a relay."""
+    explained = replace(seen, warning=cause).concerned()
+    rest = [one for one in seen.concerned() if one not in explained]
+    return rest != seen.concerned() and all(one in seen.stranded() for one in rest)
 
 
 def _costs_quorum(cause: Problem, seen: Situation) -> bool:

@@ -27,8 +27,9 @@ from keel.mesh.monitoring.deciding import (
 )
 from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import with_remedy
-from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, SILENT_SITE, Code
 from keel.mesh.monitoring.problems.problem import Problem
+from keel.record_types import replace
 from keel.remedy import Remedy
 
 
@@ -36,6 +37,8 @@ class Row(Struct, frozen=True):
     codes: Collection[Code]
     applies: Callable[[Situation], object]
     remedy: Callable[[Situation], Remedy]
+    likely: Callable[[Situation], str] | None = None
+    """Returns the steps for the likely case, or "" if a display should show the whole remedy."""
 
 
 def always(_: Situation) -> bool:
@@ -43,7 +46,7 @@ def always(_: Situation) -> bool:
 
 
 NO_QUORUM = Code.ETCD_NO_QUORUM
-SILENCE = {*SILENT_MEMBER, Code.ALL_SILENT, NO_QUORUM}
+SILENCE = {*SILENT_MEMBER, *SILENT_SITE, Code.ALL_SILENT, NO_QUORUM}
 NEED_MEMBERS = {*SILENCE, Code.ETCD_WAITS}
 NEED_RESET = {NO_QUORUM, Code.ETCD_DOWN, Code.ETCD_STARTING, Code.ETCD_STILL_LISTED}
 NEED_RELAY = {*NEED_MEMBERS, Code.ETCD_STILL_LISTED, Code.SIGNER_LOST}
@@ -71,7 +74,7 @@ TABLE = (
     Row(SILENT_MEMBER, Situation.is_heard, members.check_path),
     Row(NEED_RELAY, Situation.new_relay, members.reconnect),
     Row(NEED_RELAY, Situation.has_removed_relay, members.replace_removed_relay),
-    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back),
+    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back, members.likely_outage),
     Row(NEED_BLOCKED, Situation.blocked_voters, etcd.unblock_first),
     # No wait brings back what was removed or has expired.
     Row(NEED_RESET, Situation.needs_removed_voters, etcd.restart_without_removed),
@@ -84,12 +87,19 @@ TABLE = (
     Row({NO_QUORUM}, Situation.is_only_etcd_silent, etcd.examine_voters),
     Row({NO_QUORUM}, Situation.do_voters_respond, etcd.examine_etcd),
     # Members are silent.
-    Row({Code.ALL_SILENT, NO_QUORUM}, Situation.may_be_forgotten, members.ask_if_forgotten),
+    Row({Code.HOST_NAME_UNRESOLVED}, Situation.is_down, members.repair_name, members.likely_name),
+    Row(
+        {Code.ALL_SILENT, Code.SITE_CUT_OFF, NO_QUORUM},
+        Situation.may_be_forgotten,
+        members.ask_if_forgotten,
+        members.likely_own_network,
+    ),
     Row({*NEED_MEMBERS, Code.NAME_TWICE}, Situation.is_half_replaced, members.replace_if_lost),
     Row(
         {*NEED_MEMBERS, Code.NAME_TWICE, Code.ROTATION_WAITS},
         Situation.is_down,
         members.start_or_replace,
+        members.likely_outage,
     ),
     Row(NEED_MEMBERS, Situation.reached_by_others, members.look_there),
     Row({Code.ETCD_WAITS}, Situation.awaits_stopped_etcd, etcd.look_at_voters),
@@ -117,4 +127,7 @@ def row_for(seen: Situation) -> Row | None:
 def advise(seen: Situation) -> Problem:
     """Return the warning with its next step."""
     row = row_for(seen)
-    return with_remedy(seen.warning, row.remedy(seen)) if row else seen.warning
+    if row is None:
+        return seen.warning
+    advised = with_remedy(seen.warning, row.remedy(seen))
+    return replace(advised, likely=row.likely(seen) if row.likely else "")

@@ -12,6 +12,7 @@ from keel.mesh.membership.succession import has_left
 from keel.mesh.monitoring.deciding import path_warnings, silent_members
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.deciding.situation import Situation
+from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.reach.usable_endpoints import published_endpoints
 from keel.remedy import Case, Place, Remedy, run, when
@@ -98,6 +99,15 @@ def repair_own_network(seen: Situation) -> Remedy:
     own_key = "restore this node's own /var/lib/keel/mesh/wireguard.key"
     again = "then run `keel mesh status` again"
     return Remedy.of(own_key if seen.node.wireguard_key_owner else "", repair, again)
+
+
+def likely_own_network(seen: Situation) -> str:
+    if site := seen.silent_site():
+        return entry_of(site).remedy
+    return (
+        "run `keel mesh doctor` to check this node's own network. Then run `keel mesh status` on"
+        " another member"
+    )
 
 
 def fix_earlier_findings(_: Situation) -> Remedy:
@@ -230,10 +240,37 @@ def start_or_replace(seen: Situation) -> Remedy:
     is_rotation = seen.warning.code == Code.ROTATION_WAITS  # It can wait for a running member too.
     return Remedy.of(
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
-        silent_members.first_checks(seen.mesh, seen.down()),
+        _first_checks(seen),
         if_moved(seen.mesh) if seen.is_alone() else "",
         Remedy.of(_if_unlisted(long_silent), _if_unknown()) if may_be_outdated else "",
         replace_if_lost(seen),
+    )
+
+
+def _first_checks(seen: Situation) -> str:
+    site = seen.silent_site()
+    return entry_of(site).remedy if site else silent_members.first_checks(seen.mesh, seen.down())
+
+
+def likely_outage(seen: Situation) -> str:
+    """If several members fall silent at once, a link has failed more often than the machines."""
+    if site := seen.silent_site():
+        return entry_of(site).remedy
+    return silent_members.OWN_NETWORK_FIRST if seen.mesh.cut_off and not seen.cut_off() else ""
+
+
+def repair_name(seen: Situation) -> Remedy:
+    """A record of dynamic DNS also expires if its machine is dead."""
+    name = seen.warning.subject
+    moved = when(Case.MOVED, [name], run(f"keel mesh sync --at {name}=ADDRESS:PORT"))
+    return Remedy.of(likely_name(seen), moved, replace_if_lost(seen))
+
+
+def likely_name(seen: Situation) -> str:
+    name = seen.warning.subject
+    return (
+        f"check this node's name server, and that {name} is running and updates its DNS record."
+        " `keel mesh resolve` repeats the lookup"
     )
 
 

@@ -8,6 +8,7 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring.deciding import liveness
+from keel.mesh.monitoring.deciding.check_results import CheckResult
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
@@ -18,7 +19,7 @@ from keel.mesh.reach import tolerance
 from keel.mesh.reach.sites import Site
 from keel.mesh.reach.tolerance import LastPath
 from keel.ports import WgDevice, WgPeerState
-from keel.types import SigningKey
+from keel.types import Endpoint, SigningKey
 
 THEFT_REMEMBERED = timedelta(days=7)
 """After this time, keel assumes that a removed signer was not stolen."""
@@ -48,6 +49,8 @@ class MemberReport(Struct, frozen=True, kw_only=True):
     round_trip_seconds: float | None = None
     small_packets_only: bool = False
     lost_path: LastPath | None = None  # The last path, if the members that it needs are silent.
+    heard_at: Endpoint | None = None  # The source of the last direct packet, if anyone is silent.
+    critical: tuple[str, ...] = ()  # The problems that the member reports about itself.
 
     @property
     def silence_code(self) -> Code:
@@ -69,6 +72,9 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     tend_silent_since: Mapping[SigningKey, datetime]
     recovery: RecoverySummary
     sites: tuple[Site, ...] = ()
+    checks: tuple[CheckResult, ...] = ()
+    failed_lookups: Mapping[str, Mapping[str, str]] = {}
+    """For each member's name, the host names whose last lookup has failed, with the reason."""
     rosters_agree: bool
     """All other members responded and have this node's roster, so this node knows every member."""
 

@@ -70,6 +70,10 @@ def _problems_elsewhere(
     mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]
 ) -> Iterator[Problem]:
     """Return the faults of other members that cause no warning on this node."""
+    for report in mesh.members:
+        if report.critical:
+            detail = "; ".join(report.critical)
+            yield note(Code.MEMBER_CRITICAL, subject=report.member.display, detail=detail)
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
     apart: dict[str, list[str]] = {}
     for one, other in combinations(up, 2):

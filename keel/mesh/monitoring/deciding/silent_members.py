@@ -4,13 +4,14 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring.deciding import path_warnings, unreachable
+from keel.mesh.monitoring.deciding import path_warnings, site_outage, unreachable
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.record_types import replace
+from keel.types import split_host_name
 
 RECENT_SECONDS = 25.0
 """Two and a half keepalive intervals. One lost packet is normal on a bad link."""
@@ -18,16 +19,32 @@ ALL_SILENT_SECONDS = 600.0
 """Most links recover sooner, and the sync has retried ten times by then."""
 HANDSHAKE_LIFE = timedelta(seconds=180)
 """WireGuard repeats its handshake every two minutes, and discards a session after three."""
+OWN_NETWORK_FIRST = (
+    "no other member responds, so run `keel mesh doctor` to check this node's own network first."
+    " Then run `keel mesh status` on another member, because the other members may still be working"
+)
 
 
-def all_silent(mesh: MeshReport) -> Iterator[Problem]:
+def all_silent(mesh: MeshReport, now: datetime) -> Iterator[Problem]:
     """For a node that was removed while it was offline, this is the only sign of the removal."""
     if mesh.device is None or {report.state for report in mesh.members} != {Liveness.DOWN}:
         return
     ages = [report.silent_seconds for report in mesh.members if report.silent_seconds is not None]
     if all(map(is_long_silent, mesh.members)):
         detail = f"for {min(ages) / 60:.0f} minutes" if ages else "since the interface came up"
-        yield warn(Code.ALL_SILENT, subject=mesh.node.name, detail=detail)
+        warning = warn(Code.ALL_SILENT, subject=mesh.node.name, detail=detail)
+        yield replace(warning, since=site_outage.last_packet(mesh.members, now))
+
+
+def unresolved_names(mesh: MeshReport, now: datetime) -> Iterator[Problem]:
+    """A failed lookup keeps the last address, so it matters only while a member is silent."""
+    silent = [one for one in mesh.members if one.state is Liveness.DOWN and not one.heard]
+    for name, failures in mesh.failed_lookups.items():
+        cut_off = [one for one in silent if name in (one.member.display, mesh.node.name)]
+        if cut_off:
+            detail = "; ".join(f"{split_host_name(at)[0]}: {why}" for at, why in failures.items())
+            warning = warn(Code.HOST_NAME_UNRESOLVED, subject=name, detail=detail)
+            yield replace(warning, since=site_outage.last_packet(cut_off, now))
 
 
 def is_long_silent(report: MemberReport) -> bool:
@@ -48,15 +65,13 @@ def first_checks(mesh: MeshReport, reports: Sequence[MemberReport]) -> str:
     names = join_names(report.member.display for report in reports)
     check = f"check that {names} {'is' if len(reports) == 1 else 'are'} running and online"
     if {report.state for report in mesh.members} != {Liveness.DOWN}:
+        if site_outage.hears_only_this_site(mesh):
+            return f"{check}, and that this site's internet link works"
         return f"{check}. Then run `keel mesh status` on {names}"
     if unreachable.members(mesh):  # One silent relay explains why no member responds.
         return f"{check}, and that this node is online"
     if mesh.cut_off:
-        check = (
-            "no other member responds, so run `keel mesh doctor` to check this node's own network"
-            " first. Then run `keel mesh status` on another member, because the other members may"
-            " still be working"
-        )
+        check = OWN_NETWORK_FIRST
     else:
         check += ", and that this node is online"
     return f"{check}. {path_warnings.needs(mesh)}"

@@ -12,7 +12,7 @@ from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership import record_builder, succession
 from keel.mesh.membership.members import Member
-from keel.mesh.monitoring.deciding import etcd_warnings, silent_members, unreachable
+from keel.mesh.monitoring.deciding import etcd_warnings, silent_members, site_outage, unreachable
 from keel.mesh.monitoring.deciding.etcd_report import OPERATOR, UNFINISHED_RESET, EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
@@ -108,8 +108,11 @@ class Situation(Struct, frozen=True, kw_only=True):
     def concerned(self) -> list[MemberReport]:
         """Return the silent members that the warning is about, or that are in its way."""
         silent = [report for report in self.mesh.members if report.state is not Liveness.UP]
-        if self.warning.code in SILENT_MEMBER:
-            return [one for one in silent if one.member.display == self.warning.subject]
+        if self.warning.code in (*SILENT_MEMBER, Code.HOST_NAME_UNRESOLVED, Code.SITE_OFFLINE):
+            names = self.warning.subject.split(site_outage.SEPARATOR)
+            return [one for one in silent if one.member.display in names]
+        if self.warning.code == Code.SITE_CUT_OFF:
+            return site_outage.at_other_sites(self.mesh)
         if self.warning.code == Code.NAME_TWICE:
             return [one for one in silent if one.member in self.namesakes()]
         if self.warning.code == Code.ALL_SILENT:
@@ -124,6 +127,14 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def is_down(self) -> bool:
         return any(one in self.down() for one in self.concerned())
+
+    def silent_site(self) -> Code | None:
+        """Return the code of the outage of a site, if that explains all concerned members."""
+        explained = site_outage.why_silent(self.mesh, self.etcd)
+        independent = (one for one in self.concerned() if one.lost_path is None)
+        if not explained or any(one.member.display not in explained for one in independent):
+            return None
+        return Code.SITE_CUT_OFF if Code.SITE_CUT_OFF in self.codes else Code.SITE_OFFLINE
 
     def is_heard(self) -> bool:
         return any(one.heard for one in self.concerned())

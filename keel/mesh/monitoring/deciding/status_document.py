@@ -20,7 +20,8 @@ from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki import certs
 from keel.mesh.membership import ipv4_addresses, roster
-from keel.mesh.monitoring.deciding import notes, site_status, unreachable
+from keel.mesh.monitoring.deciding import notes, site_status
+from keel.mesh.monitoring.deciding.check_results import CheckState
 from keel.mesh.monitoring.deciding.etcd_report import ROOT, ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import (
@@ -31,7 +32,13 @@ from keel.mesh.monitoring.deciding.mesh_report import (
 )
 from keel.mesh.monitoring.deciding.path_warnings import relay_name
 from keel.mesh.monitoring.deciding.status_warnings import detect, explain
-from keel.mesh.monitoring.deciding.verdict import OverviewRow, Verdict, judge, overview
+from keel.mesh.monitoring.deciding.verdict import (
+    OverviewRow,
+    Verdict,
+    judge,
+    may_be_running,
+    overview,
+)
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.reach.relay_addresses import is_relayed
@@ -159,6 +166,12 @@ class EtcdSummary(Struct, frozen=True, kw_only=True):
     failures: tuple[FailureRow, ...]
 
 
+class CheckRow(Struct, frozen=True, kw_only=True):
+    name: str
+    state: CheckState
+    text: str
+
+
 class Status(Struct, frozen=True, kw_only=True):
     """The result of `keel mesh status`."""
 
@@ -174,6 +187,7 @@ class Status(Struct, frozen=True, kw_only=True):
     etcd: EtcdSummary
     rotation: RotationSummary | None
     recovery: RecoverySummary
+    checks: tuple[CheckRow, ...] = ()
     warnings: tuple[Problem, ...]
     problems_elsewhere: tuple[Problem, ...]
     advice: tuple[Problem, ...]
@@ -238,7 +252,7 @@ def summarize(
             tcp_bound=mesh.tcp_bound,
         ),
         members=tuple(
-            _member(mesh, report, ipv4.get(report.member.key), now) for report in mesh.members
+            _member(mesh, etcd, report, ipv4.get(report.member.key), now) for report in mesh.members
         ),
         paths=tuple(_paths(mesh)),
         sites=site_status.rows(mesh),
@@ -246,6 +260,7 @@ def summarize(
         etcd=_etcd(mesh, etcd),
         rotation=etcd.rotation,
         recovery=mesh.recovery,
+        checks=tuple(CheckRow(name=c.name, state=c.state, text=c.text) for c in mesh.checks),
         warnings=shown_warnings,
         problems_elsewhere=tuple(one for one in shown_notes if not one.is_advice),
         advice=tuple(one for one in shown_notes if one.is_advice),
@@ -253,7 +268,11 @@ def summarize(
 
 
 def _member(
-    mesh: MeshReport, report: MemberReport, ipv4: IPv4Address | None, now: datetime
+    mesh: MeshReport,
+    etcd: EtcdReport,
+    report: MemberReport,
+    ipv4: IPv4Address | None,
+    now: datetime,
 ) -> MemberRow:
     handshake = report.peer.latest_handshake if report.peer else None
     endpoint = report.peer.endpoint if report.peer else None
@@ -276,7 +295,7 @@ def _member(
         handshake_age_seconds=_seconds(None if handshake is None else now - handshake),
         clock_offset_seconds=_seconds(report.clock_offset, 3),
         capable=report.member.capable,
-        unreachable=unreachable.why(mesh, report) is not None,
+        unreachable=may_be_running(mesh, etcd, report),
         last_relay=mesh.node.name_of(lost.needs[0]) if lost and lost.relayed else None,
     )
 

@@ -12,6 +12,7 @@ from keel.mesh.monitoring.deciding import (
     etcd_warnings,
     path_warnings,
     silent_members,
+    site_outage,
 )
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -50,6 +51,7 @@ def explain(
 def detect(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:
     """Return the warnings, still without the remedies for disasters."""
     found = etcd_warnings.add_to(mesh_warnings(spec, mesh, now), spec, mesh, etcd, now)
+    found = site_outage.add_to(found, mesh, etcd, now)
     found += tuple(disk_warnings.warnings(mesh.node.view, etcd))
     if etcd.unverified_successor and mesh.node.me:
         return (_replaced_signer(etcd.unverified_successor), *found)
@@ -80,9 +82,10 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
         found.append(warn(Code.CHANNEL_DOWN))
     if removed := mesh.removed:
         found.append(warn(Code.NODE_REMOVED, detail=removed.summary()))
-    found += silent_members.all_silent(mesh)
+    found += silent_members.all_silent(mesh, now)
     for report in mesh.members:
         found += _member_warnings(mesh, report, now)
+    found += silent_members.unresolved_names(mesh, now)
     found += _blocks(mesh)
     for clash in node.view.warnings:
         name = node.name_of(clash.subject)

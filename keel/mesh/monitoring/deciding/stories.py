@@ -20,6 +20,10 @@ class Story(Struct, frozen=True):
     def remedy(self) -> str:
         return self.causes[0].remedy
 
+    @property
+    def hint(self) -> str:
+        return self.causes[0].hint
+
 
 def is_critical(story: Story) -> bool:
     return any(one.severity is Severity.CRITICAL for one in (*story.causes, *story.consequences))

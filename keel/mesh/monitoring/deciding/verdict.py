@@ -12,8 +12,8 @@ from typing import Literal
 from msgspec import Struct
 
 from keel.mesh.etcd.cluster.listing import Source
-from keel.mesh.membership.members import Member
-from keel.mesh.monitoring.deciding import unreachable
+from keel.mesh.membership.members import Member, join_names
+from keel.mesh.monitoring.deciding import site_outage, unreachable
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase, EtcdReport, Role
 from keel.mesh.monitoring.deciding.etcd_warnings import HIDING_CAUSES
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -89,6 +89,14 @@ class Verdict(Struct, frozen=True, kw_only=True):
     members_up: int
     etcd: ClusterState
     fault_tolerance: int | None  # None unless etcd serves and this node can check every voter.
+    critical_elsewhere: tuple[str, ...] = ()
+    """The members that report a critical problem. `health` is critical only for what this node
+    sees itself, because --check and the heartbeat depend on that value."""
+
+    @property
+    def tone(self) -> Health:
+        """The color of the headline."""
+        return Health.CRITICAL if self.critical_elsewhere else self.health
 
 
 _HEALTH_TEXTS = {
@@ -120,6 +128,10 @@ def verdict_text(verdict: Verdict) -> str:
 
 
 def health_text(verdict: Verdict) -> str:
+    names = verdict.critical_elsewhere
+    if names and verdict.health is not Health.CRITICAL:
+        where = f"{len(names)} members" if len(names) > 1 else "1 member"
+        return f"Critical on {min(join_names(names), where, key=len)}."
     return "No problem now." if _is_fragile(verdict) else _HEALTH_TEXTS[verdict.health]
 
 
@@ -159,6 +171,7 @@ def judge(
         members_up=sum(row.state is MemberState.UP for row in rows),
         etcd=cluster,
         fault_tolerance=fault_tolerance(mesh, etcd).failures if knows_tolerance else None,
+        critical_elsewhere=tuple(one.member.display for one in mesh.members if one.critical),
     )
 
 
@@ -184,7 +197,13 @@ def _health(
         return Health.CRITICAL
     up = [report.member.key for report in mesh.members if report.state is Liveness.UP]
     lacks_path = any(mesh.topology.link(*two).kind is LinkKind.NONE for two in combinations(up, 2))
-    if warnings or lacks_path or any(row.etcd is EtcdState.NOT_SERVING for row in rows):
+    is_reported = any(report.critical for report in mesh.members)
+    if (
+        warnings
+        or lacks_path
+        or is_reported
+        or any(row.etcd is EtcdState.NOT_SERVING for row in rows)
+    ):
         return Health.WARNING
     return Health.OK
 
@@ -243,8 +262,14 @@ def _row(
         etcd_role=_etcd_role(etcd, member, is_self=is_self),
         leader=bool(entry and etcd.known.leader and entry.id == etcd.known.leader),
         signer=member.display == etcd.signer,
-        unreachable=bool(report and unreachable.why(mesh, report)),
+        unreachable=bool(report and may_be_running(mesh, etcd, report)),
     )
+
+
+def may_be_running(mesh: MeshReport, etcd: EtcdReport, report: MemberReport) -> bool:
+    """Whether a silent member is shown as unreachable."""
+    is_behind_outage = report.member.display in site_outage.why_silent(mesh, etcd)
+    return is_behind_outage or unreachable.why(mesh, report) is not None
 
 
 def _removed_row(name: str) -> OverviewRow:

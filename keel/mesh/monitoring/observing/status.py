@@ -27,6 +27,7 @@ from keel.mesh.monitoring.observing import (
     liveness_file,
     recovery_status,
 )
+from keel.mesh.monitoring.observing.member_health import Survey
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
@@ -43,9 +44,8 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
-from keel.mesh.reach import last_paths, path_status
+from keel.mesh.reach import hints as hint_file, host_names, last_paths, path_status
 from keel.mesh.reach.current_paths import load_findings
-from keel.mesh.reach.messages import ReachAnswer
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice
 from keel.record_types import replace
@@ -57,7 +57,6 @@ SILENT_PING_SECONDS = 1.5
 """The timeout for a member whose packets have stopped. It covers a handshake on a slow link."""
 
 Pings = dict[Member, Answered[HelloAnswer] | KeelError]
-Paths = dict[Member, ReachAnswer]
 
 
 def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshReport, EtcdReport]:
@@ -77,7 +76,7 @@ def collect(
     node = state.node
     before = host.wireguard.show(spec.network.wireguard.interface)
     started = host.clock.now()
-    answers, paths, device = _survey(host, node, before, meanwhile)
+    answers, survey, device = _survey(host, node, before, meanwhile)
     surveyed = host.clock.now()
     # A second ping can cost another timeout, so it goes only to members whose packets arrive.
     responded = broadcast.answered(answers)
@@ -90,6 +89,7 @@ def collect(
     now = host.clock.monotonic()
     responding = [member.key for member in (*broadcast.answered(answers), *small)]
     lost_paths = last_paths.unreachable(host, node, responding)
+    hints = hint_file.load(host) if len(responding) < len(answers) else hint_file.Hints()
 
     def report_on(member: Member) -> MemberReport:
         answer = answers.get(member)
@@ -110,6 +110,8 @@ def collect(
             shut=isinstance(answer, PeerError) and answer.shut,
             round_trip_seconds=round_trip,
             lost_path=lost_paths.get(member.key),
+            heard_at=hints.of(member.key).heard_at,
+            critical=survey.critical.get(member, ()),
         )
 
     reports = [report_on(m) for m in sorted(store.others(node), key=lambda m: m.display)]
@@ -121,9 +123,11 @@ def collect(
     down = {report.member.key for report in reports if report.state is liveness.Liveness.DOWN}
     change = store.load_pending_change(host)
     recovery = recovery_status.summarize(state)
-    topology = path_status.topology(host, node, device, paths, down)
+    topology = path_status.topology(host, node, device, survey.paths, down)
     silent = [report.member.key for report in reports if report.member.key not in hellos]
+    results = checks.current(host)
     return MeshReport(
+        checks=results,
         recovery=recovery,
         node=node,
         device=device,
@@ -136,6 +140,7 @@ def collect(
         units=units.inspect_units(host),
         local_warnings=(
             *_local_warnings(host, spec, node, change),
+            *checks.warnings(results),
             *(_unloaded_tables(host) if device else ()),
             *recovery_status.warnings(state, recovery),
         ),
@@ -145,29 +150,27 @@ def collect(
             for key, age in tend_overdue.items()
             if age is not None
         },
+        failed_lookups=host_names.failures(host, spec, node) if silent else {},
         rosters_agree=len(hellos) == len(reports) and digests == {roster.digest(node.roster)},
     )
 
 
 def _survey(
     host: Host, node: Node, before: WgDevice | None, meanwhile: Meanwhile | None
-) -> tuple[Pings, Paths, WgDevice | None]:
-    """Ping the members and ask for their paths, all at once. Also return the interface afterwards.
+) -> tuple[Pings, Survey, WgDevice | None]:
+    """Ping the members and ask for their health, all at once. Also return the interface afterwards.
 
     A member whose packets have stopped gets a short timeout. If a packet arrives from that member
     in this time, it may just have returned, and is asked again with the full timeout.
     """
     pings: Pings = {}
-    paths: Paths = {}
+    survey = Survey(host, node)
 
     def ask(members: Collection[Member], seconds: float, during: Meanwhile | None = None) -> None:
-        def ask_paths() -> None:
-            found = path_status.ask(host, node, members, timeout_seconds=seconds, meanwhile=during)
-            paths.update(found)
-
+        ask_health = partial(survey.ask, members, seconds, during)
         pings.update(
             broadcast.ping(
-                host, node, members, full=True, timeout_seconds=seconds, meanwhile=ask_paths
+                host, node, members, full=True, timeout_seconds=seconds, meanwhile=ask_health
             )
         )
 
@@ -182,7 +185,7 @@ def _survey(
     if returned := [m for m in silent if m not in responded and _was_heard(m, before, after)]:
         ask(returned, rpc.PING_SECONDS)
         after = read_again()
-    return pings, paths, after
+    return pings, survey, after
 
 
 def _silent_members(host: Host, node: Node, device: WgDevice | None) -> list[Member]:
@@ -233,7 +236,6 @@ def _local_warnings(
     yield from _unfinished_commands(host, node, change)
     yield from ipv4_warnings.warnings(host, node)
     yield from heartbeat.warnings(host, spec)
-    yield from checks.warnings(checks.current(host))
 
 
 def _unfinished_commands(

@@ -18,6 +18,9 @@ CATALOG: Mapping[Code, Entry] = {**WARNINGS, **note_entries.ENTRIES, **doctor_en
 ALARMS = {Alarm.FULL: Code.ETCD_FULL, Alarm.CORRUPT: Code.ETCD_CORRUPT}
 TEMPORARY_ERRORS = frozenset({DeadlinePassed.code, LockHeld.code, EtcdError.code, PeerError.code})
 """A slow machine or an election can cause these errors, and the next attempt may succeed."""
+NOT_SENT = "alert-not-told"  # The rule of the failure to send alerts.
+NETWORK_ERRORS = frozenset({EtcdError.code, PeerError.code, NOT_SENT})
+"""A task can fail with these errors because this node is cut off."""
 
 
 def entry_of(code: str) -> Entry:

@@ -16,6 +16,7 @@ class Code(StrEnum):
     FIREWALL_SAVED = "firewall-saved"
     FIREWALL_UNLOADED = "firewall-unloaded"
     HEARTBEAT_FAILED = "heartbeat-failed"
+    HOST_NAME_UNRESOLVED = "host-name-unresolved"
     HOSTS_OUTDATED = "hosts-outdated"
     INTERFACE_CHANGED = "interface-changed"
     INTERFACE_MISSING = "interface-missing"
@@ -31,6 +32,8 @@ class Code(StrEnum):
     NAME_TWICE = "name-twice"
     NODE_REMOVED = "node-removed"
     PATH_MTU = "path-mtu"
+    SITE_CUT_OFF = "site-cut-off"
+    SITE_OFFLINE = "site-offline"
     SPEC_INVALID = "spec-invalid"
     STATE_DAMAGED = "state-damaged"
     SYNC_FAILED = "sync-failed"
@@ -83,6 +86,7 @@ class Code(StrEnum):
 
     # Notes of the status
     ETCD_NOT_SERVING = "etcd-not-serving"
+    MEMBER_CRITICAL = "member-critical"
     MEMBER_WITHOUT_ALERTS = "member-without-alerts"
     MEMBER_WITHOUT_COPIES = "member-without-copies"
     MEMBERS_APART = "members-apart"
@@ -116,6 +120,7 @@ class Code(StrEnum):
 
 
 SILENT_MEMBER = (Code.MEMBER_DOWN, Code.MEMBER_SUSPECT)
+SILENT_SITE = (Code.SITE_CUT_OFF, Code.SITE_OFFLINE)
 NO_NETWORK = (Code.INTERFACE_MISSING, Code.INTERFACE_CHANGED, Code.WIREGUARD_KEY_TWICE)
 """With these faults, this node reaches no member."""
 BLOCKED_TRAFFIC = (

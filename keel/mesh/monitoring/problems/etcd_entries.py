@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, Code
-from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Topic, critical, warning
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 
 _NO_VOTERS = (Code.SIGNER_MOVED, Code.ETCD_DOWN, Code.ALL_SILENT, *SILENT_MEMBER)
 """Why this node may lack a quorum, without which etcd does not even finish its start."""
@@ -44,11 +44,13 @@ ENTRIES: Mapping[Code, Entry] = {
         "start the voters that are offline, or repair their network. etcd then recovers"
         " automatically",
         explained_by=(*_NO_VOTERS, *BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
+        scope=Scope.OUTAGE,
     ),
     Code.ETCD_AUTH: critical(
         "user authentication is enabled in etcd, so etcd rejects keel's requests. keel cannot check"
         " the cluster, add or remove etcd members, or take snapshots",
         f"run {DISABLE_USERS}. See etcd-auth in docs/trouble.md for how access is controlled",
+        scope=Scope.MESH,
     ),
     Code.ETCD_FULL: critical(
         "the etcd database on {subject} has reached its quota, so the cluster accepts only reads"
@@ -56,9 +58,12 @@ ENTRIES: Mapping[Code, Entry] = {
         "delete keys that are not needed. Then run `keel mesh etcd defrag` to free the space and"
         " clear the alarm",
         delay=AT_ONCE,
+        scope=Scope.MESH,
     ),
     Code.ETCD_CORRUPT: critical(
-        "the etcd data on {subject} is corrupt, so the cluster accepts no writes", delay=AT_ONCE
+        "the etcd data on {subject} is corrupt, so the cluster accepts no writes",
+        delay=AT_ONCE,
+        scope=Scope.MESH,
     ),
     Code.ETCD_REMOVED: critical("this node was removed from the etcd cluster"),
     Code.ETCD_VOTER_SILENT: warning(
@@ -107,7 +112,7 @@ ENTRIES: Mapping[Code, Entry] = {
         'the task "{title}" failed: {detail}',
         "run `keel mesh etcd tend` to retry",
         delay=AT_ONCE,
-        explained_by=(Code.SIGNER_MOVED,),
+        explained_by=(Code.SIGNER_MOVED, Code.SITE_CUT_OFF, Code.MEMBER_DOWN),
     ),
     Code.SIGNER_MOVED: warning(
         "{subject} has replaced this node as the signer, but this node still has a copy of the root"
@@ -137,7 +142,8 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.SIGNER_LOST: critical(
         "the signer, {subject}, was removed from the mesh. Until it is replaced, no node can join"
-        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}"
+        " etcd, and the certificates that it issued cannot be renewed or revoked. {detail}",
+        scope=Scope.MESH,
     ),
     Code.SNAPSHOT_FAILED: warning("{detail}", "run `keel mesh etcd backup now` to retry"),
     Code.RESTORE_UNFINISHED: warning(
@@ -168,7 +174,9 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.CREDENTIAL_COMMAND: warning(
         "{detail}", "fix the command. keel retries it every five minutes"
     ),
-    Code.ROOT_NOT_VALID: critical("etcd's root certificate {detail}", delay=AT_ONCE),
+    Code.ROOT_NOT_VALID: critical(
+        "etcd's root certificate {detail}", delay=AT_ONCE, scope=Scope.MESH
+    ),
     Code.ROOT_ENDS: warning(
         "etcd's root certificate expires at {detail}. No other certificate is valid after that",
         "run `keel mesh etcd rotate-ca` on the signer to see the steps that replace the root",
@@ -189,6 +197,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "on {subject}, run `keel spec apply` to start keel's timers, and then `keel mesh etcd"
         " tend`",
         delay=AT_ONCE,
+        scope=Scope.MESH,
     ),
     Code.CRL_OLD: warning(
         "this node's certificate revocation list is out of date. An update was due at {detail}",

@@ -3,25 +3,63 @@
 from collections.abc import Mapping
 
 from keel.mesh.membership.records import LOWEST_VERSION
-from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, NO_NETWORK, SILENT_MEMBER, Code
-from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Topic, critical, warning
+from keel.mesh.monitoring.problems.codes import (
+    BLOCKED_TRAFFIC,
+    NO_NETWORK,
+    SILENT_MEMBER,
+    SILENT_SITE,
+    Code,
+)
+from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
 
+_WHY_SILENT = (
+    *NO_NETWORK,
+    Code.HOST_NAME_UNRESOLVED,
+    *SILENT_SITE,
+    *SILENT_MEMBER,
+    *BLOCKED_TRAFFIC,
+)
+
 ENTRIES: Mapping[Code, Entry] = {
+    Code.SITE_CUT_OFF: critical(
+        "no member at another site responds, so this site's own link is the first suspect",
+        "check this site's router and its internet link. keel keeps trying to reconnect",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, *BLOCKED_TRAFFIC),
+        scope=Scope.OUTAGE,
+    ),
+    Code.SITE_OFFLINE: critical(
+        "{detail}",
+        "check the power, the router and the internet link at that site. keel keeps trying to"
+        " reconnect",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, *BLOCKED_TRAFFIC),
+        scope=Scope.OUTAGE,
+    ),
+    Code.HOST_NAME_UNRESOLVED: warning(
+        "the host name of {subject} does not resolve on this node: {detail}",
+        "check the name's DNS record and this node's name server. Then run `keel mesh resolve`",
+        topic=Topic.UDP,
+        explained_by=(*NO_NETWORK, Code.SITE_CUT_OFF),
+        scope=Scope.OUTAGE,
+    ),
     Code.MEMBER_DOWN: critical(
         "{subject} is down: {detail}",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+        explained_by=_WHY_SILENT,
         implied_by=(Code.UDP_SILENT, Code.ALL_SILENT),
+        scope=Scope.OUTAGE,
     ),
     Code.MEMBER_SUSPECT: warning(
         "{subject} may be down: {detail}",
         "run `keel mesh status` again in 30 seconds",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+        explained_by=_WHY_SILENT,
         implied_by=(Code.UDP_SILENT,),
+        scope=Scope.OUTAGE,
     ),
     Code.MEMBER_TOO_OLD: warning(
         f"keel on {{subject}} is older than {LOWEST_VERSION}, and may not work with this release",
@@ -34,6 +72,7 @@ ENTRIES: Mapping[Code, Entry] = {
         f" apply` on each. If the MTU is already {MIN_MTU}, fix the network so that it carries"
         f" packets of {FULL_PACKET} bytes",
         topic=Topic.PACKET_SIZE,
+        scope=Scope.MESH,
     ),
     Code.CLOCK_OFF: warning(
         "the clock of {subject} is {detail} this node's clock",
@@ -49,9 +88,10 @@ ENTRIES: Mapping[Code, Entry] = {
         " /var/lib/keel-etcd on the copy before it joins as a new member",
         topic=Topic.SETUP,
         delay=AT_ONCE,
+        scope=Scope.MESH,
     ),
     Code.WIREGUARD_KEY_TWICE: critical(
-        "{subject} cannot connect to the mesh: {detail}", topic=Topic.SETUP
+        "{subject} cannot connect to the mesh: {detail}", topic=Topic.SETUP, scope=Scope.MESH
     ),
     Code.NAME_TWICE: warning("{detail}", explained_by=SILENT_MEMBER),
     Code.ENDPOINT_TWICE: warning(
@@ -94,9 +134,10 @@ ENTRIES: Mapping[Code, Entry] = {
         "no packet has arrived from any other member {detail}. This node may be cut off, it may"
         " have been removed while it was offline, or all other members may be down",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, *SILENT_MEMBER, *BLOCKED_TRAFFIC),
+        explained_by=_WHY_SILENT,
+        scope=Scope.OUTAGE,
     ),
-    Code.NODE_REMOVED: critical("{detail}", topic=Topic.SETUP),
+    Code.NODE_REMOVED: critical("{detail}", topic=Topic.SETUP, scope=Scope.MESH),
     Code.MODE_KEPT: warning(
         "installation.mode is {detail} in the spec, but this node is still a {subject} in the etcd"
         " cluster. Its certificates are not renewed in this mode",

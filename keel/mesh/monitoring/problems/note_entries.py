@@ -3,11 +3,12 @@
 from collections.abc import Mapping
 
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Entry, Topic, advice, warning
+from keel.mesh.monitoring.problems.problem import Entry, Topic, advice, critical, warning
 
 _SEE_THERE = "run `keel mesh status` on {subject}, and follow its hints"
 
 ENTRIES: Mapping[Code, Entry] = {
+    Code.MEMBER_CRITICAL: critical("{subject} reports: {detail}", _SEE_THERE),
     Code.MEMBERS_APART: warning("{subject} has no path to {detail}", _SEE_THERE),
     Code.ETCD_NOT_SERVING: warning("etcd is not serving on {detail}", _SEE_THERE),
     Code.ROOT_KEY_EXPOSED: advice(

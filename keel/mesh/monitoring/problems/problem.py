@@ -13,6 +13,9 @@ HOLD = timedelta(minutes=5)
 """The usual delay of an alert, so that a restart does not cause one."""
 AT_ONCE = timedelta(0)
 """The delay for a problem that cannot result from a restart."""
+TOGETHER = timedelta(minutes=3)
+"""The members sample once a minute, so they notice one event up to this far apart."""
+OTHER_CASES = "For other cases, such as a lost machine, run `keel mesh status --long`"
 
 
 class Severity(StrEnum):
@@ -25,6 +28,14 @@ class Origin(Enum):
     WARNING = auto()  # The status has found the problem, and this node raises an alert.
     NOTE = auto()  # The status has found advice, or a problem for which another member alerts.
     FINDING = auto()  # A check of the doctor has found the problem.
+
+
+class Scope(Enum):
+    """Which members see a warning."""
+
+    NODE = auto()  # Only this node, which therefore tells the other members if it is critical.
+    MESH = auto()  # The other members see the same fault.
+    OUTAGE = auto()  # Likewise. Such warnings are one event if they begin together.
 
 
 class Topic(StrEnum):
@@ -60,6 +71,7 @@ class Entry(Struct, frozen=True):
     text: str
     remedy: str = ""
     topic: Topic = Topic.STATUS
+    scope: Scope = Scope.NODE
     delay: timedelta = HOLD  # How long a warning lasts before it raises an alert.
     explained_by: tuple[Code, ...] = ()
     """The possible causes, the best first. A display lists the problem below its cause."""
@@ -83,6 +95,8 @@ class Problem(Struct, frozen=True, kw_only=True):
     origin: Origin = Origin.WARNING
     next: tuple[NextCommand, ...] = ()
     """The commands from which `remedy` was rendered. Empty if the remedy is only text."""
+    likely: str = ""
+    """The steps for the likely case, if `remedy` also covers rare cases."""
     subject: str = ""
     reason: str = ""
     """Which of the code's causes this is, usually as the rule of a refusal."""
@@ -94,6 +108,11 @@ class Problem(Struct, frozen=True, kw_only=True):
     caused_by: str | None = None
     implied_by: str | None = None
     """Both are the codes of other problems (keel.mesh.monitoring.deciding.causes)."""
+
+    @property
+    def hint(self) -> str:
+        """What a display shows of the remedy."""
+        return f"{self.likely}. {OTHER_CASES}" if self.likely else self.remedy
 
     @property
     def is_advice(self) -> bool:

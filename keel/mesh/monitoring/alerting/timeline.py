@@ -1,0 +1,199 @@
+"""Merges what the members have seen into one line for each event, for `keel mesh log`. Pure.
+
+Each side of a broken link sees the other side go silent. The line describes the outage from the
+side that the rest of the mesh was on, and says only what the members' reports show.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+
+from msgspec import Struct
+
+from keel.mesh.membership.members import join_names
+from keel.mesh.membership.records import check_length
+from keel.mesh.monitoring.alerting.alert_records import MAX_HISTORY, Election, Episode
+from keel.mesh.monitoring.alerting.alert_state import COMES_AND_GOES
+from keel.mesh.monitoring.deciding.site_outage import SEPARATOR
+from keel.mesh.monitoring.problems.codes import SILENT_SITE, Code
+from keel.mesh.monitoring.problems.problem import TOGETHER
+
+SILENCE = (*SILENT_SITE, Code.MEMBER_DOWN, Code.ETCD_NO_QUORUM)
+_EFFECTS: Mapping[str, str] = dict.fromkeys((Code.ETCD_FULL, Code.ETCD_CORRUPT), "rejected writes")
+
+
+class History(Struct, frozen=True, kw_only=True):
+    """What one member has seen. This is a message, so it gains no field."""
+
+    episodes: tuple[Episode, ...] = ()
+    elections: tuple[Election, ...] = ()
+
+    def __post_init__(self) -> None:
+        check_length(self.episodes, 2 * MAX_HISTORY, "episodes")
+        check_length(self.elections, MAX_HISTORY, "elections")
+
+
+class Line(Struct, frozen=True, kw_only=True):
+    """An entry of `timeline` in the JSON document."""
+
+    begin: datetime
+    end: datetime | None  # None while the event lasts, and `begin` for an event without a duration.
+    text: str
+
+
+class _Seen(Struct, frozen=True):
+    by: str
+    episode: Episode
+
+
+def lines(histories: Mapping[str, History]) -> Iterator[Line]:
+    """`histories` has an entry for each member that has responded."""
+    seen = [_Seen(name, one) for name, history in histories.items() for one in history.episodes]
+    seen = [one for one in seen if one.episode.code != Code.ALL_SILENT]  # It only repeats the rest.
+    outages = _grouped((one for one in seen if one.episode.code in SILENCE), _is_same_outage)
+    sides = [_missing_side(event, histories.keys()) for event in outages]
+    stops = [one for event, side in zip(outages, sides, strict=True) for one in _stops(event, side)]
+    for event, side in zip(outages, sides, strict=True):
+        effect = _effect(event, side, stops) if side else ""
+        yield _line(event, _outage_text(event, side, histories.keys()) + effect)
+    for event in _grouped(
+        (one for one in seen if one.episode.code not in SILENCE), _is_same_problem
+    ):
+        yield _line(event, _problem_text(event))
+    yield from _elections(one for history in histories.values() for one in history.elections)
+
+
+def _grouped(
+    seen: Iterable[_Seen], belongs: Callable[[_Seen, Sequence[_Seen]], bool]
+) -> list[list[_Seen]]:
+    events: list[list[_Seen]] = []
+    for one in sorted(seen, key=lambda one: (one.episode.since, one.by)):
+        event = next((event for event in reversed(events) if belongs(one, event)), None)
+        if event is None:
+            events.append([one])
+        else:
+            event.append(one)
+    return events
+
+
+def _overlaps(one: _Seen, event: Sequence[_Seen]) -> bool:
+    """A member that reports the same problem twice has seen two events."""
+    key = one.by, one.episode.code, one.episode.subject
+    if any((other.by, other.episode.code, other.episode.subject) == key for other in event):
+        return False
+    end = _end(event)
+    return end is None or one.episode.since <= end
+
+
+def _is_same_outage(one: _Seen, event: Sequence[_Seen]) -> bool:
+    return one.episode.since - event[0].episode.since <= TOGETHER and _overlaps(one, event)
+
+
+def _is_same_problem(one: _Seen, event: Sequence[_Seen]) -> bool:
+    first = event[0].episode
+    is_same = (one.episode.code, one.episode.subject) == (first.code, first.subject)
+    return is_same and _overlaps(one, event)
+
+
+def _end(event: Sequence[_Seen]) -> datetime | None:
+    ends = [one.episode.until for one in event]
+    return max(filter(None, ends)) if all(ends) else None
+
+
+def _line(event: Sequence[_Seen], text: str) -> Line:
+    return Line(begin=event[0].episode.since, end=_end(event), text=" ".join(text.split()))
+
+
+def _problem_text(event: Sequence[_Seen]) -> str:
+    """The first sentence has the fact. The status shows the rest while the problem lasts."""
+    episode = event[-1].episode
+    fact = episode.text.partition(". ")[0]
+    repeats = ", on and off" if episode.text.endswith(COMES_AND_GOES) else ""
+    effect = f"; etcd {_EFFECTS[episode.code]}" if episode.code in _EFFECTS else ""
+    names = join_names({one.by for one in event})
+    return f"alert on {names}{repeats}: {fact} ({episode.code}){effect}"
+
+
+def _subjects(event: Sequence[_Seen], *codes: Code) -> dict[str, frozenset[str]]:
+    """Return the members that each member names in its episodes with these codes."""
+    named: dict[str, frozenset[str]] = {}
+    for one in event:
+        if one.episode.code in codes:
+            names = one.episode.subject.split(SEPARATOR)
+            named[one.by] = named.get(one.by, frozenset()).union(names)
+    return named
+
+
+def _outage_text(
+    event: Sequence[_Seen], missing: frozenset[str], responding: Collection[str]
+) -> str:
+    is_over = _end(event) is not None
+    has = "had" if is_over else "has"
+    witnesses = {one.by for one in event}
+    if not missing:
+        return f"etcd {has} no leader on {join_names(witnesses)}"
+    names = join_names(missing)
+    is_site = len(missing) > 1 and missing in _subjects(event, *SILENT_SITE).values()
+    is_plural = len(missing) > 1 and not is_site
+    who = f"the site of {names}" if is_site else names
+    verb = ("were" if is_plural else "was") if is_over else ("are" if is_plural else "is")
+    if missing & witnesses:
+        silent = _subjects(event, Code.MEMBER_DOWN)
+        others = {name for by in missing for name in silent.get(by, ())} - missing
+        return f"{who} {verb} running, but cut off from {join_names(others) or 'the other members'}"
+    if is_plural and len(witnesses) == 1 and missing.isdisjoint(responding):
+        return f"{join_names(witnesses)} {has} no contact with {names}"
+    return f"{who} {verb} {'offline' if is_site else 'down'}"
+
+
+def _missing_side(event: Sequence[_Seen], responding: Collection[str]) -> frozenset[str]:
+    silent = list(_subjects(event, Code.MEMBER_DOWN).values())
+    for_all = frozenset.intersection(*silent) if silent else frozenset()
+    offline = frozenset().union(*_subjects(event, Code.SITE_OFFLINE).values())
+    if offline:
+        return offline | for_all
+    # A member that was cut off would have noticed, so one that reports nothing was not running.
+    cut_off = frozenset().union(*_subjects(event, Code.SITE_CUT_OFF).values())
+    if stopped := for_all.intersection(responding):
+        return stopped
+    witnesses = {one.by for one in event}
+    if cut_off and all(witnesses.isdisjoint(side) for side in silent):  # Only that side reports.
+        return cut_off
+    # The smaller side has gone missing. Of two equal sides, that is the side without a quorum.
+    leaderless = _subjects(event, Code.ETCD_NO_QUORUM).keys()
+    return min(
+        silent,
+        key=lambda side: (len(side), side.isdisjoint(leaderless), sorted(side)),
+        default=frozenset(),
+    )
+
+
+def _stops(event: Sequence[_Seen], missing: frozenset[str]) -> list[_Seen]:
+    """Return the lost quorums outside the outage. The missing side has none anyway."""
+    return [
+        one for one in event if one.episode.code == Code.ETCD_NO_QUORUM and one.by not in missing
+    ]
+
+
+def _effect(event: Sequence[_Seen], missing: frozenset[str], all_stops: Sequence[_Seen]) -> str:
+    if stops := _stops(event, missing):
+        if (end := _end(stops)) is None:
+            return "; etcd has no quorum"
+        minutes = (end - stops[0].episode.since).total_seconds() / 60
+        return f"; etcd had no quorum for about {max(minutes, 1):.0f} min"
+    if not any(one.episode.etcd_served for one in event if one.by not in missing):
+        return ""
+    begin, end = event[0].episode.since, _end(event)
+    later = (one.episode.since for one in all_stops if one.episode.since > begin)
+    if any(end is None or since < end for since in later):
+        return "; etcd kept serving until the next failure"
+    return "; etcd keeps serving" if end is None else "; etcd kept serving"
+
+
+def _elections(reports: Iterable[Election]) -> Iterator[Line]:
+    """A member that was away notices an election late, so the first report has the best time."""
+    first: dict[tuple[int, int], Election] = {}
+    for election in sorted(reports, key=lambda election: election.time):
+        first.setdefault((election.cluster_id, election.term), election)
+    for election in first.values():
+        text = f"etcd elected {' '.join(election.leader.split())} as its leader"
+        yield Line(begin=election.time, end=election.time, text=text)

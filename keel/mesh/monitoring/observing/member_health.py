@@ -1,0 +1,68 @@
+"""Asks the other members for their critical problems.
+
+The request replaces the one for a member's paths, so the status takes no longer.
+"""
+
+from collections.abc import Collection
+from functools import partial
+
+from msgspec import Struct
+
+from keel.mesh.channel import rpc
+from keel.mesh.etcdmsg import Ask
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import HEALTH, check_length
+from keel.mesh.monitoring.observing.checks import as_text
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.reach import path_status
+from keel.mesh.reach.messages import ReachAnswer
+from keel.ports import Host, Meanwhile
+
+MAX_PROBLEMS = 8
+
+
+class Reported(Struct, frozen=True, kw_only=True):
+    code: str
+    text: str
+
+
+class HealthAnswer(Struct, frozen=True, kw_only=True):
+    paths: ReachAnswer
+    critical: tuple[Reported, ...] = ()
+
+    def __post_init__(self) -> None:
+        check_length(self.critical, MAX_PROBLEMS, "problems")
+
+
+class Survey:
+    """Collects the answers of several rounds of requests."""
+
+    def __init__(self, host: Host, node: Node) -> None:
+        self._host = host
+        self._node = node
+        self.paths: dict[Member, ReachAnswer] = {}
+        self.critical: dict[Member, tuple[str, ...]] = {}
+
+    def ask(self, members: Collection[Member], seconds: float, meanwhile: Meanwhile | None) -> None:
+        """Members of the previous release are asked only for their paths, at the same time."""
+        host, node = self._host, self._node
+        asked = {member: Ask() for member in members if member.speaks(HEALTH)}
+        older = [member for member in members if member not in asked]
+        ask_older = partial(self._ask_paths, older, seconds, meanwhile)
+        replies = rpc.call_all(
+            host, node, asked, HEALTH, HealthAnswer, timeout_seconds=seconds, meanwhile=ask_older
+        )
+        for member, answer in rpc.bodies(replies).items():
+            texts = (f"{as_text(one.text)} ({as_text(one.code)})" for one in answer.critical)
+            self.critical[member] = tuple(texts)
+            if len(store.others(node)) > 1:  # In a mesh of two, this node knows the only path.
+                self.paths[member] = answer.paths
+
+    def _ask_paths(
+        self, members: Collection[Member], seconds: float, meanwhile: Meanwhile | None
+    ) -> None:
+        host, node = self._host, self._node
+        self.paths |= path_status.ask(
+            host, node, members, timeout_seconds=seconds, meanwhile=meanwhile
+        )

@@ -1,0 +1,135 @@
+"""Two members are at home, and the home's internet fails until every member has noticed it.
+
+Both sides name the site instead of dead members. Each member sends at most one message when the
+outage begins, and one when it ends. Afterwards the log has one line for the outage.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from netns import inside
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Family, Name, Nat, names, node
+from netns.scenario import Report
+from netns.scenarios.sites import output, plug_in_at_home
+from netns.steps import alerts, etcdcluster, mesh
+
+A, B, C, D = EVERYONE = names(4)
+VOTERS = (A, B, C)
+
+NAME = "home_outage"
+MEMBERS = 4
+LINK = "5ms,0ms,0%"
+FAMILY = Family.IPV4
+NAT = {C: Nat.MASQUERADE, D: Nat.MASQUERADE}
+
+PORT = 8080
+HOOKED = "/root/hooked"
+CHANNELS = f"""\
+monitor:
+  channels:
+    - {{type: webhook, url: "http://{node(A).hosts[0]}:{PORT}/"}}
+    - {{type: command, argv: [{alerts.PAGER}]}}
+"""
+"""The webhook is outside the home, so only the command works there during the outage."""
+ALERT_SECONDS = 480.0  # the delay of five minutes, and the samples before and after it
+
+Message = dict[str, Any]
+
+
+def run(lab: Lab, report: Report) -> None:
+    prepare(lab)
+    lab.cut(C)
+    during(lab, report)
+    lab.heal(C)
+    count_messages(lab, report)
+    read_log(lab, report)
+
+
+def prepare(lab: Lab) -> None:
+    plug_in_at_home(lab)
+    mesh.join_all(lab, VOTERS)
+    lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{mesh.invite(lab, C)}\n")
+    etcdcluster.wait_for_voters(lab, VOTERS)
+    mesh.wait_until_whole(lab, EVERYONE)
+    lab.put(A, "/root/webhook.py", (Path(inside.__file__).parent / "webhook.py").read_text())
+    server = ["python3", "/root/webhook.py", str(PORT), HOOKED]
+    lab.exec(A, ["systemd-run", "--quiet", "--collect", "--unit=webhook.service", *server])
+    for name in EVERYONE:
+        lab.put(name, alerts.PAGER, alerts.PAGE, mode=0o755)
+        lab.put(name, alerts.SPEC, lab.exec(name, ["cat", alerts.SPEC]).stdout + CHANNELS)
+        lab.exec(name, ["keel", "mesh", "sync"], check=False)  # Each member notes the addresses.
+
+
+def during(lab: Lab, report: Report) -> None:
+    lab.wait(lambda: bool(paged(lab, C)), PATIENCE_SECONDS, "c to page its lost quorum")
+    for name in (C, D):
+        text = status_with(lab, name, "site-cut-off")
+        is_right = "own link is the first suspect" in text and "keel mesh replace" not in text
+        report.expect(is_right and "is down" not in text, f"{name}: {text}")
+    text = status_with(lab, A, "site-offline")
+    is_right = "the site of c and d is offline. etcd keeps serving" in text
+    report.expect(is_right and "is down" not in text, f"{A}: {text}")
+    took = lab.wait(
+        lambda: all(paged(lab, name) for name in EVERYONE), ALERT_SECONDS, "every member's alert"
+    )
+    report.note(f"every member has raised its alert after {took:.0f} s more")
+
+
+def status_with(lab: Lab, name: Name, code: str) -> str:
+    lab.wait(lambda: code in output(lab, name, "keel mesh status"), PATIENCE_SECONDS, code)
+    return output(lab, name, "keel mesh status")
+
+
+def count_messages(lab: Lab, report: Report) -> None:
+    def is_over(name: Name) -> bool:
+        return all(
+            events(found)[-1:] == ["closed"] for found in (paged(lab, name), hooked(lab, name))
+        )
+
+    lab.wait(lambda: all(map(is_over, EVERYONE)), ALERT_SECONDS, "every member's resolution")
+    for name in EVERYONE:  # A further pass must have nothing to add.
+        lab.exec(name, ["rm", "-f", "/run/keel/looked"])
+        lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"])
+        lab.exec(name, ["systemctl", "start", "keel-mesh-alert.service"])
+    for name in EVERYONE:
+        pages, posts = paged(lab, name), hooked(lab, name)
+        for message in posts:
+            report.note(f"the webhook has from {name}: {message['text']!r}")
+        report.expect(events(pages) == ["raised", "closed"], f"{name} has paged {events(pages)}")
+        code = "site-cut-off" if name in (C, D) else "site-offline"
+        report.expect(all(code in one["text"] for one in pages), f"both pages of {name} say {code}")
+        is_late = name in (C, D) and events(posts) == ["closed"]
+        is_right = is_late or events(posts) == ["raised", "closed"]
+        report.expect(is_right, f"{name} has posted {events(posts)}")
+        texts = [message["text"] for message in posts]
+        report.expect("accepted no alerts" not in str(texts), "the webhook hears nothing of itself")
+        report.expect("It lasted from" in texts[-1], "the last message has the outage's times")
+
+
+def events(messages: list[Message]) -> list[str]:
+    """Return one word for each message, or several words if the message is mixed."""
+    return [" ".join(sorted({one["event"] for one in each["alerts"]})) for each in messages]
+
+
+def paged(lab: Lab, name: Name) -> list[Message]:
+    lines = lab.exec(name, ["cat", alerts.PAGED], check=False).stdout.splitlines()
+    return [json.loads(line.partition(" ")[2]) for line in lines]
+
+
+def hooked(lab: Lab, name: Name) -> list[Message]:
+    lines = lab.exec(A, ["cat", HOOKED], check=False).stdout.splitlines()
+    return [message for message in map(json.loads, lines) if message["node"] == name]
+
+
+def read_log(lab: Lab, report: Report) -> None:
+    for name in (A, C):
+        text = lab.exec(name, ["keel", "mesh", "log", "--since", "1h"]).stdout
+        report.note(f"the log on {name}:\n{text}")
+        lasting = [line for line in text.splitlines()[1:] if line.split()[3] != "-"]
+        outage = "the site of c and d was running, but cut off from a and b; etcd kept serving"
+        report.expect(len(lasting) == 1 and outage in lasting[0], "the outage is one line")
