@@ -29,9 +29,10 @@ def inventory(lab: Lab, name: Name) -> set[str]:
 
 def follow_manual(lab: Lab, name: Name, *leave_options: str, pip: bool = False) -> list[str]:
     """Type each command, answer its question, and return the output of each."""
-    blocks = MANUAL.read_text().split("## Uninstall\n")[1].split("```\n")[1::2]
+    section = MANUAL.read_text().split("## Uninstall\n")[1]
+    leave, after_apt, after_pip, *_ = section.split("```\n")[1::2]
     outputs = []
-    for command in blocks[1 if pip else 0].splitlines():
+    for command in (leave + (after_pip if pip else after_apt)).splitlines():
         if command == LEAVE:
             outputs.append(on_terminal(lab, name, " ".join((LEAVE, *leave_options)), answer=name))
         else:
