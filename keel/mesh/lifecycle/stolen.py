@@ -250,13 +250,11 @@ def _next_commands(
 
 
 def _exposed(state: State, subject: SigningKey) -> Iterator[str]:
-    """Yield what the removal does not take from the thief. Only the thief has the member's spec."""
+    """Yield what the removal does not take from the thief. The member's spec is unknown here."""
     roster, name = state.node.roster, state.node.name_of(subject)
     yield "etcd's data. Change every secret that was stored in etcd"
-    yield (
-        f"the URLs and commands for alerts and for the heartbeat in the spec of {name}. Replace"
-        " their secrets, also on the members that share them"
-    )
+    yield "the URLs in every member's monitor.channels, which any member can read. Replace them"
+    yield f"the heartbeat's URL and the commands in the spec of {name}. Replace their secrets"
     yield (
         f"the credentials with which {name} copied snapshots or database backups. Revoke them,"
         " because the thief may read or delete the backups"

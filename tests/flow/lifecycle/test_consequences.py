@@ -151,6 +151,7 @@ def test_a_theft_lists_what_the_thief_still_has(world, name, is_founder):
         notes = "\n".join(typed(world, "b", stolen_line(world, name))[2])
         listed = notes.partition("the thief still has:")[2]
         assert all(words in listed for words in ("etcd's data", "URLs", "backups"))
+        assert "every member's monitor.channels" in listed
         for words in ("rival recovery key", "its file was still on", "root certificate"):
             assert (words in listed) is is_founder
 
