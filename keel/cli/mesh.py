@@ -141,7 +141,7 @@ def join(
 
     Use --no-etcd for a further machine at a site that has a voter, so that etcd survives the loss
     of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml. On a
-    terminal, a machine behind NAT is asked before it becomes a further voter.
+    terminal, the command asks before a machine behind NAT becomes an additional voter.
 
     On a terminal, the command offers to copy the inviter's settings for alerts, copies, IPv4 and
     etcd. In a script, use --copy-settings. The exit status is then 4 if the node has joined, but

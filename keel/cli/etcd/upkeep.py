@@ -126,7 +126,7 @@ def alert(host: Host, *, test: bool) -> Report:
 
     Each channel is notified when a warning begins, once a day while it lasts, and when it ends.
     keel runs this command automatically (keel-mesh-alert.service). Run it with --test to check your
-    channels. That unit sends the test alert too, so the test takes the same way as a real alert.
+    channels. That unit sends the test alert too, so the test takes the path of a real alert.
 
     The command also requests the URL in monitor.heartbeat, if a request is due or with --test.
 

@@ -160,8 +160,8 @@ def test_after_allowed_removals_the_remaining_voters_can_regain_a_quorum(voters,
 @pytest.mark.parametrize(
     ("cluster", "wanted"),
     [
-        ("a b c d e", "etcd has 4 voters, and already stops if 2 more voters fail"),
-        ("a b c d- e", "etcd has 4 voters, and already stops if one more voter fails"),
+        ("a b c d e", "etcd has 4 voters, and stops if 2 more voters fail"),
+        ("a b c d- e", "etcd has 4 voters, and stops if one more voter fails"),
         ("a b c d e-", ""),
         ("a b c e", ""),
         ("a b c d", ""),

@@ -97,7 +97,7 @@ def test_a_single_voter_is_announced_before_the_confirmation_and_the_change(worl
 
 def test_a_leave_that_lowers_the_tolerance_of_a_larger_cluster_says_so(tmp_path):
     world = five_voters(tmp_path)
-    fewer = "warning: without e, etcd has 4 voters, and already stops if"
+    fewer = "warning: without e, etcd has 4 voters, and stops if"
     assert leave(world, "e", "")[1][-1] == f"{fewer} 2 more voters fail"
     world.off("d")
     assert leave(world, "e", "")[1][-1] == f"{fewer} one more voter fails"

@@ -171,7 +171,7 @@ def warnings(
         return ()
     fatal = len(_healthy_others(members, leaver)) - count // 2
     failures = "one more voter fails" if fatal == 1 else f"{fatal} more voters fail"
-    return (f"{without} {count} voters, and already stops if {failures}",)
+    return (f"{without} {count} voters, and stops if {failures}",)
 
 
 def plan(members: Sequence[ClusterMember]) -> tuple[list[ClusterMember], tuple[Waiting, ...]]:
