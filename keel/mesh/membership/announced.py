@@ -6,6 +6,7 @@ row in `SETTINGS`: the sync then announces it, and `keel spec apply` announces a
 Invariants:
 (A1) A word has no secret. Of a list of destinations, it says only that the list is not empty.
 (A2) A spec that cannot be read neither withdraws nor changes a word.
+(A3) A member without etcd announces no copies. It may have the setting, but takes no snapshots.
 """
 
 from collections.abc import Callable, Sequence
@@ -65,10 +66,12 @@ IPV4_RANGE = Value("network.ipv4_range", "ipv4=", parse_ipv4_range, is_network_c
 SETTINGS = (COPIES, ALERTS, SITE, IPV4_RANGE)
 
 
-def words_for(spec: Spec, last: Sequence[str]) -> tuple[str, ...]:
+def words_for(spec: Spec, last: Sequence[str], *, has_etcd: bool = True) -> tuple[str, ...]:
     """Return the words for the spec that is in force. `last` has the words announced so far."""
     words = []
     for setting in SETTINGS:
+        if setting is COPIES and not has_etcd:  # (A3)
+            continue
         is_in_state = isinstance(setting, Value) and setting.is_network_change
         is_unknown = spec.unread and not is_in_state  # (A2)
         words.append(setting.word_in(last) if is_unknown else setting.word_for(spec))

@@ -58,6 +58,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     rotation = node.key_rotation
     last = me.self_record
     now = host.clock.now()
+    settings = announced.words_for(spec, words_of(me), has_etcd=is_capable(host, spec))
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -67,7 +68,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *announced.words_for(spec, words_of(me)), *_faults(host)),
+        versions=(*VERSIONS, *settings, *_faults(host)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,

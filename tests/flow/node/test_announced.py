@@ -9,7 +9,7 @@ from tests.flow.commands import typed
 from tests.flow.world import World
 
 EVERYTHING = """\
-installation: {mode: cloud}
+installation: {mode: cloud_advanced}
 node: {name: a, site: home}
 network: {ipv4_range: 10.77.0.0/16}
 monitor: {channels: [{type: webhook, url: "https://hooks.example/SECRET"}]}
@@ -22,7 +22,7 @@ WORDS = ["copies-snapshots.v1", "sends-alerts.v1", "site=home", "ipv4=10.77.0.0/
 @arranged
 def world(scratch):
     made = World(scratch)
-    made.node("a", mode="cloud").paths.spec.write_text(EVERYTHING)
+    made.node("a", mode="cloud_advanced").paths.spec.write_text(EVERYTHING)
     made.mesh("ab", mode="cloud")
     made.timers()
     return made
@@ -49,7 +49,7 @@ def test_a_typo_elsewhere_in_the_spec_withdraws_nothing(world, has_cache):
 
 
 def test_a_valid_spec_withdraws_what_it_lacks(world):
-    world.host("a").paths.spec.write_text("installation: {mode: cloud}\n")
+    world.host("a").paths.spec.write_text("installation: {mode: cloud_advanced}\n")
     assert typed(world, "a", "spec apply")[0] == 0
     assert heard(world) == [None] * len(WORDS)
 

@@ -195,6 +195,17 @@ def test_a_member_without_etcd_needs_alerts_but_no_copies(world):
     assert list(advice(world)) == ["member-without-alerts"]
 
 
+def test_a_member_without_etcd_does_not_hide_that_the_copies_have_ended(world):
+    world.admit("x", mode="cloud")
+    run(world, "x", "spec copy a")
+    run(world, "a", "mesh etcd signer move b")
+    world.timers(rounds=2)
+    world.leave("a")
+    world.timers(*"bcx", rounds=3)
+    warnings = document(world, "b", "mesh status")[1]["warnings"]
+    assert "copies-ended" in [warning["code"] for warning in warnings]
+
+
 @pytest.mark.parametrize("old", "ab")
 def test_the_hint_asks_for_an_edit_where_the_command_would_not_work(world, old):
     make_old(world, old)
