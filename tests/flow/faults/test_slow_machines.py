@@ -9,6 +9,7 @@ from keel.mesh.channel.exchange import ETCD_PATH, JOIN_PATH
 from keel.mesh.etcdstate import Failure
 from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
 from keel.mesh.monitoring.problems.catalog import of_failure
+from keel.mesh.monitoring.problems.problem import HOLD
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.unit_names import FAST_TIMER
@@ -50,14 +51,14 @@ def test_one_timeout_of_the_status_causes_no_alert(pair):
     units.states = systemctl_times_out
     assert check(pair) == []
     del units.states
-    pair.net.clock.sleep(alert_state.HOLD.total_seconds())
+    pair.net.clock.sleep(HOLD.total_seconds())
     assert check(pair) == []
 
 
 def test_timeouts_that_last_five_minutes_are_alerted(pair):
     pair.net.nodes["a"].units.states = systemctl_times_out
     check(pair)
-    pair.net.clock.sleep(alert_state.HOLD.total_seconds())
+    pair.net.clock.sleep(HOLD.total_seconds())
     assert check(pair) == [("raised", "status")]
 
 
@@ -65,7 +66,7 @@ def test_a_timeout_of_the_status_resolves_no_alert(pair):
     exposed = pair.host("a").paths.mesh
     exposed.chmod(0o755)
     check(pair)
-    pair.net.clock.sleep(alert_state.HOLD.total_seconds())
+    pair.net.clock.sleep(HOLD.total_seconds())
     assert check(pair) == [("raised", str(exposed))]
     pair.net.nodes["a"].units.states = systemctl_times_out
     assert check(pair) == [("raised", str(exposed))]
@@ -85,7 +86,7 @@ def test_a_failed_task_is_alerted_at_once_unless_slowness_can_cause_its_error(ki
     failure = Failure(code=kind.code, subject="etcd", text="", remedy="", since=START, last=START)
     alerts = alert_state.update(alert_records.Alerts(), [of_failure(failure)], START)
     assert bool(notices.due(alerts, alert_records.JOURNAL, START)) is at_once
-    assert notices.due(alerts, alert_records.JOURNAL, START + alert_state.HOLD)
+    assert notices.due(alerts, alert_records.JOURNAL, START + HOLD)
 
 
 def fast_timer_runs(world):
