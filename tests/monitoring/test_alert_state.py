@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 from keel.mesh.monitoring.alerting import alert_records, alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import MAX_OPEN, Alerts, Event
 from keel.mesh.monitoring.problems.catalog import warn
+from keel.record_types import replace
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOLD, REMIND = timedelta(minutes=5), timedelta(days=1)
@@ -115,3 +116,34 @@ def test_the_journal_is_always_a_channel():
 def test_the_number_of_open_alerts_is_limited():
     many = [warn("etcd-failed", subject=str(number)) for number in range(MAX_OPEN + 9)]
     assert len(update(Alerts(), *many).open) == MAX_OPEN
+
+
+def test_a_warning_that_returns_briefly_does_not_cancel_an_unsent_resolution():
+    state, _ = send(update(Alerts(), SLOW), HOOK, NOW + HOLD)
+    state = fail(update(state, at=NOW + 2 * HOLD), HOOK, "no answer", NOW + 2 * HOLD)
+    state = update(state, SLOW, at=NOW + 3 * HOLD)
+    later = NOW + 3 * HOLD + SECOND
+    state, events = send(update(state, at=later), HOOK, later)
+    assert (events, state.open) == ([Event.CLOSED], ())
+
+
+def test_a_member_that_comes_and_goes_does_not_hide_the_loss_of_another():
+    dead = warn("member-down", subject="c", detail="no answer for 50 s")
+    state, sent = Alerts(), []
+    for minute in range(60):
+        at = NOW + timedelta(minutes=minute)
+        flapping = [SLOW] if minute % 4 < 2 else []
+        state = update(state, *flapping, *([dead] if minute >= 40 else []), at=at)
+        sent += [(one.event, one.alert.subject) for one in notices.due(state, HOOK, at)]
+        state, _ = send(state, HOOK, at)
+    assert sent == [(Event.RAISED, "b"), (Event.RAISED, "c")]
+
+
+def test_a_message_for_people_keeps_a_consequence_that_is_worse_than_its_cause():
+    cause = warn("host-name-unresolved", subject="b", detail="no such name")
+    state = update(Alerts(), cause, replace(SLOW, caused_by=cause.code))
+    shown = notices.for_people(notices.due(state, HOOK, NOW + HOLD))
+    assert [(one.alert.code, bool(one.hint)) for one in shown] == [
+        ("host-name-unresolved", True),
+        ("member-down", False),
+    ]

@@ -73,7 +73,9 @@ def update(
         elif old.is_present and complete:
             current.append(replace(old, cleared=now))
             ended += [_episode(old, now)] if old.is_outage else []
-        elif old.key not in found:  # A warning that returns after its resolution is a new alert.
+        elif old.key in found:  # A warning that returns after its resolution is a new alert.
+            found[old.key] = replace(found[old.key], missed=_awaiting_resolution(old))
+        else:
             current.append(old)
     if NOT_SENT_KEY in found and any(
         one.is_outage and one.missed and one.cleared == now for one in current
@@ -102,6 +104,11 @@ def resolve_all(alerts: Alerts, now: datetime) -> Alerts:
     cleared = update(alerts, (), now)
     told = (alert for alert in cleared.open if alert.told or alert.missed)
     return replace(cleared, open=tuple(replace(alert, over=alert.over or now) for alert in told))
+
+
+def _awaiting_resolution(alert: Alert) -> tuple[str, ...]:
+    """These channels need a last notice, even if the alert's successor is never raised."""
+    return tuple(sorted({*alert.told, *alert.missed}))
 
 
 def _opened(new: Alert, earlier: Recent | None) -> Alert:
@@ -154,6 +161,9 @@ def _are_related(new: Alert, other: Alert) -> bool:
     if other.over is not None:
         return False
     if new.is_outage and other.is_outage:  # A member that fails an hour later is a new event.
+        if other.told and other.subject != new.subject:
+            # A further episode of `other` sends no message, so it must not cover another failure.
+            return abs(new.since - other.since) <= TOGETHER
         return abs(new.began - other.began) <= TOGETHER
     return new.caused_by == other.code or (other.caused_by == new.code and not other.told)
 

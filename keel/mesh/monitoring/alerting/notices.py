@@ -101,21 +101,29 @@ def _is_covered(alert: Alert, alerts: Sequence[Alert], channel: str, now: dateti
 
 
 def for_people(notices: Sequence[Notice]) -> list[Notice]:
-    """Return the causes, each hint once. Of the consequences, only a lost quorum is news."""
-    roots = [notice for notice in notices if notice.alert.caused_by is None]
-    explained = [
-        notice
-        for notice in notices
-        if any(
-            (one.alert.code, one.event) == (notice.alert.caused_by, notice.event) for one in roots
-        )
-    ]
+    """Return the causes, each hint once, and then the consequences that are news."""
     shown: list[Notice] = []
+    news = []
     for notice in notices:
-        if notice not in explained:
+        causes = [one.alert for one in notices if _explains(one, notice)]
+        if not causes:
             shown.append(replace(notice, has_hint=all(one.hint != notice.hint for one in shown)))
-    quorum = (notice for notice in explained if notice.alert.code == Code.ETCD_NO_QUORUM)
-    return [*shown, *(replace(notice, has_hint=False) for notice in quorum)]
+        elif _is_news(notice.alert, causes):
+            news.append(replace(notice, has_hint=False))
+    return [*shown, *news]
+
+
+def _explains(cause: Notice, notice: Notice) -> bool:
+    is_root = cause.alert.caused_by is None
+    return is_root and (cause.alert.code, cause.event) == (notice.alert.caused_by, notice.event)
+
+
+def _is_news(consequence: Alert, causes: Sequence[Alert]) -> bool:
+    """A message must name a lost quorum, and must not pass a critical problem off as a warning."""
+    is_worse = consequence.severity is Severity.CRITICAL and all(
+        cause.severity is not Severity.CRITICAL for cause in causes
+    )
+    return is_worse or consequence.code == Code.ETCD_NO_QUORUM
 
 
 def mark_sent(alerts: Alerts, channel: str, notices: Iterable[Notice], now: datetime) -> Alerts:
