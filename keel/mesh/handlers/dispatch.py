@@ -21,7 +21,7 @@ from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership import roster
-from keel.mesh.membership.records import REACH
+from keel.mesh.membership.records import HEALTH, REACH
 from keel.mesh.node import last_pass, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import merge_records
@@ -118,7 +118,7 @@ def _handle(
                 node, _ = merge_records(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
-        if kind != REACH:  # The answer does not depend on an up-to-date roster.
+        if kind not in (REACH, HEALTH):  # These answers do not depend on an up-to-date roster.
             catch_up.refuse_while_behind(host, member.display)
         if node.is_removed:
             raise Refused(

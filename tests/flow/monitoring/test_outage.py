@@ -204,6 +204,14 @@ def test_the_hint_for_a_node_that_hears_nobody_leaves_the_rare_cases_out(healthy
     assert silent["remedy"] in shown(healthy, "a", "mesh status --long")
 
 
+def test_a_member_that_is_catching_up_still_reports_its_paths(healthy):
+    before = document(healthy, "a", "mesh status")[1]["paths"]
+    for name in "bcd":
+        host = healthy.host(name)
+        host.files.write(host.paths.catching_up, b"", mode=0o600)
+    assert document(healthy, "a", "mesh status")[1]["paths"] == before
+
+
 def test_members_of_the_previous_release_are_not_asked_but_their_alerts_are_in_the_log(back):
     for name in "acd":
         node = back.loaded(name)
