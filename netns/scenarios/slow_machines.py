@@ -40,13 +40,16 @@ def run(lab: Lab, report: Report) -> None:
         etcdcluster.wait_for_voters(lab, EVERYONE, VOTERS_SECONDS)
         report.note("the cluster has three voters")
         cut_and_heal(lab, report)
-    sent = [
-        f"{name}: {alert.text}"
-        for name in EVERYONE
-        for alert in alerts.delivered(lab, name)
-        if (name, alert.code) != (C, "etcd-no-quorum")  # That alert is true during the cut.
-    ]
+    sent = [f"{name}: {alert.text}" for name in EVERYONE for alert in false_alerts(lab, name)]
     report.expect(not sent, f"false alerts: {'; '.join(sent) or 'none'}")
+
+
+def false_alerts(lab: Lab, name: Name) -> list[alerts.Delivered]:
+    """c really has no quorum during the cut. Its messages about that also name the causes."""
+    sent = alerts.delivered(lab, name)
+    true_messages = {one.time for one in sent if (name, one.code) == (C, "etcd-no-quorum")}
+    codes = ("etcd-no-quorum", "member-down")
+    return [one for one in sent if one.time not in true_messages or one.code not in codes]
 
 
 def cut_and_heal(lab: Lab, report: Report) -> None:
