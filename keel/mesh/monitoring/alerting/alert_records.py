@@ -44,7 +44,7 @@ class Alert(StateRecord, frozen=True, kw_only=True):
     returned: datetime | None = None  # When the latest episode began, if that is not `since`.
     cleared: datetime | None = None  # When the warning cleared. It may still return.
     over: datetime | None = None  # The same time, once the alert is resolved.
-    orphaned: datetime | None = None  # When the cause cleared. Set only while this may follow.
+    orphaned: datetime | None = None  # When the cause cleared, for the first minutes after that.
     etcd_served: bool = False  # This node has seen etcd serve during the latest episode.
     told: Mapping[str, datetime] = field(default_factory=dict)
     """When each channel last accepted a notice."""

@@ -87,7 +87,8 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     known = {alert.subject for alert in present if alert.code == Code.CHECK_FAILED}
     if known != {result.name for result in failing(checks.current(host))}:
         return True
-    # The end of these alerts must be noticed soon: the other members show them, or it is overdue.
+    # Notice soon when these alerts end. The other members show a shared alert, and an orphaned
+    # alert is sent unless it clears shortly after its cause.
     if any(is_shared(alert) or alert.orphaned for alert in present):
         return True
     # The diagnosis of an outage changes in its first minutes, as more members count as down.

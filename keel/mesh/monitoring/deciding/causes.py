@@ -67,7 +67,7 @@ def _explains(cause: Problem, seen: Situation) -> bool:
 
 
 def _silences(cause: Problem, seen: Situation) -> bool:
-    """Whether the cause explains the concerned members, but for those that need a relay."""
+    """Whether the cause explains the concerned members, except those that need a relay."""
     explained = replace(seen, warning=cause).concerned()
     rest = [one for one in seen.concerned() if one not in explained]
     return rest != seen.concerned() and all(one in seen.stranded() for one in rest)

@@ -35,7 +35,7 @@ class Scope(Enum):
 
     NODE = auto()  # Only this node, which therefore tells the other members if it is critical.
     MESH = auto()  # The other members see the same fault.
-    OUTAGE = auto()  # Likewise. Such warnings are one event if they begin together.
+    OUTAGE = auto()  # Like MESH, and such warnings are one event if they begin together.
 
 
 class Topic(StrEnum):
