@@ -12,6 +12,7 @@ from keel.mesh.doctor.findings import FROM_STATUS
 from keel.mesh.doctor.summary import Summary, summarize
 from keel.mesh.monitoring.deciding import stories
 from keel.mesh.monitoring.deciding.stories import Story
+from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import clock_check, store
 from keel.ports import Host
@@ -51,6 +52,8 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
     diagnosis = examination.examine(host)
     summary = summarize(diagnosis.checks, diagnosis.advice)
     findings = [{"check": topic, **_fields(finding)} for topic, finding in summary.findings]
+    # As in the status, --check ignores what another member reports about itself.
+    has_own_finding = any(one.code != Code.MEMBER_CRITICAL for _, one in summary.findings)
     return report(
         "keel.doctor/1",
         "\n".join((*lines, diagnosis_text(diagnosis, summary))),
@@ -64,7 +67,7 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
         ],
         findings=findings,
         advice=[_fields(finding) for finding in summary.advice],
-        exit=Exit.DIFFERS if check and findings else Exit.DONE,
+        exit=Exit.DIFFERS if check and has_own_finding else Exit.DONE,
     )
 
 

@@ -20,6 +20,7 @@ from tests.flow.doctor.doctor_kit import (
     healthy,
 )
 from tests.flow.growing import days, three_in_a_cluster
+from tests.flow.monitoring.checks_kit import put_check
 
 world = given(healthy)
 PROXY = "http://user:s3cret@proxy.example:3128"
@@ -37,6 +38,13 @@ def test_a_healthy_mesh_has_no_finding_and_nothing_changes(world):
         assert max(map(len, out.splitlines())) <= 80
     assert disks(world) == before
     assert world.kicks == []
+
+
+def test_check_ignores_the_critical_problem_of_another_member(world):
+    put_check(world, "exit 2")
+    typed(world, "a", "mesh checks")
+    status, out, _ = typed(world, "b", "mesh doctor --check")
+    assert (status, "(member-critical)" in out) == (0, True)
 
 
 def test_the_document_keeps_the_fields_of_the_clock(world):
