@@ -33,12 +33,16 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
         world.admit(name)
     world.timers(rounds=2)
 
-    settings, tests, checks = blocks("Set up backups and alerts")
+    settings, copying, tests, checks = blocks("Set up backups and alerts")
+    with world.net.nodes["a"].paths.spec.open("a") as spec:
+        spec.write(settings)
+    for name, command in re.findall(r"^(\w)# keel (.+)", copying, flags=re.MULTILINE):
+        assert typed(world, name, command)[0] == Exit.DONE, command
     for name in "abc":
         node = world.net.nodes[name]
         far = far_from(world, name, node.root)
-        with node.paths.spec.open("a") as spec:
-            spec.write(settings.replace("/mnt/nas/keel", str(far.directory)))
+        spec = node.paths.spec  # A test cannot mount the share.
+        spec.write_text(spec.read_text().replace("/mnt/nas/keel", str(far.directory)))
         for command in commands(tests):
             assert typed(world, name, command)[0] == Exit.DONE, command
         assert [copy.rpartition(".")[2] for copy in far.files()] == ["age"]
