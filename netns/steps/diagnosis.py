@@ -19,7 +19,8 @@ def examine(lab: Lab, name: Name, argv: Sequence[str] = DOCTOR) -> dict[str, Any
     """Return the document, after checking the exit status of --check. Raises Failed."""
     done = lab.exec(name, [*argv, "--json", "--check"], check=False)
     found: dict[str, Any] = json.loads(done.stdout or "{}")
-    if "findings" not in found or done.returncode != bool(found["findings"]):
+    own = [one for one in found.get("findings", []) if one["code"] != "member-critical"]
+    if "findings" not in found or done.returncode != bool(own):
         raise Failed(f"doctor exits with {done.returncode}: {done.stdout}{done.stderr}")
     return found
 
