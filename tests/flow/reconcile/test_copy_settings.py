@@ -188,6 +188,11 @@ def test_the_status_names_the_members_that_lack_settings_and_its_hint_works(worl
     assert advice(world, "a") == {}
 
 
+def test_the_advice_leaves_out_a_member_that_is_down(world):
+    world.off("b")
+    assert advice(world)["member-without-alerts"]["text"] == "alerts are set up on a, but not on c"
+
+
 def test_a_member_without_etcd_needs_alerts_but_no_copies(world):
     for name in "bc":
         run(world, name, "spec copy a")

@@ -24,7 +24,8 @@ def advice(mesh: MeshReport) -> Iterator[Problem]:
         (Code.MEMBER_WITHOUT_COPIES, announced.COPIES, with_etcd),
     ):
         having = [member for member in concerned if duty.word_in(words_of(member))]
-        lacking = [member for member in concerned if member not in having]
+        # A silent member may have got the settings since its last announcement.
+        lacking = [member for member in concerned if member not in having and member.key in up]
         if having and lacking:
             sources = [member for member in having if member.key in up and member.speaks(SETTINGS)]
             found = note(code, subject=_names(lacking), detail=_names(having))
