@@ -187,6 +187,8 @@ class Paths:
         """The time when `keel mesh etcd tend` last finished (keel.mesh.node.last_pass)."""
         self.alerts_checked = self.run / "looked"
         """The time of the last check for alerts, in monotonic seconds."""
+        self.tend_woken = self.run / "tend-woken.json"
+        """The time when a sync last started a tend to follow an outage or a critical alert."""
         self.monitored = self.run / "monitored"
         """Lets systemd start the tend, which raises the alerts, on a node without etcd."""
         self.trial = self.run / "trial.json"

@@ -46,6 +46,9 @@ ELECTION_SECONDS = 25.0
 so two elections in a row may fail."""
 POLL_SECONDS = 1.0
 STATUS_SECONDS = 5.0
+REST_SECONDS = 30.0
+"""A lasting condition starts at most one tend in this time. A tend may start a sync, so the two
+passes would otherwise keep starting each other."""
 
 
 def load_alerts(host: Host) -> Alerts:
@@ -87,6 +90,18 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     known = {alert.subject for alert in present if alert.code == Code.CHECK_FAILED}
     if known != {result.name for result in failing(checks.current(host))}:
         return True
+    if _needs_a_look(host, node, present) and _has_rested(host):
+        last_pass.stamp(host, host.paths.tend_woken)
+        return True
+    errors = local.errors if local else ()
+    codes = {catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
+    codes |= {Code(clash.code) for clash in node.view.warnings}
+    urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
+    return not urgent <= {alert.code for alert in present}
+
+
+def _needs_a_look(host: Host, node: Node, present: Sequence[Alert]) -> bool:
+    """Whether the tend's own period is too long for the state of these alerts."""
     # Notice soon when these alerts end. The other members show a shared alert, and an orphaned
     # alert is sent unless it clears shortly after its cause.
     if any(is_shared(alert) or alert.orphaned for alert in present):
@@ -94,13 +109,11 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     # The diagnosis of an outage changes in its first minutes, as more members count as down.
     if any(alert.is_outage and JOURNAL not in alert.told for alert in present):
         return True
-    if _has_silence_changed(host, node, present):
-        return True
-    errors = local.errors if local else ()
-    codes = {catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
-    codes |= {Code(clash.code) for clash in node.view.warnings}
-    urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
-    return not urgent <= {alert.code for alert in present}
+    return _has_silence_changed(host, node, present)
+
+
+def _has_rested(host: Host) -> bool:
+    return last_pass.age(host, host.paths.tend_woken) >= REST_SECONDS
 
 
 def is_shared(alert: Alert) -> bool:
