@@ -129,6 +129,7 @@ def test_a_node_that_was_cut_off_is_behind_until_a_member_responds(world):
     world.sync("d")
     with raises(Refused, "channel-behind"):
         catch_up.refuse_while_behind(host, "b")
+    world.timers("d", seconds=300, rounds=2)  # A new outage would start tends too.
     tends = world.net.nodes["d"].units.unit(TEND_UNIT)
     before = tends.starts
     world.sync("d")
@@ -136,7 +137,8 @@ def test_a_node_that_was_cut_off_is_behind_until_a_member_responds(world):
     world.net.heal()
     world.sync("d")
     catch_up.refuse_while_behind(host, "b")
-    assert tends.starts == before + 1  # the tend starts at once, without its timer
+    # The tend starts without its timer: for catching up, and for the end of the outage.
+    assert tends.starts == before + 2
 
 
 def test_the_only_member_is_never_behind(fresh):

@@ -26,9 +26,11 @@ PROBE, PING, TELL = 8.0, 10.0, 10.0
 @given
 @arranged
 def world(scratch):
-    """a is the signer and has invited all members. d was cut off just after the last check."""
+    """a is the signer and has invited all members, and c is etcd's leader. d was cut off just after
+    the last check."""
     made = World(scratch)
     made.cluster(NAMES)
+    made.etcd.lead("c")
     made.timers(seconds=20, rounds=2)
     for name in "abce":
         made.net.cut("d", name)

@@ -152,6 +152,7 @@ def test_a_restart_waits_if_etcd_does_not_list_the_voters(world):
     assert refused(world, "a") == "the other voters: etcd did not list its voters in time"
 
 
+@pytest.mark.lives
 def test_apply_restarts_an_etcd_with_outdated_settings(world):
     node = world.net.nodes["b"]
     node.paths.etcd_condition.parent.mkdir(parents=True, exist_ok=True)

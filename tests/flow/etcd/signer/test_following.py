@@ -21,6 +21,7 @@ world = given(three_in_a_cluster)
 
 
 def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
+    world.etcd.lead("c")  # As the leader, the signer would also take the next step.
     record = decide(world, "a", 1, 2, 1)
     told(world)
     assert signers(world) == ["a"]
