@@ -43,6 +43,7 @@ def wanted(world):
 @pytest.mark.lives
 def test_every_etcd_loads_the_new_root_before_that_root_signs(world):
     wanted(world)
+    world.etcd.lead("c")  # The leader restarts last.
     status, out, _ = typed(world, "b", f"{REPLACE} --dry-run")
     assert (status, out.splitlines()[1]) == (0, "  - create root g2, and make this node the signer")
     assert signers(world, "bc") == []
