@@ -181,7 +181,9 @@ def _confirm_again(
     host: Host, node: Node, token: Token, pending: PendingJoin | None
 ) -> Joined | None:
     """Confirm the join of a node that is already in the mesh. None means: redeem the token."""
-    if pending is None and node.view.by_key(token.inviter) is None:
+    # A crash can interrupt the storing of the records, before the one that admits the inviter.
+    is_unknown = node.view.by_key(token.inviter) is None
+    if is_unknown and (pending is None or token.inviter not in node.view.removed):
         return None
     if pending is not None and pending.invite != token.invite:
         return None
