@@ -1,4 +1,4 @@
-"""Containers of podman on c, and of Docker and Compose on b, follow docs/containers.md.
+"""Containers of podman on c, and of Docker and Compose on b, follow docs/network.md.
 
 b and c are behind NAT, and reach each other through a. The containers reach every member, write to
 etcd before and after a new root, and lose no commit when PostgreSQL's primary dies. An unlisted

@@ -77,7 +77,7 @@ def replace_b(lab: Lab, report: Report) -> None:
 
 
 def ufw(lab: Lab, report: Report, address: str) -> None:
-    """keel does not overrule the machine's firewall. The rules of docs/containers.md open it."""
+    """keel does not overrule the machine's firewall. The rules of docs/network.md open it."""
     own = bridges.address(lab, C)
     install_ufw(lab)
     lab.exec(C, ["sh", "-ec", UFW_FOR_KEEL])

@@ -1,4 +1,4 @@
-"""Runs containers with Debian's podman and Docker, by the commands of docs/containers.md.
+"""Runs containers with Debian's podman and Docker, by the commands of docs/network.md.
 
 The appliances need the image `engines`. The containers' image is made from an appliance's files,
 including psycopg2, which Patroni has brought.
@@ -18,7 +18,7 @@ from netns.machines.lab import Lab
 from netns.network.topology import Name
 from netns.steps import bridges
 
-MANUAL = CHECKOUT / "docs/containers.md"
+MANUAL = CHECKOUT / "docs/network.md"
 IMAGE = "localhost/app"
 
 PODMAN_FILES = {

@@ -17,7 +17,7 @@ from tests.house.terminal_picture import status_picture
 TROUBLE = DOCS / "trouble.md"
 MONITORING = DOCS / "monitoring.md"
 REFERENCE = DOCS / "reference.md"
-POINTERS = {"fault-tolerance.md", "restore.md"}
+POINTERS = {"fault-tolerance.md", "nat.md", "restore.md"}
 """Hints of released versions name these pages, which only lead to the text's present place."""
 REASON = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 
