@@ -42,7 +42,7 @@ full_directory() {
     rm /var/lib/keel-postgresql-backup/repository.json
     ls /mnt/backup/archive/keel/*/*/"$segment"*.tmp
 
-    grep -B 1 ' expire --' "$source/docs/postgresql-backup-checks.md" | sh -e
+    grep -B 1 ' expire --' "$source/docs/postgresql-repair.md" | sh -e
     keel-postgresql-backup backup --if-due | grep "Archived $segment"
     /etc/keel/checks.d/postgresql-archive-gap
     expect_orders 2 latest

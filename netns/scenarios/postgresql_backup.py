@@ -127,7 +127,7 @@ def damaged_page(lab: Lab, report: Report, _: Laptop, __: SftpStore) -> None:
     lab.exec(A, damage, input="evil")
     lab.exec(A, [PROGRAM, "backup", "--full"], check=False)
     report.expect(file in backup.wait_for_check(lab, A, "pages", CRITICAL), f"a names {file}")
-    page = backup.MANUAL.with_name("postgresql-backup-checks.md")
+    page = postgresql.MANUAL.with_name("postgresql-repair.md")
     backup.type_manual(lab, B, "switchover", page)
     postgresql.wait_for_primary(lab, HOSTS)
     report.expect(backup.check(lab, A, "pages")[0] == CRITICAL, "a switchover alone cures nothing")

@@ -22,7 +22,7 @@ MEMBERS = 5
 
 A, B, C, STORE, E = names(5)
 NEW_HOSTS = (B, C, E)
-IMPORT = backup.MANUAL.with_name("postgresql-import.md")
+IMPORT = postgresql.MANUAL.with_name("postgresql-import.md")
 ORDERS = 100
 COUNT = "select count(*) from orders"
 

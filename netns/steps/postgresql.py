@@ -43,9 +43,9 @@ def connection() -> str:
     return " ".join(found.split())
 
 
-def script_with(text: str) -> str:
-    """Return the manual's only block of commands that has this text."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```$", MANUAL.read_text(), re.M | re.S)
+def script_with(text: str, page: Path = MANUAL) -> str:
+    """Return the page's only block of commands that has this text."""
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.M | re.S)
     (script,) = (block for block in blocks if text in block)
     return str(script)
 

@@ -12,14 +12,12 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.steps import postgresql
 from netns.steps.laptop import PLAY_SECONDS, Laptop, Played
 
-MANUAL = CHECKOUT / "docs/postgresql-backup.md"
 PROGRAM = "keel-postgresql-backup"
 COPY = "/var/lib/postgresql/17/copy"
 PASSPHRASE = "Zq7passphrase #=;'\"\\ $HOME %p ü"
@@ -93,10 +91,9 @@ def wait_for_check(lab: Lab, name: Name, which: str, state: int) -> str:
     return check(lab, name, which)[1]
 
 
-def type_manual(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> str:
+def type_manual(lab: Lab, name: Name, text: str, page: Path = postgresql.MANUAL) -> str:
     """Run the page's only block of commands that has this text, and return the output."""
-    blocks = re.findall(r"^```\n(.*?)^```$", page.read_text(), re.M | re.S)
-    (script,) = (block for block in blocks if text in block)
+    script = postgresql.script_with(text, page)
     return lab.exec(name, ["bash", "-o", "pipefail", "-ec", script], timeout=PLAY_SECONDS).stdout
 
 

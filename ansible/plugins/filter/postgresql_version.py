@@ -11,7 +11,7 @@ Hosts = Mapping[str, Mapping[str, Sequence[int]]]
 
 OLDEST = 17
 """The role uses settings and columns that earlier versions lack."""
-MANUAL = "docs/postgresql-versions.md"
+MANUAL = '"The major version" in docs/postgresql-import.md'
 
 
 def choose_version(hosts: Hosts, wanted: object, packages: Sequence[str]) -> dict[str, Any]:

@@ -18,7 +18,7 @@ _keel_pg_databases: >-
 _keel_pg_more_packages: >-
   {{ keel_postgresql_packages if query('varnames', '^keel_postgresql_packages$') else postgresql_packages }}
 
-# The settings that Patroni keeps in etcd. docs/postgresql-settings.md gives the reason for each.
+# The settings that Patroni keeps in etcd. "The database's settings" in docs/design.md gives the reasons.
 _keel_pg_loop_wait: 2
 # An election takes up to two timeouts, and a split vote needs a second election. Patroni's lowest
 # ttl is 20 s, which leaves room for 9 s.

@@ -1,5 +1,5 @@
 ---
-# docs/postgresql-backup.md describes these variables.
+# "Backups" in docs/postgresql.md and "Other variables" in docs/postgresql-settings.md describe these variables.
 postgresql_backup_repository: ""
 postgresql_backup_passphrase: ""
 postgresql_backup_ssh_key: ""

@@ -3,7 +3,7 @@
   ansible.builtin.debug:
     msg: >-
       The database has no backup, so a dropped table is lost for good.
-      Hint: set postgresql_backup_repository, as docs/postgresql-backup.md describes.
+      Hint: set postgresql_backup_repository, as "Backups" in docs/postgresql.md describes.
   when: not _keel_backup_wanted
   run_once: true
 

@@ -1,1 +1,1 @@
-"""The program keel-postgresql-backup. docs/postgresql-backup.md describes what it does."""
+"""The program keel-postgresql-backup. "Backups" in docs/postgresql.md describes what it does."""

@@ -56,7 +56,7 @@ def judge_pages(files: Sequence[str], *, newest_is_damaged: bool) -> Result:
         return CRITICAL, (
             f"This host has damaged pages in {files[0]}{more}. No backup expires until one is "
             "sound. Hint: switch over, make a full backup, and reinitialize this host, as "
-            '"Damaged pages" in docs/postgresql-backup-checks.md shows.'
+            '"Damaged pages" in docs/postgresql-repair.md shows.'
         )
     if newest_is_damaged:
         return CRITICAL, (

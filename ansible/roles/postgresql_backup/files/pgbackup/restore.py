@@ -187,7 +187,7 @@ def require_readable(directory: Path) -> None:
     if found:
         raise Failure(
             'The restored data is damaged. Hint: read "Damaged pages" in '
-            f"docs/postgresql-backup-checks.md. {' '.join(found[:500].split())}"
+            f"docs/postgresql-repair.md. {' '.join(found[:500].split())}"
         )
 
 
