@@ -1,4 +1,4 @@
-# Publishing. docs/repository.md describes the variables.
+# Publishing. docs/install.md describes the variables.
 REPOSITORY ?= build/repository
 
 # Without DEBS, the target builds the checkout's packages, which requires root.

@@ -13,7 +13,7 @@ from keel.ports import Host
 from keel.record_types import fields_of
 
 SHOWN_KEY_CHARACTERS = 8
-MANUAL = "/usr/share/doc/keel/docs/adopt.md"
+RETIRING = '"Retire wg0" in /usr/share/doc/keel/docs/install.md'
 
 
 @changes(
@@ -84,7 +84,7 @@ def _usage(usage: Usage, interface: str) -> Report:
         verdict = "\n".join(
             (f"Stopping {interface} would affect:", *(f"  - {line}" for line in _effects(usage)))
         )
-        hint = f"hint: {interface} can keep running. To retire it, follow {docs.localize(MANUAL)}"
+        hint = f"hint: {interface} can keep running. To retire it, follow {docs.localize(RETIRING)}"
     else:
         verdict = f"All peers of {interface} are members, and the mesh does not use {interface}."
         hint = (

@@ -1,4 +1,4 @@
-"""A wg-quick mesh of a hub, two spokes and a laptop is adopted with the commands of docs/adopt.md.
+"""A wg-quick mesh of a hub, two spokes and a laptop is adopted by the commands of docs/install.md.
 
 Only wg0's port is open, so etcd's cluster forms inside wg0. The laptop loses no ping, and wg0 does
 not change. Then the port is opened, and one spoke retires wg0 as the manual describes.
@@ -25,7 +25,7 @@ PACKAGED_SPEC = True
 EVERYONE = names(4)
 A, B, C, LAPTOP = EVERYONE
 SERVERS = (A, B, C)
-MANUAL = Path(__file__).parents[2] / "docs" / "adopt.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "install.md"
 PINGS = "/root/pings"
 INCOMPLETE = 4
 
@@ -134,7 +134,7 @@ def wg0_states(lab: Lab) -> list[str]:
 
 def commands_of_manual(heading: str, prompt: str) -> list[str]:
     """Return the commands that a section of the manual shows with this prompt."""
-    section = MANUAL.read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    section = MANUAL.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     commands = re.findall(rf"^ *{prompt}# (.+)$", section, flags=re.MULTILINE)
     assert commands, heading
     return commands

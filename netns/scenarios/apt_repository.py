@@ -33,7 +33,7 @@ PACKAGES = ("keel", "keel-overlay-etcd")
 SERVED = "/srv/www"
 PORT = 8000
 OWNER, STRANGER = "owner@example.org", "stranger@example.org"
-MANUAL = sources.CHECKOUT / "docs/repository.md"
+MANUAL = sources.CHECKOUT / "docs/install.md"
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from netns import inside
-from netns.images import image
+from netns.images import image, systems
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Mode, names, node
@@ -23,7 +23,6 @@ MODE = Mode.CLOUD
 A, B, C = names(3)
 CHANNEL, SSH, ETCD = 4780, 22, (2379, 2380, 2381)
 DONE, REFUSED, INCOMPLETE = 0, 3, 4
-MANUAL = Path(__file__).parents[2] / "docs" / "install.md"
 INSIDE = Path(inside.__file__).parent
 INVITE_TUNNEL = (INSIDE / "invite_tunnel.py").read_text()
 ASK = (INSIDE / "join_requests.py").read_text()
@@ -77,8 +76,7 @@ def run(lab: Lab, report: Report) -> None:
 
 def firewall(lab: Lab, report: Report) -> None:
     """a's firewall allows only WireGuard's port. The manual's other ufw commands fix the join."""
-    lines = MANUAL.read_text().splitlines()
-    port, *others = [line for line in lines if line.startswith("ufw allow ")]
+    port, *others = systems.commands("Firewall").splitlines()
     lab.put_tree(A, image.layer("ufw") / "repo", "/srv/ufw")
     install = "DEBIAN_FRONTEND=noninteractive dpkg -i /srv/ufw/*.deb; ufw default deny incoming"
     lab.exec(A, ["sh", "-euc", f"{install}; ufw --force enable; {port}"])

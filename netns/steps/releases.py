@@ -20,7 +20,7 @@ def runs_previous(lab: Lab, name: Name) -> bool:
 
 
 def upgrade(lab: Lab, report: Report, *which: Name) -> None:
-    """Upgrade as docs/upgrade.md describes. Neither etcd nor the tunnel may restart."""
+    """Upgrade as docs/upkeep.md describes. Neither etcd nor the tunnel may restart."""
 
     def upgrade_one(name: Name) -> None:
         before = lab.exec(name, LASTING_PIDS).stdout

@@ -17,8 +17,6 @@ from tests.house.terminal_picture import status_picture
 TROUBLE = DOCS / "trouble.md"
 MONITORING = DOCS / "monitoring.md"
 REFERENCE = DOCS / "reference.md"
-POINTERS = {"fault-tolerance.md", "nat.md", "restore.md"}
-"""Hints of released versions name these pages, which only lead to the text's present place."""
 REASON = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 
 
@@ -157,7 +155,7 @@ def test_no_text_advises_etcdctl_where_keel_has_a_command():
 def test_every_page_that_a_message_or_a_comment_names_exists():
     sources = [*(REPOSITORY / "keel").rglob("*.py"), *(REPOSITORY / "debian").rglob("*.yml")]
     named = {page for path in sources for page in re.findall(r"docs/(\S+\.md)", path.read_text())}
-    assert {page for page in named | POINTERS if not (DOCS / page).is_file()} == set()
+    assert {page for page in named if not (DOCS / page).is_file()} == set()
 
 
 def test_the_readme_and_the_troubleshooting_page_have_the_same_table_of_disasters():
@@ -168,11 +166,11 @@ def test_the_readme_and_the_troubleshooting_page_have_the_same_table_of_disaster
 
 def test_ansible_installs_the_apt_preferences_of_the_manual():
     preferences = (REPOSITORY / "ansible/roles/keel/files/keel.pref").read_text()
-    assert f"keel.pref <<EOF\n{preferences}EOF\n" in (DOCS / "repository.md").read_text()
+    assert f"keel.pref <<EOF\n{preferences}EOF\n" in (DOCS / "install.md").read_text()
 
 
 def test_the_readme_lists_every_page():
-    pages = {page.name for page in DOCS.glob("*.md")} - POINTERS
+    pages = {page.name for page in DOCS.glob("*.md")}
     readme = (REPOSITORY / "README.md").read_text()
     assert set(re.findall(r"^\| \[docs/(\S+)\]", readme, flags=re.MULTILINE)) == pages
 

@@ -47,7 +47,7 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     wanted = [str(Path(name).absolute()) if name.endswith(".deb") else name for name in packages]
     for name in wanted:
         if name.endswith(".deb") and not os.path.isfile(name):
-            remedy = "check the path. docs/upgrade.md says where to download the packages"
+            remedy = "check the path. docs/upkeep.md says where to download the packages"
             raise Refused("upgrade-no-file", f"cannot find the package file {name}", remedy)
     if not dry_run:  # The other program may change the versions.
         etcd_install.wait_for_lock(host)

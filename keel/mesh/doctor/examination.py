@@ -183,7 +183,8 @@ class _Examination:
             Code.PORT_TAKEN,
             f"a socket has the port, and {wanted.interface} does not exist",
             detail=error.summary(),
-            remedy=f"{error.remedy()}. If the port belongs to a wg0, see docs/adopt.md",
+            remedy=f"{error.remedy()}. If the port belongs to a wg0, see"
+            ' "Adopting a wg-quick mesh" in docs/install.md',
         )
         return Check(Topic.SETUP, SEE_BELOW, (found,))
 

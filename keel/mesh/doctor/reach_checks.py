@@ -23,11 +23,11 @@ from keel.types import Endpoint
 FORWARD_PORT = (
     "a new path can take two minutes to become direct. If the finding remains, forward a UDP port"
     " to this node, add the public address and port to network.wireguard.endpoints in the spec, and"
-    " run `keel spec apply`. See docs/nat.md"
+    " run `keel spec apply`. See docs/network.md"
 )
 LEAVE_HUB = (
     "the path runs inside another WireGuard network, whose hub forwards the packets. Run"
-    " `wg show interfaces` to find that network, and see docs/adopt.md for how to retire it"
+    ' `wg show interfaces` to find that network, and see "Retire wg0" in docs/install.md'
 )
 
 

@@ -74,12 +74,14 @@ def cure(layout: Layout, site: Site) -> Remedy:
 def _change(layout: Layout, site: Site) -> Remedy:
     missing = layout.missing_votes(site)
     if not missing:
-        return Remedy.of("make the UDP port of a member at another site reachable (docs/nat.md)")
+        return Remedy.of(
+            "make the UDP port of a member at another site reachable (docs/network.md)"
+        )
     with_voters = sum(bool(other.keys & layout.voters) for other in layout.sites)
     if with_voters < NEEDED_SITES:  # (L1)
         return Remedy.of(
             f"add {missing} {'voter' if missing == 1 else 'voters'} elsewhere, so that at least"
-            " three sites have voters and none has half of them (docs/sites.md)",
+            " three sites have voters and none has half of them (docs/members.md)",
             "or move one voter from that site to a third site" if _move_cures(layout, site) else "",
         )
     voters = [m for m in site.members if m.key in layout.voters and m.display != layout.signer]

@@ -60,7 +60,7 @@ def test_doctor_does_not_advise_a_spoke_to_forward_a_port(world):
     hub_and_spokes(world)
     finding = first(world, "b")
     assert finding["code"] == "path-relayed"
-    assert "docs/adopt.md" in finding["remedy"]
+    assert '"Retire wg0" in docs/install.md' in finding["remedy"]
     assert detail(world, "nat", "b") == "this node reaches c through a"
 
 

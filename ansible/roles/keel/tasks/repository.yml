@@ -1,5 +1,5 @@
 ---
-# The files of docs/repository.md.
+# The files of "Using a repository" in docs/install.md.
 - name: Add keel's repository
   ansible.builtin.copy:
     dest: "{{ item.path }}"

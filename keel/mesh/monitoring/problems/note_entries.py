@@ -20,8 +20,8 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.PATH_RELAYED: advice(
         "the paths limit the fault tolerance: {detail}",
-        "make the UDP port of one more member reachable. See docs/nat.md, or docs/adopt.md if the"
-        " members meet inside another WireGuard network",
+        "make the UDP port of one more member reachable. See docs/network.md, or"
+        " docs/install.md if the members meet inside another WireGuard network",
         topic=Topic.NAT,
         implied_by=(Code.ETCD_VOTERS_APART,),
     ),
