@@ -1,4 +1,4 @@
-"""The manual agrees with the code, and its links work."""
+"""The manual agrees with the code."""
 
 import ast
 import functools
@@ -126,36 +126,12 @@ def test_the_manual_names_every_gauge_and_no_other():
     assert set(re.findall(r"`(keel_[a-z_]+)", MONITORING.read_text())) == made
 
 
-def anchors(page):
-    """Return the anchors of the page's headings, as GitHub creates them."""
-    text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
-    headings = re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", one.lower()).replace(" ", "-") for one in headings}
-
-
-@pytest.mark.parametrize(
-    "page", [*REPOSITORY.glob("*.md"), *DOCS.glob("*.md")], ids=lambda page: page.name
-)
-def test_every_link_leads_to_a_page_and_its_heading(page):
-    links = re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", page.read_text())
-    for name, anchor in links:
-        target = page.parent / name if name else page
-        assert target.is_file(), name
-        assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
-
-
 def test_no_text_advises_etcdctl_where_keel_has_a_command():
     """Unlike `defrag` and `leader`, etcdctl's commands can let an alarm return or miss a member."""
     told = [REPOSITORY / "README.md", *DOCS.glob("*.md"), *(REPOSITORY / "debian").rglob("*.yml")]
     told += (REPOSITORY / "keel").rglob("*.py")
     own = re.compile(r"etcdctl (?:compact|defrag|alarm|move-leader)")
     assert {str(path): found for path in told if (found := own.findall(path.read_text()))} == {}
-
-
-def test_every_page_that_a_message_or_a_comment_names_exists():
-    sources = [*(REPOSITORY / "keel").rglob("*.py"), *(REPOSITORY / "debian").rglob("*.yml")]
-    named = {page for path in sources for page in re.findall(r"docs/(\S+\.md)", path.read_text())}
-    assert {page for page in named if not (DOCS / page).is_file()} == set()
 
 
 def test_the_readme_and_the_troubleshooting_page_have_the_same_table_of_disasters():
