@@ -1,4 +1,4 @@
-# Publishing. docs/install.md describes the variables.
+# Publishing. "make repository" in docs/reference.md describes the variables.
 REPOSITORY ?= build/repository
 
 # Without DEBS, the target builds the checkout's packages, which requires root.

@@ -1,5 +1,5 @@
 # Publishes a version tag: the packages, the wheel and their checksums as a release, and the signed
-# apt repository on GitHub Pages. docs/install.md lists the settings that this workflow needs.
+# apt repository on GitHub Pages. CONTRIBUTING.md lists the settings that this workflow needs.
 name: release
 
 on:

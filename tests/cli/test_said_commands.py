@@ -16,7 +16,7 @@ from keel.cli.parser import build
 
 REPOSITORY = Path(keel.__file__).parent.parent
 QUOTED = re.compile(r"\\?`(keel(?: [^`\\]*)?)\\?`")
-FENCED = re.compile(r"^```\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+FENCED = re.compile(r"^```\w*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 HOLE = "VALUE"
 """The placeholder for a field of an f-string."""
 

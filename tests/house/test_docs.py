@@ -15,7 +15,6 @@ from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
 from tests.house.terminal_picture import status_picture
 
 TROUBLE = DOCS / "trouble.md"
-MONITORING = DOCS / "monitoring.md"
 REFERENCE = DOCS / "reference.md"
 REASON = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 
@@ -111,7 +110,7 @@ def test_the_reference_has_every_setting_with_its_default():
 
 
 def test_the_manual_lists_exactly_the_alerts_that_are_raised_immediately():
-    told = re.search(r"alerts at once:\s(.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
+    told = re.search(r"alerts at once:\s(.*?)\.\s", REFERENCE.read_text(), flags=re.DOTALL)
     assert told
     at_once = {code for code, entry in WARNINGS.items() if not entry.delay}
     assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == at_once
@@ -123,7 +122,8 @@ def test_the_manual_names_every_gauge_and_no_other():
         for path in (REPOSITORY / "keel/mesh").rglob("*.py")
         for name in re.findall(r'"(keel_[a-z_]+)"', path.read_text())
     }
-    assert set(re.findall(r"`(keel_[a-z_]+)", MONITORING.read_text())) == made
+    chapter = REFERENCE.read_text().partition("\n### Metrics\n")[2].partition("\n##")[0]
+    assert set(re.findall(r"`(keel_[a-z_]+)", chapter)) == made
 
 
 def test_no_text_advises_etcdctl_where_keel_has_a_command():
