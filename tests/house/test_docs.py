@@ -151,6 +151,11 @@ def test_the_readme_lists_every_page():
     assert set(re.findall(r"^\| \[docs/(\S+)\]", readme, flags=re.MULTILINE)) == pages
 
 
+def test_at_most_twelve_pages_are_for_reading():
+    table = (REPOSITORY / "README.md").read_text().split("| Pages to read |")[1].split("\n\n")[0]
+    assert 0 < table.count("| [docs/") <= 12
+
+
 @pytest.mark.lives
 def test_the_readme_s_picture_shows_what_the_status_prints(tmp_path):
     picture, file = status_picture(tmp_path), DOCS / "status.svg"
