@@ -7,7 +7,7 @@ import hmac
 import re
 from collections.abc import Callable, Mapping
 from enum import StrEnum
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, ip_address
 from typing import NewType
 
 from msgspec import Struct
@@ -164,12 +164,15 @@ def parse_ipv4_range(text: str) -> IPv4Network:
     """A range is a /16, because hashed addresses would often collide in a smaller one."""
     expected = f"expected a /16 such as 10.77.0.0/16, within one of {', '.join(_PRIVATE_RANGES)}"
     try:
-        network = IPv4Network(text)
+        written = IPv4Interface(text)
     except ValueError as error:
         raise ValueError(expected) from error
+    network = written.network
     is_private = any(network.subnet_of(IPv4Network(each)) for each in _PRIVATE_RANGES)
     if network.prefixlen != 16 or not is_private:
         raise ValueError(expected)
+    if written.ip != network.network_address:
+        raise ValueError(f"the address of a /16 must end in .0.0, so write {network}")
     return network
 
 

@@ -14,10 +14,16 @@ def test_the_settings_are_shown_as_they_are_read():
 
 
 @pytest.mark.parametrize(
-    "value", ["10.7.0.0/24", "10.0.0.0/8", "10.7.0.1/16", "127.0.0.0/16", "245.0.0.0/16", "on", ""]
+    "value", ["10.7.0.0/24", "10.0.0.0/8", "8.8.8.0/16", "127.0.0.0/16", "245.0.0.0/16", "on", ""]
 )
 def test_a_range_is_a_private_network_of_16_bits(value):
     with pytest.raises(SpecError, match="expected a /16 such as"):
+        spec_of({"network": {"ipv4_range": value}})
+
+
+@pytest.mark.parametrize("value", ["10.77.1.0/16", "10.77.0.1/16"])
+def test_an_address_inside_a_range_is_refused_with_that_range(value):
+    with pytest.raises(SpecError, match=r"must end in \.0\.0, so write 10\.77\.0\.0/16"):
         spec_of({"network": {"ipv4_range": value}})
 
 
