@@ -2,12 +2,14 @@
 
 import errno
 import json
+import subprocess
 from functools import partial
 
 import pytest
 
 from keel.cli.status import collect_status
 from keel.errors import Exit
+from keel.mesh.monitoring.observing.check_runner import MAX_SCRIPT_BYTES
 from keel.mesh.monitoring.observing.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
 from keel.ports import Completed
 from keel.unit_names import CHECKS_UNIT
@@ -108,6 +110,36 @@ def test_a_check_that_systemd_cannot_start_is_unknown(world, status, error):
     failure = Completed(returncode=status, stdout=b"", stderr=error)
     world.net.nodes["a"].proc.answers["systemd-run",] = failure
     assert results(world)[0][0] == "unknown"
+
+
+@pytest.mark.parametrize("first_line", [b"#!/bin/sh -e", b"#!/usr/bin/env sh"])
+def test_a_script_with_crlf_is_unknown_and_its_hint_repairs_it(world, first_line):
+    check = put_check(world, "")
+    check.write_bytes(first_line + b"\r\nset -u\r\necho fine\r\n")
+    check.symlink_to(check.rename(world.net.nodes["a"].root / "plugin"))
+    ((state, text),) = results(world)
+    cause, _, command = text.partition(". Run: ")
+    assert (state, cause) == ("unknown", "the script has Windows line endings (CRLF)")
+    subprocess.run(["sh", "-c", command], check=True)
+    assert results(world) == [("ok", "fine")]
+    assert check.is_symlink()
+
+
+def test_a_script_that_systemd_cannot_execute_because_of_crlf_names_that_cause(world):
+    put_check(world, "").write_bytes(b"#!/bin/sh\r\necho fine\r\n")
+    failure = Completed(returncode=203, stdout=b"", stderr=b"")
+    world.net.nodes["a"].proc.answers["systemd-run",] = failure
+    assert "(CRLF)" in results(world)[0][1]
+
+
+def test_a_script_that_works_with_crlf_keeps_its_result(world):
+    put_check(world, "").write_bytes(b"#!/usr/bin/env -S sh\r\necho down; exit 2 #\r\n")
+    assert results(world) == [("critical", "down")]
+
+
+def test_a_program_that_is_too_large_to_read_keeps_its_result(world):
+    put_check(world, f"exit 2 {'#' * MAX_SCRIPT_BYTES}")
+    assert results(world) == [("critical", "no output")]
 
 
 @pytest.mark.parametrize("place", ["etc/keel", "etc/keel/checks.d", "opt", "opt/plugin"])

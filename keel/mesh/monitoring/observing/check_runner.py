@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable
 from functools import partial
 from pathlib import Path
 
-from keel.errors import DeadlinePassed, DiskTrouble, Refused
+from keel.errors import DeadlinePassed, DiskTrouble, Refused, StateCorrupt
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.monitoring.observing import checks
 from keel.mesh.monitoring.observing.checks import CheckResults, as_text, unknown
@@ -27,6 +27,7 @@ from keel.record_types import replace
 TIMEOUT_SECONDS = 30.0
 LOCK_SECONDS = 30.0
 MAX_LINKS = 40  # the kernel's limit for one path
+MAX_SCRIPT_BYTES = 1 << 20
 _STATES = dict(enumerate(CheckState))
 _PROPERTIES = (
     "Nice=10",
@@ -73,11 +74,16 @@ def _run_one(host: Host, name: str) -> CheckResult:
     try:
         if why := _why_not_run(host, program):
             return unknown(name, f"keel did not run the check, because {why}")
-        return _read_result(name, host.proc.run(argv, timeout_seconds=TIMEOUT_SECONDS, check=False))
+        done = host.proc.run(argv, timeout_seconds=TIMEOUT_SECONDS, check=False)
     except DiskTrouble as error:
         return unknown(name, error.summary())
     except DeadlinePassed:
         return unknown(name, f"the check timed out after {TIMEOUT_SECONDS:.0f} s")
+    # Some interpreters accept CRLF, so a check that has printed its own result keeps that result.
+    if done.returncode and not done.stdout.strip() and _is_script_with_crlf(host, program):
+        repair = f"sed -i --follow-symlinks 's/\\r$//' {shlex.quote(str(program))}"
+        return unknown(name, f"the script has Windows line endings (CRLF). Run: {repair}")
+    return _read_result(name, done)
 
 
 def _why_not_run(host: Host, program: Path) -> str:
@@ -108,6 +114,15 @@ def _wrong_access(path: Path, access: tuple[int, str] | None) -> str:
     if not mode & stat.S_IXUSR:
         return f"{path} is not executable. Run: chmod +x {shlex.quote(str(path))}"
     return ""
+
+
+def _is_script_with_crlf(host: Host, program: Path) -> bool:
+    """The kernel takes the CR for a part of the interpreter's name, or of its option."""
+    try:
+        content = host.files.read_shared(program, max_bytes=MAX_SCRIPT_BYTES) or b""
+    except (DiskTrouble, StateCorrupt):  # for example, a large compiled program
+        return False
+    return content.startswith(b"#!") and content.partition(b"\n")[0].endswith(b"\r")
 
 
 def _read_result(name: str, done: Completed) -> CheckResult:
