@@ -7,55 +7,84 @@ Invariants:
 (Y1) The number of connections is limited, and each holds at most one chunk for each direction.
      Further clients wait in the socket's queue.
 (Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
+(Y3) A connection ends if its TLS handshake stalls. etcd would wait for ever, so clients that never
+     finish a handshake would take all places.
 """
 
 import asyncio
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 MAX_CONNECTIONS = 1024
 CHUNK_BYTES = 32 << 10
+HANDSHAKE_SECONDS = 10.0
 
 
 async def serve(
-    listeners: Iterable[socket.socket], port: int, limit: int = MAX_CONNECTIONS
+    listeners: Iterable[socket.socket],
+    port: int,
+    limit: int = MAX_CONNECTIONS,
+    handshake_seconds: float = HANDSHAKE_SECONDS,
 ) -> None:
     """Run until cancelled. The listeners share the limit, and each reserves a place in advance."""
     free = asyncio.Semaphore(limit)
     async with asyncio.TaskGroup() as tasks:
         for listener in listeners:
-            tasks.create_task(_accept(listener, port, free))
+            tasks.create_task(_accept(listener, port, free, handshake_seconds))
 
 
-async def _accept(listener: socket.socket, port: int, free: asyncio.Semaphore) -> None:
+async def _accept(
+    listener: socket.socket, port: int, free: asyncio.Semaphore, handshake_seconds: float
+) -> None:
     listener.setblocking(False)
     async with asyncio.TaskGroup() as connections:
         while True:
             await free.acquire()
             client, _ = await asyncio.get_running_loop().sock_accept(listener)
-            connection = connections.create_task(_connect(client, port))
+            connection = connections.create_task(_connect(client, port, handshake_seconds))
             connection.add_done_callback(lambda _: free.release())
 
 
-async def _connect(client: socket.socket, port: int) -> None:
-    """If the server is down, the client sees its connection closed."""
+class _Handshake:
+    """Lifts a connection's deadline at the end of its TLS handshake (Y3).
+
+    The proxy sees only the order of the bytes. The client says hello, and the server replies. The
+    client's next bytes have its certificate, and the server closes the connection if that is wrong.
+    """
+
+    def __init__(self, deadline: asyncio.Timeout) -> None:
+        self._deadline = deadline
+        self._has_server_replied = False
+
+    def note_server_bytes(self) -> None:
+        self._has_server_replied = True
+
+    def note_client_bytes(self) -> None:
+        if self._has_server_replied and not self._deadline.expired():
+            self._deadline.reschedule(None)
+
+
+async def _connect(client: socket.socket, port: int, handshake_seconds: float) -> None:
+    """If the server is down or the deadline passes, the client sees its connection closed."""
     with suppress(OSError), client, socket.socket(socket.AF_INET6) as server:
         for each in (client, server):
             each.setblocking(False)
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         await asyncio.get_running_loop().sock_connect(server, ("::1", port))
-        async with asyncio.TaskGroup() as directions:
-            requests = directions.create_task(_copy(client, server))
-            await _copy(server, client)
+        async with asyncio.timeout(handshake_seconds) as deadline, asyncio.TaskGroup() as tasks:
+            handshake = _Handshake(deadline)
+            requests = tasks.create_task(_copy(client, server, handshake.note_client_bytes))
+            await _copy(server, client, handshake.note_server_bytes)
             requests.cancel()  # (Y2)
 
 
-async def _copy(source: socket.socket, target: socket.socket) -> None:
+async def _copy(source: socket.socket, target: socket.socket, note: Callable[[], None]) -> None:
     """Copy until the source ends or either socket fails, and pass the end on."""
     loop = asyncio.get_running_loop()
     with suppress(OSError):
         while chunk := await loop.sock_recv(source, CHUNK_BYTES):
+            note()
             await loop.sock_sendall(target, chunk)
             await asyncio.sleep(0)  # Neither call yields to other connections while data flows.
     with suppress(OSError):

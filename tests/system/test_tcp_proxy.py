@@ -2,14 +2,18 @@
 
 import asyncio
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from keel.system import tcp_proxy
 
 PATIENCE_SECONDS = 60
+SHORT_SECONDS = 1.0
 
 
-def through_proxy(talk):
+def through_proxy(talk, handshake_seconds=2 * PATIENCE_SECONDS):
     """Call talk(connect, server). The proxy has room for one connection, so a leak blocks it."""
 
     async def main(listener, server):
@@ -17,7 +21,8 @@ def through_proxy(talk):
             return socket.create_connection(listener.getsockname(), PATIENCE_SECONDS)
 
         async with asyncio.TaskGroup() as tasks:
-            proxy = tasks.create_task(tcp_proxy.serve([listener], server.getsockname()[1], limit=1))
+            port = server.getsockname()[1]
+            proxy = tasks.create_task(tcp_proxy.serve([listener], port, 1, handshake_seconds))
             await asyncio.to_thread(talk, connect, server)
             proxy.cancel()
 
@@ -65,6 +70,39 @@ def test_a_server_that_is_down_or_has_closed_frees_the_place_of_a_client_that_st
                     assert read_all(client) == b"bye"
 
     through_proxy(talk)
+
+
+def exchange(client, connection, turns):
+    """The client and the server take turns to send one byte."""
+    sender, receiver = client, connection
+    for _ in range(turns):
+        sender.sendall(b"x")
+        assert receiver.recv(1) == b"x"
+        sender, receiver = receiver, sender
+
+
+@pytest.mark.parametrize("turns", [0, 1, 2], ids=["silent", "half a hello", "no certificate"])
+def test_a_client_whose_handshake_stalls_loses_its_place(turns):
+    def talk(connect, server):
+        server.listen()
+        with connect() as stalled, server.accept()[0] as connection, connect() as waiting:
+            exchange(stalled, connection, turns)
+            assert read_all(stalled) == read_all(connection) == b""
+            with server.accept()[0] as second:
+                exchange(waiting, second, 2)
+
+    through_proxy(talk, SHORT_SECONDS)
+
+
+def test_a_client_may_be_idle_after_its_handshake():
+    def talk(connect, server):
+        server.listen()
+        with connect() as client, server.accept()[0] as connection:
+            exchange(client, connection, 3)
+            time.sleep(1.5 * SHORT_SECONDS)
+            exchange(client, connection, 2)
+
+    through_proxy(talk, SHORT_SECONDS)
 
 
 def test_every_listener_is_served():
