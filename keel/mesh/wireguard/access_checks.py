@@ -3,9 +3,10 @@
 from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network
 
-from keel.errors import Refused
+from keel.errors import ProcFailed, Refused
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
+from keel.ports.links import Link
 from keel.spec.model import Spec
 from keel.types import Endpoint
 
@@ -58,13 +59,16 @@ def _overlaps(
 
 
 def _refuse_lan(host: Host, name: str) -> None:
-    """A missing bridge is accepted, because podman creates its bridge with the first container."""
+    """Accept a bridge of containers, and a WireGuard interface, whose peers the operator chooses.
+
+    A missing bridge is accepted, because podman creates its bridge with the first container.
+    """
     link = host.links().link(name)
     if link is None:
         return
-    if link.kind != "bridge":
-        fault = "is not a bridge"
-    elif any(route.prefixlen == 0 for route in link.routes):
+    if link.kind != "bridge" and not _is_wireguard(host, link):
+        fault = "is neither a bridge nor a WireGuard interface"
+    elif any(route.prefixlen < SHORTEST_PREFIX for route in link.routes):
         fault = "has this machine's default route"
     elif uplinks := [port for port, kind in link.ports.items() if kind not in LOCAL_KINDS]:
         fault = f"contains the interface {uplinks[0]}"
@@ -73,6 +77,16 @@ def _refuse_lan(host: Host, name: str) -> None:
     raise Refused(
         "bridge-lan",
         f"network.bridges: {name} {fault}, so other machines could reach the mesh through it",
-        "list only the bridges of containers in /etc/keel/spec.yaml, such as docker0 or podman0."
-        " Then run the same command again",
+        "in /etc/keel/spec.yaml, list only bridges of containers, such as docker0 or podman0, and"
+        " WireGuard interfaces for guests (docs/guests.md). Then run the same command again",
     )
+
+
+def _is_wireguard(host: Host, link: Link) -> bool:
+    """wireguard-go has a TUN device, as do OpenVPN and Tailscale. Only `wg` can tell them apart."""
+    if link.kind != "tun":
+        return link.kind == "wireguard"
+    try:
+        return host.wireguard.show(link.name) is not None
+    except ProcFailed:
+        return False

@@ -18,6 +18,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.doctor import doctor_kit
 from tests.flow.held import codes, says
+from tests.flow.lifecycle.adopt_kit import add_wg0
 from tests.flow.monitoring.agreement_kit import page_text
 from tests.flow.network.pending_change_kit import edit, over_ssh
 from tests.flow.node.hosts_kit import hosts, two_with_hosts
@@ -220,11 +221,24 @@ def test_doctor_finds_a_later_route_that_hides_a_member(world):
     assert "route-diverted" in doctor_kit.codes(world)
 
 
-@pytest.mark.parametrize(("kind", "route"), [("", "192.168.1.0/24"), ("bridge", "0.0.0.0/0")])
+@pytest.mark.parametrize(
+    ("kind", "route"), [("", "192.168.1.0/24"), ("tun", "10.8.0.0/24"), ("bridge", "0.0.0.0/0")]
+)
 def test_the_lan_is_refused_as_a_bridge(world, kind, route):
     add_link(world, "a", "lan0", kind, route)
     write(world, "a", bridges="lan0")
     assert refusal(world, "a") == "bridge-lan"
+
+
+@pytest.mark.parametrize("kind", ["wireguard", "tun"])
+def test_a_wireguard_interface_counts_as_a_bridge_unless_it_has_a_default_route(world, kind):
+    write(world, "a", bridges="wg0")
+    for routes in ("0.0.0.0/0", "0.0.0.0/1 128.0.0.0/1", "10.8.0.0/24 ::/0"):
+        add_wg0(world.net.nodes["a"], "10.8.0.1/24", routes=routes, kind=kind)
+        assert refusal(world, "a") == "bridge-lan"
+    add_wg0(world.net.nodes["a"], "10.8.0.1/24", kind=kind)
+    run(world, "a", "spec apply")
+    assert '"wg0"' in rules(world, "a")
 
 
 @pytest.mark.parametrize("kind", ["", "bond", "vlan", "vxlan"])
