@@ -20,6 +20,7 @@ Each layer is named by a hash of its recipe.
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
+    qrencode    on appliance: the QR code for a guest's phone; installed from the layer's `repo/`
     laptop      on bare: ansible-core, age and SSH, and no keel (netns.steps.laptop)
     linter      on laptop: ansible-lint
     engines     on appliance: podman, Docker and Compose (netns.steps.engines)
@@ -158,6 +159,7 @@ VECTOR = Recipe(name="vector", parent=DATABASE, packages=("postgresql-17-pgvecto
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
 MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sudo"))
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
+QRENCODE = Recipe(name="qrencode", parent=APPLIANCE, packages=("qrencode",))
 LAPTOP = Recipe(name="laptop", parent=BARE, packages=("ansible-core", "age", "openssh-client"))
 LINTER = Recipe(name="linter", parent=LAPTOP, packages=("ansible-lint",))
 ENGINES = Recipe(
@@ -231,7 +233,7 @@ NEXT_DATABASE = Recipe(
     """,
 )
 _ALL = (
-    *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE),
+    *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
 )

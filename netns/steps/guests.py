@@ -1,0 +1,55 @@
+"""Connects an appliance to the mesh as a guest, by the commands of docs/guests.md."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from netns.images.sources import CHECKOUT
+from netns.machines.lab import Lab
+from netns.network.topology import Name
+from netns.steps import bridges
+
+MANUAL = CHECKOUT / "docs/guests.md"
+INTERFACE = "guest0"
+NAME, ADDRESS = "phone", "10.78.0.2"
+"""The guest of the manual's examples."""
+
+
+def example(text: str) -> str:
+    """Return the manual's only block that has this text."""
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
+    (block,) = (str(block) for block in blocks if text in block)
+    return block
+
+
+def type_example(lab: Lab, on: Name, text: str) -> str:
+    """Type the commands of that block, confirm a question, and return the output."""
+    return lab.exec(on, ["bash", "-ec", example(text)], input="y\n").stdout
+
+
+def prepare(lab: Lab, member: Name, members: Sequence[Name]) -> None:
+    """Give one of the members an interface for guests."""
+    type_example(lab, member, "enable --now")
+    network, listed = re.findall(r": \[?([\w./]+)", example("ipv4_range"))
+    for name in members:
+        bridges.configure(lab, name, network, [listed] if name == member else [])
+
+
+def add(lab: Lab, member: Name, name: str = NAME, address: str = ADDRESS) -> None:
+    script = example("wg pubkey").replace("PUBLIC_ADDRESS", lab.address(member))
+    lab.exec(member, ["bash", "-ec", script.replace(NAME, name).replace(ADDRESS, address)])
+
+
+def connect(lab: Lab, member: Name, guest: Name, name: str = NAME) -> None:
+    """Move the file of the guest `name` to an appliance, and start its tunnel."""
+    file = f"/etc/wireguard/{name}.conf"
+    lab.put(guest, "/etc/wireguard/mesh.conf", lab.exec(member, ["cat", file]).stdout)
+    lab.exec(member, ["rm", file])
+    # Without the kernel's WireGuard, wireguard-go stays behind, and would keep the pipes open.
+    script = f"exec >/root/wg-quick.log 2>&1\n{example('wg-quick up')}"
+    lab.exec(guest, ["bash", "-ec", script])
+
+
+def copy_names(lab: Lab, member: Name, guest: Name) -> None:
+    lab.exec(guest, ["tee", "--append", "/etc/hosts"], input=type_example(lab, member, "grep"))
