@@ -36,6 +36,10 @@ class Alarm(StrEnum):
     """A member's data differs. All writes are refused, even after that member is removed."""
 
 
+RaisedAlarms = tuple[tuple[int, Alarm], ...]
+"""Each alarm, after the ID of the member that it concerns."""
+
+
 @public_record
 class EtcdMember:
     """A member as etcd lists it. A member that has never started has no name and no client URLs."""
@@ -56,7 +60,8 @@ class EtcdStatus:
     """The status of one etcd. Reading the status needs no quorum.
 
     `members` is the linearizable member list, which GatewayClient.look adds. It is None without a
-    leader, on a learner, and after a timeout.
+    leader, on a learner, and after a timeout. `errors` are etcd's texts, whose format differs
+    between its releases. `alarms` has the alarms among them, each with its member's ID.
     """
 
     member_id: int
@@ -71,6 +76,7 @@ class EtcdStatus:
     errors: tuple[str, ...]
     members: tuple[EtcdMember, ...] | None = None
     db_used_bytes: int = 0  # the size that a defragmentation would leave
+    alarms: RaisedAlarms = ()
 
 
 class KeyCount(Struct, frozen=True, kw_only=True):

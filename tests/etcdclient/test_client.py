@@ -9,7 +9,7 @@ import pytest
 
 from keel.errors import EtcdError, Internal
 from keel.mesh import etcdclient
-from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, alarm_in, cause_of, corrupt_members
+from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
@@ -276,24 +276,6 @@ def test_compacting_an_already_compacted_revision_succeeds(gateway):
         gateway.client.compact(7)
 
 
-@pytest.mark.parametrize(
-    ("errors", "found"),
-    [
-        ((), set()),
-        (("etcdserver: no leader", "memberID:7 alarm:NOSPACE "), set()),
-        (
-            ("memberID:7 alarm:CORRUPT ", "memberID:18446744073709551615 alarm:CORRUPT "),
-            {7, 2**64 - 1},
-        ),
-        (("memberID:x alarm:CORRUPT ",), set()),
-        (("alarm:CORRUPT ",), {NAMELESS}),
-    ],
-    ids=["none", "others", "two", "no ID", "nobody's"],
-)  # fmt: skip
-def test_corrupt_members_are_read_from_etcds_alarms(errors, found):
-    assert corrupt_members(errors) == found
-
-
 def test_the_data_hash_is_read_as_a_plain_number(gateway):
     header = b'"header":{"cluster_id":"1","member_id":"2","revision":"7"}'
     gateway.says(b"{" + header + b',"hash":3735928559,"compact_revision":"4"}')
@@ -329,17 +311,61 @@ def test_a_cluster_version_shows_that_there_was_a_leader(gateway, version, led):
     assert asked(gateway)[0] == "GET /version HTTP/1.0"
 
 
+def status_with(*errors, **fields):
+    return json.dumps(json.loads(STATUS) | {"errors": errors} | fields).encode()
+
+
+@pytest.mark.parametrize("call", [GatewayClient.status, GatewayClient.look])
+def test_the_alarms_come_from_etcds_list_whatever_their_texts_are(gateway, call):
+    gateway.says(status_with("a format of the future"))
+    if call is GatewayClient.look:
+        gateway.each = 2
+        gateway.says(MEMBERS.encode())
+    listed = [
+        {"memberID": str(2**64 - 1), "alarm": "NOSPACE"},
+        {"alarm": "CORRUPT"},
+        {"memberID": "7", "alarm": "OF_THE_FUTURE"},
+    ]
+    gateway.says(json.dumps({"alarms": listed}).encode())
+    status = call(gateway.client)
+    assert status.alarms == ((NAMELESS, Alarm.CORRUPT), (2**64 - 1, Alarm.FULL))
+    assert corrupt_members(status) == {NAMELESS}
+    first, _, body = asked(gateway)
+    assert (first, body) == ("POST /v3/maintenance/alarm HTTP/1.0", {"action": "GET"})
+
+
+def test_a_status_without_errors_adds_nothing_to_etcds_log(gateway):
+    gateway.says(STATUS.encode())
+    assert gateway.client.status().alarms == ()
+    assert len(gateway.requests) == 1
+
+
+@pytest.mark.parametrize("fields", [{"leader": "0"}, {"isLearner": True}], ids=str)
 @pytest.mark.parametrize(
-    ("said", "alarm"),
+    ("said", "alarms"),
     [
-        ("memberID:10501334649042878790 alarm:NOSPACE ", (10501334649042878790, Alarm.FULL)),
-        ("memberID:7 alarm:CORRUPT ", (7, Alarm.CORRUPT)),
-        ("memberID:7 alarm:NONE ", None),
-        ("etcdserver: no leader", None),
+        ("memberID:18446744073709551615 alarm:NOSPACE ", [(2**64 - 1, Alarm.FULL)]),  # 3.5, 3.6
+        ("memberID:7 alarm:NOSPACE", [(7, Alarm.FULL)]),  # one build of 3.7
+        ("memberID:7  alarm:NOSPACE", [(7, Alarm.FULL)]),  # another build of 3.7
+        ("memberID:7 alarm:CORRUPT ", [(7, Alarm.CORRUPT)]),
+        ("alarm:CORRUPT ", [(NAMELESS, Alarm.CORRUPT)]),
+        ("memberID:x alarm:CORRUPT ", []),
+        ("memberID:18446744073709551616 alarm:CORRUPT ", []),
+        ("memberID:7 alarm:NONE ", []),
+        ("etcdserver: no leader", []),
     ],
 )
-def test_alarms_are_distinguished_from_other_errors(said, alarm):
-    assert alarm_in(said) == alarm
+def test_the_texts_count_where_etcd_has_no_list_of_alarms(gateway, fields, said, alarms):
+    gateway.says(status_with(said, **fields))
+    assert list(gateway.client.status().alarms) == alarms
+    assert len(gateway.requests) == 1
+
+
+def test_the_texts_count_if_the_list_of_alarms_times_out(gateway):
+    gateway.says(status_with("memberID:7  alarm:NOSPACE"))
+    gateway.says(b'{"code":4,"message":"etcdserver: request timed out"}', status=504)
+    assert gateway.client.status().alarms == ((7, Alarm.FULL),)
+    assert asked(gateway)[1]["grpc-timeout"] == "1500m"
 
 
 @pytest.mark.parametrize(

@@ -47,6 +47,7 @@ from keel.ports.etcd import (
     KeyPage,
     KeyValue,
     LogSyncs,
+    RaisedAlarms,
 )
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
@@ -596,6 +597,7 @@ class FakeGateway:
         led = self._world.led(process)
         # A removed member that does not know of its removal continues as before.
         member = cluster.members.get(process.member) or Member(process.member, "", caught_up=True)
+        alarms = self._alarms(process)
         return EtcdStatus(
             member_id=process.member,
             cluster_id=cluster.id,
@@ -607,7 +609,8 @@ class FakeGateway:
             db_size_bytes=self._world.used + self._world.free.get(process.node.name, 0),
             db_used_bytes=self._world.used,
             version=process.version,
-            errors=self._errors(process, led=led),
+            errors=(*(() if led else ("etcdserver: no leader",)), *map(str, alarms)),
+            alarms=alarms,
         )
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
@@ -620,17 +623,17 @@ class FakeGateway:
                 pass
         return status
 
-    def _errors(self, process: Process, *, led: bool) -> tuple[str, ...]:
-        found: tuple[str, ...] = () if led else ("etcdserver: no leader",)
+    def _alarms(self, process: Process) -> RaisedAlarms:
         self._world.check()
-        for one in sorted(self._world.processes.values(), key=lambda each: each.node.name):
-            if one.cluster is process.cluster and one.node.name in self._world.full:
-                found += (f"memberID:{one.member} alarm:NOSPACE ",)
+        full = [
+            one.member
+            for one in self._world.processes.values()
+            if one.cluster is process.cluster and one.node.name in self._world.full
+        ]
         if self._world.full_once:
-            found += (f"memberID:{self._world.full_once} alarm:NOSPACE ",)
-        alarms = sorted(process.cluster.alarms)
-        said = (f"memberID:{one} " if one else "" for one in alarms)
-        return (*found, *(f"{one}alarm:CORRUPT " for one in said))
+            full.append(self._world.full_once)
+        alarms = {(member, Alarm.FULL) for member in full}
+        return tuple(sorted(alarms | {(one, Alarm.CORRUPT) for one in process.cluster.alarms}))
 
     def members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
         process = self._led(timeout_seconds)

@@ -4,12 +4,10 @@ Several causes share a gRPC code, so keel distinguishes them by their messages. 
 public constants of etcd (api/v3rpc/rpctypes/error.go).
 """
 
-import re
-from collections.abc import Iterable
 from enum import IntEnum, StrEnum
 
 from keel.errors import EtcdError
-from keel.ports.etcd import Alarm
+from keel.ports.etcd import Alarm, EtcdStatus
 
 
 class GrpcCode(IntEnum):
@@ -49,15 +47,8 @@ NAMELESS = 0
 """The member ID in an alarm that names no member. etcd 3.5 uses it when members' data differs."""
 
 
-def alarm_in(error: str) -> tuple[int, Alarm] | None:
-    """Return the member ID and the alarm, if this entry of a status's errors is an alarm."""
-    match = re.fullmatch(r"(?:memberID:(\d+) )?alarm:(NOSPACE|CORRUPT)", error.strip())
-    return (int(match[1] or NAMELESS), Alarm(match[2])) if match else None
-
-
-def corrupt_members(errors: Iterable[str]) -> frozenset[int]:
-    alarms = filter(None, map(alarm_in, errors))
-    return frozenset(member for member, alarm in alarms if alarm is Alarm.CORRUPT)
+def corrupt_members(status: EtcdStatus) -> frozenset[int]:
+    return frozenset(member for member, alarm in status.alarms if alarm is Alarm.CORRUPT)
 
 
 def cause_of(error: EtcdError) -> Cause:

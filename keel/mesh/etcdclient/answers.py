@@ -6,14 +6,15 @@ errors.
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Annotated, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from keel.errors import EtcdError
-from keel.mesh.etcd.errors import GrpcCode
-from keel.ports.etcd import EtcdMember, EtcdStatus, KeyValue, LogSyncs
+from keel.mesh.etcd.errors import NAMELESS, GrpcCode
+from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyValue, LogSyncs, RaisedAlarms
 from keel.record_types import fields_of
 
 MAX_ERROR_WORDS = 300
@@ -50,6 +51,11 @@ class Member(_Bounded, frozen=True, kw_only=True):
         return EtcdMember(**fields_of(self))
 
 
+class AlarmEntry(_Bounded, frozen=True, kw_only=True):
+    member_id: Number = field(default=NAMELESS, name="memberID")
+    alarm: str = ""
+
+
 class Answer(_Bounded, frozen=True, kw_only=True):
     """The response to any call except status. Fields of other calls keep their defaults."""
 
@@ -63,6 +69,7 @@ class Answer(_Bounded, frozen=True, kw_only=True):
     compact_revision: int = 0  # -1 before the first compaction
     grantedTTL: Number = 0
     etcdcluster: str = ""
+    alarms: tuple[AlarmEntry, ...] = ()
 
     @property
     def members(self) -> tuple[EtcdMember, ...]:
@@ -84,7 +91,22 @@ class StatusAnswer(_Bounded, frozen=True, kw_only=True, rename="camel"):
     def to_status(self) -> EtcdStatus:
         fields = fields_of(self)
         header: Header = fields.pop("header")
+        fields["alarms"] = known_alarms(map(_parse_alarm_text, self.errors))
         return EtcdStatus(member_id=header.member_id, cluster_id=header.cluster_id, **fields)
+
+
+def known_alarms(entries: Iterable[AlarmEntry]) -> RaisedAlarms:
+    """Sort the alarms, because etcd lists them in random order. Unknown kinds are left out."""
+    known = (entry for entry in entries if entry.alarm in tuple(Alarm))
+    return tuple(sorted({(entry.member_id, Alarm(entry.alarm)) for entry in known}))
+
+
+def _parse_alarm_text(error: str) -> AlarmEntry:
+    """Parse protobuf's text format, whose spacing varies between builds of etcd on purpose."""
+    match = re.fullmatch(r"(?:memberID:\s*(\d{1,20})\s+)?alarm:\s*(\w+)", error.strip())
+    if match is None or int(match[1] or 0).bit_length() > 64:
+        return AlarmEntry()
+    return AlarmEntry(member_id=int(match[1] or NAMELESS), alarm=match[2])
 
 
 def parse_answer(raw: bytes, kind: type[T]) -> T:

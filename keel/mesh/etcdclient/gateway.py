@@ -33,6 +33,7 @@ from keel.mesh.etcdclient.answers import (
     MAX_ERROR_WORDS,
     Answer,
     StatusAnswer,
+    known_alarms,
     parse_answer,
     parse_error,
     parse_log_syncs,
@@ -61,6 +62,7 @@ MAX_ANSWER_BYTES = 4 << 20
 ONE_KEY_BYTES = 32 << 20
 ONE_KEY_SECONDS = 120.0
 CONNECT_SECONDS = 10.0
+ALARM_SECONDS = 2.0  # A status must not wait long for a quorum that may just have been lost.
 GRPC_SHARE = 0.75
 """Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
 own request timeout with keel's election timeout."""
@@ -104,7 +106,7 @@ class GatewayClient:
         presented = credential or self._files.client
         with self._connect(self._ports.client, presented, deadline) as sock:
             answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
-        return answer.to_status()
+        return self._with_alarm_list(answer.to_status(), deadline)
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
         """Query the status, and also the members if this etcd is a voter and has a leader. Both
@@ -126,7 +128,22 @@ class GatewayClient:
         except EtcdError:
             if status is None:
                 raise
-        return replace(status, members=members)
+        return self._with_alarm_list(replace(status, members=members), deadline)
+
+    def _with_alarm_list(self, status: EtcdStatus, deadline: Deadline) -> EtcdStatus:
+        """Prefer etcd's structured list of alarms to the texts in its status.
+
+        Only a voter with a quorum returns that list, and each request adds an entry to etcd's log.
+        So a status without errors causes no request, and the texts count if the request fails.
+        """
+        if not status.errors or not status.leader or status.learner:
+            return status
+        seconds = min(ALARM_SECONDS, deadline.remaining(self._clock))
+        try:
+            answer = self._post("maintenance/alarm", {"action": "GET"}, seconds)
+        except EtcdError:
+            return status
+        return replace(status, alarms=known_alarms(answer.alarms))
 
     def members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
         """List the members with a linearizable read. etcd's default read could miss a learner that

@@ -9,6 +9,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding.status_warnings import warnings
 from keel.mesh.monitoring.observing import status
 from keel.mesh.monitoring.problems.catalog import of_failure
+from keel.ports.etcd import Alarm
 from keel.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.commands import typed
@@ -59,7 +60,7 @@ def test_without_a_signer_only_the_certificates_from_the_signer_cannot_be_renewe
 )
 def test_the_hint_for_an_alarm_of_a_former_member_clears_that_alarm(world, alarm, command):
     mesh, etcd = collect(world, "a")
-    etcd = replace(etcd, status=replace(etcd.status, errors=(f"memberID:7 alarm:{alarm}",)))
+    etcd = replace(etcd, status=replace(etcd.status, alarms=((7, Alarm(alarm)),)))
     (warning,) = warnings(world.spec("a"), mesh, etcd, world.net.clock.now())
     assert f"`{command}`" in warning.remedy
 

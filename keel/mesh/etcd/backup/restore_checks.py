@@ -20,7 +20,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup.compare import one_line, printable
 from keel.mesh.etcd.backup.restore_writes import OPERATION_BYTES, Batch
 from keel.mesh.etcd.ca.health_probe import capable_others
-from keel.mesh.etcd.errors import Cause, alarm_in, cause_of
+from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.node.store import Node
 from keel.parallel import in_parallel
@@ -75,7 +75,7 @@ def _stored(size: int) -> int:
 
 def refuse_alarms(status: EtcdStatus) -> None:
     """Raise Refused if etcd has an alarm, because etcd then rejects writes."""
-    alarms = {alarm for _, alarm in filter(None, map(alarm_in, status.errors))}
+    alarms = {alarm for _, alarm in status.alarms}
     if Alarm.CORRUPT in alarms:
         raise Refused(
             "restore-alarm",

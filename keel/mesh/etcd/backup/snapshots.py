@@ -31,13 +31,13 @@ from pathlib import Path
 from keel.errors import DiskTrouble, EtcdError, ProcFailed, Refused
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
-from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of
+from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of, corrupt_members
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.node import store
 from keel.outcome import Row
 from keel.ports import Deadline, Host, Pace
-from keel.ports.etcd import Alarm, EtcdStatus
+from keel.ports.etcd import EtcdStatus
 from keel.record_types import StateRecord
 from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
@@ -264,7 +264,7 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
     """The snapshots that may be pruned (S3, S4, S5, S8), newest first."""
-    if any(f"alarm:{Alarm.CORRUPT}" in error for error in status.errors):
+    if corrupt_members(status):
         return ()
     notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
     newest_of = {note.cluster_id: taken for taken, note in notes.items() if note}

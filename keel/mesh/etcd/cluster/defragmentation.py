@@ -22,7 +22,6 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
-from keel.mesh.etcd.errors import alarm_in
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
@@ -65,8 +64,8 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
     before = require_healthy(host, node)
     _refuse_small_disks(host, node, before)
     leader = before[-1].address
-    alarms = {alarm_in(error) for db in before for error in db.status.errors}
-    full = sorted(member for member, alarm in filter(None, alarms) if alarm is Alarm.FULL)
+    alarms = {alarm for db in before for alarm in db.status.alarms}
+    full = sorted(member for member, alarm in alarms if alarm is Alarm.FULL)
     host.begin(
         (bool(full), "compact", "old revisions", "compact old revisions, because etcd is full"),
         *(

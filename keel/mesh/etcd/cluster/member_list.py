@@ -153,7 +153,7 @@ def name_at(node: Node, address: IPv6Address) -> str:
 
 
 def _from_status(status: EtcdStatus, members: Members, at: IPv6Address) -> MemberList:
-    corrupt = corrupt_members(status.errors)
+    corrupt = corrupt_members(status)
     return MemberList(
         members=members, source=Source.ETCD, at=at, leader=status.leader, corrupt=corrupt
     )

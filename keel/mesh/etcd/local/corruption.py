@@ -24,7 +24,7 @@ from keel.unit_names import ETCD_UNIT
 
 def stop_if_corrupt(host: Host, local: EtcdStatus) -> bool:
     """Stop etcd if its data is corrupt, and return whether it was. `local` is etcd's status."""
-    if not corrupt_members(local.errors):
+    if not corrupt_members(local):
         return False
     if local.member_id not in data_hash.find_differing(host):
         return False

@@ -41,7 +41,7 @@ def fetch_hashes(host: Host, members: Iterable[EtcdMember]) -> Mapping[int, Data
 def _fetch_hash(host: Host, address: IPv6Address) -> DataHash | None:
     etcd = host.etcd_at(address)
     try:
-        if not corrupt_members(etcd.status(timeout_seconds=HASH_SECONDS).errors):
+        if not corrupt_members(etcd.status(timeout_seconds=HASH_SECONDS)):
             return None
         return etcd.data_hash(timeout_seconds=HASH_SECONDS)
     except EtcdError:

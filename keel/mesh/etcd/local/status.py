@@ -88,7 +88,7 @@ def health(host: Host) -> EtcdHealth | None:
 
 def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
     """Return the IDs of corrupt members. Compare hashes if one of etcd's alarms names no member."""
-    named = corrupt_members(local.errors)
+    named = corrupt_members(local)
     if NAMELESS not in named:
         return named
     return named - {NAMELESS} | data_hash.find_differing(host)

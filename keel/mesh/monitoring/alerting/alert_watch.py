@@ -14,7 +14,6 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
-from keel.mesh.etcd.errors import alarm_in
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.monitoring.alerting import alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import (
@@ -93,8 +92,8 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     if _needs_a_look(host, node, present) and _has_rested(host):
         last_pass.stamp(host, host.paths.tend_woken)
         return True
-    errors = local.errors if local else ()
-    codes = {catalog.ALARMS[alarm] for _, alarm in filter(None, map(alarm_in, errors))}
+    alarms = local.alarms if local else ()
+    codes = {catalog.ALARMS[alarm] for _, alarm in alarms}
     codes |= {Code(clash.code) for clash in node.view.warnings}
     urgent = {code for code in codes if entry_of(code).delay == AT_ONCE}
     return not urgent <= {alert.code for alert in present}

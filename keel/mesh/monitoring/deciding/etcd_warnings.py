@@ -12,7 +12,7 @@ from keel import codec
 from keel.mesh.etcd.cluster.listing import Source, remedy_for
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
-from keel.mesh.etcd.errors import NAMELESS, alarm_in
+from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.etcd.rotation import phases
@@ -179,7 +179,7 @@ def _alarms(etcd: EtcdReport) -> Iterator[Problem]:
         named = sorted(etcd.known.corrupt - {NAMELESS})
         alarms = dict.fromkeys((member, Alarm.CORRUPT) for member in named)
     else:
-        alarms = dict.fromkeys(filter(None, map(alarm_in, etcd.status.errors)))
+        alarms = dict.fromkeys(etcd.status.alarms)
     if (NAMELESS, Alarm.CORRUPT) in alarms:
         del alarms[NAMELESS, Alarm.CORRUPT]
         alarms |= dict.fromkeys((member, Alarm.CORRUPT) for member in sorted(etcd.corrupt_ids))
