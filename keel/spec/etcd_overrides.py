@@ -67,7 +67,10 @@ HARMLESS_VALUES: Mapping[str, tuple[str, ...]] = {
 """The values with which a setting in HARM has no effect. etcd also ignores an empty value."""
 GATES = "ETCD_FEATURE_GATES"
 OWN_GATES = ("InitialCorruptCheck", "CompactHashCheck")
-"""keel enables these features by their older variables. etcd 3.6 does not start with both forms."""
+"""The checks for corruption. Up to etcd 3.6, keel enables them by their older variables, and 3.6
+does not start with both forms."""
+OWN_GATES_VALUE = ",".join(f"{gate}=true" for gate in OWN_GATES)
+"""The value of GATES in etcd.env from etcd 3.7 on."""
 UNSET = ("HTTPS_PROXY", "https_proxy")
 """These variables reach etcd only if the operator overrides keel's UnsetEnvironment=."""
 ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's arguments
@@ -107,8 +110,9 @@ def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None
 
     An environment that has no setting of etcd.env does not belong to etcd, and is not compared.
     """
-    harm = find_harmful_setting(environment)
     own = _settings(etcd_env)
+    has_own_gates = environment.get(GATES) == own.get(GATES)
+    harm = find_harmful_setting({**environment, GATES: ""} if has_own_gates else environment)
     if harm is not None or not own.keys() & environment.keys():
         return harm
     flags = _flags(environment)

@@ -228,3 +228,14 @@ def test_another_program_another_user_or_a_missing_guard_is_named(runs, words):
     found = find_unit_override(runs)
     assert found is not None
     assert words in found
+
+
+def test_only_the_feature_gates_of_etcd_env_may_name_the_checks_for_corruption():
+    gates = "InitialCorruptCheck=true,CompactHashCheck=true"
+    env = f"ETCD_FEATURE_GATES={gates}\n".encode()
+    own = {"ETCD_FEATURE_GATES": gates}
+    assert find_override(own, env) is None
+    assert "keel sets itself" in find_override({**OWN, **own}, ENV)
+    assert "keel sets itself" in find_override({"ETCD_FEATURE_GATES": gates + ",A=true"}, env)
+    assert "differs" in find_override({"ETCD_FEATURE_GATES": "LeaseCheckpoint=true"}, env)
+    assert "a flag" in find_override({**own, "DAEMON_ARGS": "--feature-gates=A=true"}, env)

@@ -8,6 +8,9 @@ Invariants:
 (C3) The heartbeat and the TLS settings are the same on every member. So members with different
      election timeouts work together.
 (C4) No value contains a character that systemd would unquote. So etcd reads what keel wrote.
+(C5) Both checks for corruption are on, in exactly one form. etcd 3.5 knows only the experimental
+     variables, and 3.7 only the feature gates. 3.6 does not start with both forms. It gets the
+     variables, which leaves ETCD_FEATURE_GATES to the operator.
 """
 
 import re
@@ -17,14 +20,16 @@ from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, client_url, member_nam
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
 from keel.record_types import public_record
+from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
-from keel.types import LOCALHOST
+from keel.types import LOCALHOST, parse_version
 
 QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
 """The quota is small, because a new member copies the whole database. Over a bad link, that copy
 runs at 43 KB/s to 0.75 MB/s."""
 
 HEARTBEAT_MS = 300
+FIRST_WITH_GATES_ONLY = (3, 7)
 IPV4_LISTENER = f"127.0.0.1:{CLIENT_PORT}"
 
 DATA_DIR = "/var/lib/keel-etcd/data"
@@ -55,6 +60,7 @@ class EtcdSettings:
         quota_bytes: The maximum size of etcd's database.
         election_ms: The time without a heartbeat after which the member starts an election.
         ipv4_loopback: Whether etcd also serves clients on 127.0.0.1.
+        feature_gates: Whether feature gates enable the checks for corruption, as etcd 3.7 needs.
     """
 
     address: IPv6Address
@@ -64,6 +70,7 @@ class EtcdSettings:
     quota_bytes: int = QUOTA_DEFAULT_BYTES
     election_ms: int = DEFAULT_ELECTION_MS
     ipv4_loopback: bool = False
+    feature_gates: bool = False
 
 
 def render_env(settings: EtcdSettings) -> bytes:
@@ -90,8 +97,7 @@ def render_env(settings: EtcdSettings) -> bytes:
         _ELECTION: str(settings.election_ms),
         "ETCD_PRE_VOTE": "true",
         "ETCD_STRICT_RECONFIG_CHECK": "true",
-        "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",
-        "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED": "true",
+        **_corruption_checks(settings),
         "ETCD_AUTO_COMPACTION_MODE": "periodic",
         "ETCD_AUTO_COMPACTION_RETENTION": "1h",
         "ETCD_SNAPSHOT_COUNT": "10000",
@@ -129,6 +135,22 @@ def options_of_env(env: bytes) -> Etcd:
         election_ms = DEFAULT_ELECTION_MS
     has_ipv4 = f"https://{IPV4_LISTENER}" in _value(env, _CLIENT_URLS).split(",")
     return Etcd(election_ms=election_ms, ipv4_loopback=Switch.ON if has_ipv4 else Switch.OFF)
+
+
+def needs_feature_gates(etcd_version: str | None, env: bytes) -> bool:
+    """Choose the form of the checks for corruption (C5). Without a version, `env` decides."""
+    if version := parse_version(etcd_version or ""):
+        return version >= FIRST_WITH_GATES_ONLY
+    return bool(_value(env, GATES))
+
+
+def _corruption_checks(settings: EtcdSettings) -> dict[str, str]:
+    if settings.feature_gates:
+        return {GATES: OWN_GATES_VALUE}
+    return {
+        "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",
+        "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED": "true",
+    }
 
 
 def _value(env: bytes, name: str) -> str:

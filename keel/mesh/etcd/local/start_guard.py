@@ -12,6 +12,8 @@ Invariants:
      whether the running etcd passed the guard, and which settings it loaded.
 (S5) The guard never reads the spec. It keeps the options that the installed etcd.env has, except
      for 127.0.0.1 while another program has that port.
+(S6) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
+     program that reads it, and the installation of a package makes no restart due.
 """
 
 import hashlib
@@ -21,13 +23,13 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import EtcdError, PkiRejected, Refused, StateCorrupt
+from keel.errors import DeadlinePassed, EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import machine_check, status as local_status
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
-from keel.mesh.etcdconf.envfile import IPV4_LISTENER, options_of_env
+from keel.mesh.etcdconf.envfile import IPV4_LISTENER, needs_feature_gates, options_of_env
 from keel.mesh.etcdmsg import ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import CertificateKind
@@ -99,7 +101,8 @@ def guard(
     is_running = unit is not None and bool(unit.main_pid)
     options = installed_options(host) if is_running else _options_for_start(host)
     initial = allowed.state if is_empty else None
-    wanted = files_to_install(State(host), view.address, initial, options=options)
+    version = None if is_running else _installed_version(host)  # (S6)
+    wanted = files_to_install(State(host), view.address, initial, options=options, version=version)
     if not wanted and env:  # the record is lost, but etcd must not run without its CRL
         wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
     host.overlay.lay(wanted)  # systemd reads etcd.env after the guard has exited
@@ -126,6 +129,14 @@ def _options_for_start(host: Host) -> Etcd:
         return options
     host.console.say(f"etcd starts without {IPV4_LISTENER}, because {program} uses that port.")
     return replace(options, ipv4_loopback=Switch.OFF)
+
+
+def _installed_version(host: Host) -> str | None:
+    """A slow machine must not keep etcd from starting, so a timeout keeps the installed form."""
+    try:
+        return host.machine.etcd_version()
+    except DeadlinePassed:
+        return None
 
 
 def refuse_next_start(host: Host) -> None:
@@ -311,14 +322,23 @@ def _load_record(state: State) -> ClusterRecord | None:
 
 
 def files_to_install(
-    state: State, address: IPv6Address, initial: RecordState | None = None, *, options: Etcd
+    state: State,
+    address: IPv6Address,
+    initial: RecordState | None = None,
+    *,
+    options: Etcd,
+    version: str | None = None,
 ) -> dict[str, Secret]:
-    """Return the files for /etc/etcd/keel. `initial` overrides the initial cluster state."""
+    """Return the files for /etc/etcd/keel. `initial` overrides the initial cluster state.
+
+    `version` is that of the etcd which is about to start (S6).
+    """
     record = savereceived.current_record(state)
     leaves = state.leaves
     cluster = state.cluster
     if record is None or leaves is None or cluster.stage is Stage.IDLE:
         return {}
+    env = state.host.overlay.laid(ENV_FILE)
     settings = EtcdSettings(
         address=address,
         members=record.members,
@@ -326,6 +346,7 @@ def files_to_install(
         token=record.token,
         election_ms=options.election_ms,
         ipv4_loopback=options.ipv4_loopback is Switch.ON,
+        feature_gates=needs_feature_gates(version, env.reveal() if env else b""),
     )
     return _tls_files(state, address) | {ENV_FILE: Secret(etcdconf.render_env(settings))}
 
