@@ -8,7 +8,7 @@ from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
 from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import etcd_install, non_member, upgrade as upgrade_flow
-from keel.mesh.etcd.cluster.version_policy import version_text
+from keel.mesh.etcd.local.series import version_text
 from keel.mesh.node import store
 from keel.outcome import Plan, Waiting
 from keel.ports import Host

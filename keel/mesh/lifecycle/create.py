@@ -10,6 +10,7 @@ Invariants:
 """
 
 from keel.errors import KeelError, Refused
+from keel.mesh.etcd.local import series
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import GENESIS, Genesis
 from keel.mesh.membership.trust_store import TrustStore
@@ -50,6 +51,8 @@ def create(host: Host, spec: Spec, *later: Plan) -> Done[Node]:
             host.wireguard.check_support(spec.network.wireguard.interface)
             access_checks.refuse_unsuitable(host, spec)
             clock_check.refuse_wrong_clock(host)  # the clock sets the dates of etcd's root
+            if etcd:
+                series.refuse_unsupported(host.machine.etcd_version())
             host.begin(
                 install_units_step(host),
                 (True, "make-keys", "this node", MAKE_KEYS),

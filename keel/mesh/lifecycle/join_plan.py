@@ -8,10 +8,11 @@ from datetime import datetime
 from keel import codec
 from keel.errors import Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
+from keel.mesh.etcd.local import series
 from keel.mesh.invite.checks import NEW_INVITE, SET_CLOCK
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invite_state import LIFE
-from keel.mesh.invite.token import Token
+from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle import create, join_mode
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import self_record
@@ -88,6 +89,9 @@ def plan(
     has_keys = node is not None or host.files.exists(directory / "wireguard.key")
     name = create.own_name(host, spec)
     capable = self_record.is_capable(host, spec)
+    if capable and node is None and answer is None and token.etcd is not EtcdHint.RUNNING:
+        # For a running cluster, the signer compares the versions instead.
+        series.refuse_unsupported(host.machine.etcd_version())
     endpoints = ", ".join(map(str, token.endpoints))
     contact = f"contact the inviter at {endpoints}" if endpoints else "contact the inviter"
     redeem = f"use invite {token.invite}, which is valid until {codec.format_time(token.expires)}"

@@ -8,19 +8,12 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
+from keel.mesh.etcd.local.series import BESIDE, Version, version_text
 from keel.types import parse_version
 
-Version = tuple[int, ...]
-
-BESIDE: dict[Version, Version] = {(3, 5): (3, 5, 0), (3, 6): (3, 5, 26)}
-"""For each series, the oldest release that may run in the same cluster."""
 MISMATCH = "which cannot join this cluster"
 """Every text of `mismatch` contains these words. The signer sends only the text to the waiting
 node, whose status recognizes by these words that the operator must act."""
-
-
-def version_text(version: Version) -> str:
-    return ".".join(str(number) for number in version)
 
 
 def can_join(installed: str, running: Collection[str]) -> bool:

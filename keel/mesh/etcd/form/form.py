@@ -288,4 +288,5 @@ def _view(state: State, peers: tuple[Peer, ...], without: frozenset[SigningKey])
         other_signer=node.name_of(signer_key) if signer_key and signer_key != node.key else None,
         reserved_for=node.name_of(unexpired.by) if unexpired and unexpired.by != node.key else None,
         lost=signer.lost_refusal(state),
+        etcd_version=host.machine.etcd_version(),
     )

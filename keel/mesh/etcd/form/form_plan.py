@@ -21,6 +21,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.mesh.etcd.local import series
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
@@ -89,6 +90,7 @@ class FormView(Struct, frozen=True, kw_only=True):
     other_signer: str | None = None  # the signer's name, if that is another node
     reserved_for: str | None = None  # the name of another node that has reserved this one
     lost: Refused | None = None  # set if the signer was removed and has no successor
+    etcd_version: str | None = None  # the version that is installed on this node
 
 
 def decide(view: FormView) -> Plan:
@@ -106,6 +108,7 @@ def decide(view: FormView) -> Plan:
     ready = sorted(filter(is_capable, view.peers), key=lambda peer: peer.name)
     if view.formed:
         return _extend(view, [peer for peer in ready if peer.address not in view.listed])
+    series.refuse_unsupported(view.etcd_version)
     _check_count(view, ready)
     preparation = _prepare(view, ready)
     if view.begun:

@@ -13,6 +13,7 @@ Invariants:
      cluster ID and a leader.
 (L6) The plan never restarts a running member to apply new settings. In a formed cluster, the plan
      never unmasks etcd's unit.
+(L7) A member's first start never uses a series of etcd that keel does not support.
 
 The steps for the data come first, then the files, then the start. The start guard checks the data
 again, because systemd also starts etcd without a plan.
@@ -27,7 +28,7 @@ from msgspec import Struct, field
 
 from keel.errors import Refused
 from keel.mesh.etcd.errors import DISABLE_USERS
-from keel.mesh.etcd.local import data_identity
+from keel.mesh.etcd.local import data_identity, series
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, is_behind, matches, state_older
 from keel.outcome import Plan, Step, Waiting
@@ -149,6 +150,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     clone_check: Waiting | None = None  # why the start guard delays the start
     barred: bool = False  # etcd responds, but rejects keel
     stopped_as_corrupt: bool = False
+    first_version: str | None = None  # the installed etcd; read only before the first start
     names: Mapping[IPv6Address, str] = field(default_factory=dict)
 
 
@@ -310,6 +312,9 @@ def _start_blocker(view: MemberView, now: datetime) -> tuple[Waiting, ...]:
     for applies, awaited, why in reasons:
         if applies:
             return (Waiting(what="the start of etcd", waiting_for=awaited, why=why, since=now),)
+    if (refused := series.refusal(view.first_version)) is not None:  # (L7)
+        wait = Waiting(what="the start of etcd", waiting_for="the operator", why=refused.summary())
+        return (replace(wait, since=now, remedy=refused.remedy()),)
     return ()
 
 

@@ -19,12 +19,13 @@ from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.crls import Reason
-from keel.mesh.etcdstate import files, numbered
+from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import clock_check, self_record, spec_file, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
+from keel.ports.local_etcd import DataState
 from keel.spec import etcd_overrides
 from keel.spec.model import Overlay, Spec, Switch
 from keel.types import Secret
@@ -58,6 +59,9 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     has_leaf = _has_current_leaves(state)
     wanted = _wanted_files(state)
     is_down = own.status is None and not own.barred
+    data = host.overlay.data_state()
+    has_served = data is DataState.PRESENT or cluster.replaced is not None
+    is_first_start = cluster.stage is Stage.STARTING and not has_served
     view = MemberView(
         address=node.address,
         capable=self_record.is_capable(host, spec),
@@ -70,7 +74,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         has_leaf=has_leaf,
         spec_enabled=spec.etcd_enabled,
         stray=host.overlay.stray(),
-        data=host.overlay.data_state(),
+        data=data,
         marker=files.load_marker(host),
         identity=host.overlay.data_identity() if is_down else None,
         clone_check=machine_check.wait_before_start(host, node) if is_down else None,
@@ -88,6 +92,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         running=own.status,
         barred=own.barred,
         stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),
+        first_version=host.machine.etcd_version() if is_first_start else None,
         names={member.address: member.display for member in node.view.members},
     )
     return local_plan.decide(view, host.clock.now())
