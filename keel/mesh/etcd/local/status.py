@@ -13,7 +13,7 @@ from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.node import self_record, spec_file, store
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdStatus
-from keel.types import LOCALHOST, EtcdMemberId
+from keel.types import LOCALHOST, EtcdMemberId, parse_version
 from keel.unit_names import ETCD_UNIT
 
 STATUS_SECONDS = 5.0
@@ -137,8 +137,10 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
             " Then run this command again",
         )
     credential = str(host.paths.client_credential(leaves.number))  # certificate and key in one file
+    # etcdctl 3.6 has only one API, and warns about the variable at every call.
+    has_two_apis = parse_version(host.machine.etcd_version() or "") < (3, 6)
     return {
-        "ETCDCTL_API": "3",
+        **({"ETCDCTL_API": "3"} if has_two_apis else {}),
         "ETCDCTL_ENDPOINTS": etcd_ids.client_url(LOCALHOST),
         "ETCDCTL_CACERT": str(host.paths.etcd_trust),
         "ETCDCTL_CERT": credential,

@@ -55,3 +55,9 @@ def test_the_form_stays_for_an_unknown_version_and_follows_a_downgrade(world):
     assert checks(world) == GATES
     start(world, "3.6.14")
     assert checks(world) == VARIABLES
+
+
+@pytest.mark.parametrize(("version", "api"), [("3.5.30", "3"), ("3.6.14", None)])
+def test_etcdctl_gets_only_variables_that_it_knows(world, version, api):
+    world.net.nodes["b"].machine.etcd = version
+    assert document(world, "b", "mesh etcd env")[1]["env"].get("ETCDCTL_API") == api
