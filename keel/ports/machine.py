@@ -78,6 +78,9 @@ class Machine(Protocol):
     def candidate_version(self, package: str) -> str:
         """The version that apt would install, or "" if there is none."""
 
+    def offered_versions(self, package: str) -> tuple[str, ...]:
+        """The versions in apt's indexes, including those that a pin forbids."""
+
     def is_newer(self, version: str, *, than: str) -> bool:
         """Compare two package versions as dpkg does."""
 

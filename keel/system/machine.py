@@ -234,6 +234,12 @@ class LinuxMachine:
         match = re.search(r"^ +Candidate: (\d\S*)", done.stdout.decode("utf-8", "replace"), re.M)
         return match[1] if match else ""
 
+    def offered_versions(self, package: str) -> tuple[str, ...]:
+        """`madison` ignores the pins, and leaves out a version that is only installed."""
+        done = self._proc.run(["apt-cache", "madison", package], timeout_seconds=APT_SECONDS)
+        pattern = rf"(?m)^ *{re.escape(package)} \| +(\S+) \| .* Packages$"
+        return tuple(re.findall(pattern, done.stdout.decode("utf-8", "replace")))
+
     def is_newer(self, version: str, *, than: str) -> bool:
         """Compare two package versions as dpkg does. "" is older than any version."""
         argv = ["dpkg", "--compare-versions", "--", version, "gt", than]

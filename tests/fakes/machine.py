@@ -257,6 +257,8 @@ class FakeMachine:
     """The Debian revision of the installed etcd-server."""
     candidate: str = ""
     """The version of etcd-server in apt's indexes."""
+    pinned_out: tuple[str, ...] = ()
+    """Further versions in the indexes, which a pin keeps from being the candidate."""
     apt_fails: bool = False
     apt_queries: int = 0
     dpkg_locked: bool = False
@@ -362,12 +364,15 @@ class FakeMachine:
             raise ProcFailed(["apt-cache", "policy", package], 100, "E: Malformed entry")
         return self.candidate
 
+    def offered_versions(self, package: str) -> tuple[str, ...]:
+        return tuple(filter(None, (self.candidate, *self.pinned_out)))
+
     def is_newer(self, version: str, *, than: str) -> bool:
         new, old = ([int(n) for n in re.findall(r"\d+", text)] for text in (version, than))
         return new > old
 
     def apt_stamp(self) -> str:
-        return f"{self.etcd} {self.revision} {self.candidate}"
+        return f"{self.etcd} {self.revision} {self.candidate} {self.pinned_out}"
 
     def dpkg_is_locked(self) -> bool:
         return self.dpkg_locked

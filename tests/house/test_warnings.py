@@ -34,6 +34,7 @@ CAUSES = {
     "etcd-full": ("disk_full", "writes reach the quota"),
     "etcd-no-fault-tolerance": ("monitoring/test_warning_causes", "the third voter leaves"),
     "etcd-no-quorum": ("etcd_form", "a voter is cut off"),
+    "etcd-no-updates": ("etcd/cluster/test_upgrade", "apt has only a newer series"),
     "etcd-removed": ("warnings_etcd", "etcdctl member remove"),
     "etcd-setting-ignored": (
         "etcd/local/test_changed_by_hand",

@@ -2,14 +2,19 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from keel.mesh.etcd.cluster.etcd_install import UPGRADE
+from keel.mesh.etcd.cluster.etcd_package import find_held_back
 from keel.system.clock import SystemClock
 from keel.system.machine import LinuxMachine
 from keel.system.processes import Programs
+from tests.system import apt_kit
 
 MACHINE = LinuxMachine(Programs(), SystemClock())
+PIN = Path(__file__).parents[2] / "debian/overlay/apt/preferences"
 
 
 @pytest.mark.parametrize(
@@ -53,3 +58,43 @@ def test_the_lock_of_dpkg_is_seen_while_another_process_holds_it(tmp_path):
         assert machine.dpkg_is_locked()
         holder.communicate(b"\n")
     assert not machine.dpkg_is_locked()
+
+
+class WithVariable(Programs):
+    def __init__(self, variable):
+        super().__init__()
+        self.variable = variable
+
+    def run(self, argv, **options):
+        return super().run(["env", self.variable, *argv], **options)
+
+
+@pytest.mark.parametrize(
+    ("installed", "offered", "held_back"),
+    [
+        ("3.5.30-2", "3.6.14-1", "3.6.14-1"),
+        ("3.5.30-2", "3.6.9-1 3.6.14-1+b1 3.6.14-1 3.7.1-1", "3.6.14-1+b1"),
+        ("3.5.30-2", "3.4.23-4 3.10.0-1", "3.10.0-1"),
+        ("3.6.14-1", "3.5.16-4 3.6.14-1+deb14u1", "3.6.14-1+deb14u1"),
+        ("3.6.14-1", "3.6.14-1 3.7.1-1", None),
+        ("3.5.16-4", "3.5.16-4 3.6.14-1", None),
+        ("3.5.30-2", "3.5.16-4 3.6.14-1", None),
+        ("3.5.16-4", "", None),
+    ],
+)
+def test_a_version_that_the_packaged_pin_holds_back_is_found(
+    tmp_path, installed, offered, held_back
+):
+    variable = apt_kit.set_up(
+        tmp_path,
+        installed=[f"etcd-server={installed}"],
+        offered=[f"etcd-server={version}" for version in offered.split()],
+        preferences=PIN.read_text(),
+    )
+    programs = WithVariable(variable)
+    machine = LinuxMachine(programs, SystemClock())
+    assert machine.candidate_version("etcd-server") in (installed, ""), "apt shows no update"
+    assert find_held_back(machine, installed) == held_back
+    if held_back:  # The hint names the version, which overrides the pin.
+        plan = programs.run(["apt-get", *UPGRADE, "-s", f"etcd-server={held_back}"]).stdout
+        assert f"Inst etcd-server [{installed}] ({held_back} " in plan.decode()

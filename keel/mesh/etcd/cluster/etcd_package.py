@@ -19,6 +19,7 @@ from keel.errors import DeadlinePassed, ProcFailed
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster.version_policy import Versions
+from keel.mesh.etcd.local.series import FIRST_PINNED
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.state import State
@@ -28,7 +29,9 @@ from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, nothing
 from keel.ports import Host, UnitState
+from keel.ports.machine import Machine
 from keel.record_types import StateRecord
+from keel.types import parse_version
 from keel.unit_names import ETCD_UNIT
 
 SERVER = "etcd-server"
@@ -38,6 +41,7 @@ class PackageRecord(StateRecord, frozen=True, kw_only=True):
     versions: Versions
     invocation_id: str  # Identifies the start of etcd that `running` describes.
     apt_stamp: str  # Empty if apt failed, so that the next pass queries apt again.
+    held_back: str | None = None  # See `find_held_back`. Other members are not told.
 
 
 class PackageAnswer(Struct, frozen=True, kw_only=True):
@@ -51,7 +55,7 @@ def check_for_update(state: State, unit: Callable[[], UnitState]) -> StepResult:
         return nothing(f"this node runs no cluster member from the package {SERVER}")
     if not record.apt_stamp:
         return nothing(f"cannot check for updates: `apt-cache policy {SERVER}` failed")
-    installed, available = record.versions.installed, record.versions.available
+    installed, available = record.versions.installed, record.versions.available or record.held_back
     return nothing(f"{SERVER} {installed} is installed, and apt offers {available or 'no update'}")
 
 
@@ -70,10 +74,10 @@ def current(host: Host) -> Versions | None:
     return record.versions if record else None
 
 
-def recorded(host: Host, unit: UnitState) -> Versions | None:
-    """Return the versions that the last pass saw. None if etcd was restarted after that pass."""
+def recorded(host: Host, unit: UnitState) -> PackageRecord | None:
+    """Return what the last pass saw. None if etcd was restarted after that pass."""
     record = _load(host)
-    return record.versions if record and record.invocation_id == unit.invocation_id else None
+    return record if record and record.invocation_id == unit.invocation_id else None
 
 
 def answer(request: Request) -> PackageAnswer:
@@ -101,11 +105,13 @@ def _observe(
     stamp = host.machine.apt_stamp()
     if before is not None and before.apt_stamp == stamp:  # (P2)
         installed, available = before.versions.installed, before.versions.available
+        held_back = before.held_back
     elif installed := host.machine.installed_version(SERVER):
         try:
             available = _newer_candidate(host, installed)
+            held_back = None if available else find_held_back(host.machine, installed)
         except (ProcFailed, DeadlinePassed):
-            available = None
+            available = held_back = None
             stamp = ""
     else:
         return None
@@ -113,9 +119,29 @@ def _observe(
     if before is not None and before.invocation_id == invocation_id:  # (P1)
         running = before.versions.running
     versions = Versions(running=running, installed=installed, available=available)
-    return PackageRecord(versions=versions, invocation_id=invocation_id, apt_stamp=stamp)
+    return PackageRecord(
+        versions=versions, invocation_id=invocation_id, apt_stamp=stamp, held_back=held_back
+    )
 
 
 def _newer_candidate(host: Host, installed: str) -> str | None:
     candidate = host.machine.candidate_version(SERVER)
     return candidate if host.machine.is_newer(candidate, than=installed) else None
+
+
+def find_held_back(machine: Machine, installed: str) -> str | None:
+    """Return the next version that apt offers, if keel's pin forbids every update.
+
+    A newer series counts only if apt no longer offers the installed one, as in the next Debian. The
+    pin also hides the updates within a series from 3.6 on.
+    """
+    offered = {version: parse_version(version)[:2] for version in machine.offered_versions(SERVER)}
+    own = parse_version(installed)[:2]
+    nearest = min((series for series in offered.values() if series >= own), default=())
+    if nearest < FIRST_PINNED:
+        return None
+    newest = installed
+    for version, series in offered.items():
+        if series == nearest and machine.is_newer(version, than=newest):
+            newest = version
+    return None if newest == installed else newest

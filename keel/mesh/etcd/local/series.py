@@ -11,6 +11,8 @@ Version = tuple[int, ...]
 
 BESIDE: dict[Version, Version] = {(3, 5): (3, 5, 0), (3, 6): (3, 5, 26)}
 """For each supported series, the oldest release that may run in the same cluster."""
+FIRST_PINNED = (3, 6)
+"""keel's preferences for apt forbid this series and all later ones, unless a version is named."""
 
 
 def version_text(version: Version) -> str:

@@ -90,6 +90,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
     package: Versions | None = None
+    held_back: str | None = None  # The next version of the package, if apt's pin forbids it.
 
     def role_of(self, member: ClusterMember) -> Role | None:
         """Return None if the member did not report a role."""

@@ -15,6 +15,7 @@ from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
+from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
@@ -39,7 +40,7 @@ from keel.outcome import Waiting
 from keel.ports.etcd import Alarm
 from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.types import Mode
+from keel.types import Mode, parse_version
 
 SAFE_VOTERS = 3  # A smaller cluster tolerates no failure, even if all its voters are healthy.
 LOCAL_CAUSES = frozenset(
@@ -90,6 +91,8 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         yield from _rotation(etcd.rotation, now)
     if etcd.package is not None and etcd.in_cluster:
         yield from _update(etcd.package)
+        if etcd.held_back:
+            yield _no_updates(etcd.package.installed, etcd.held_back)
     for setting in etcd.ignored_settings:
         yield warn(Code.ETCD_SETTING_IGNORED, detail=setting)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
@@ -103,6 +106,22 @@ def _update(package: Versions) -> Iterator[Problem]:
     elif package.installed != package.running:
         detail = f"{package.installed} is installed, but {runs} until etcd is restarted"
         yield warn(Code.ETCD_UPDATE, detail=detail)
+
+
+def _no_updates(installed: str, offered: str) -> Problem:
+    """The catalog's hint applies only if `keel mesh etcd upgrade` accepts the offered version."""
+    series = parse_version(offered)[:2]
+    meanwhile = "Until then, add the previous Debian release to apt's sources, to get its updates"
+    remedy = ""
+    if series not in BESIDE:
+        remedy = f"upgrade keel to a version that supports etcd {version_text(series)}. {meanwhile}"
+    elif parse_version(installed) < BESIDE[series]:
+        remedy = (
+            f"upgrade each member to etcd {version_text(BESIDE[series])} or a later"
+            f" {version_text(BESIDE[series][:2])} first. See etcd-no-updates in docs/trouble.md."
+            f" {meanwhile}"
+        )
+    return warn(Code.ETCD_NO_UPDATES, subject=installed, detail=offered, remedy=remedy)
 
 
 def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:

@@ -136,6 +136,7 @@ def _collect(
     # If the successor was removed, this node's copy of the root key may be the last one.
     record = state.signing_record
     has_successor = signer is not None and record is not None and record.ed25519 != node.key
+    package = etcd_package.recorded(host, unit) if stage is Stage.FORMED else None
     return EtcdReport(
         phase=phase,
         roles=roles,
@@ -166,7 +167,8 @@ def _collect(
         disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
-        package=etcd_package.recorded(host, unit) if stage is Stage.FORMED else None,
+        package=package.versions if package else None,
+        held_back=package.held_back if package else None,
     )
 
 

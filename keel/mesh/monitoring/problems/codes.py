@@ -56,6 +56,7 @@ class Code(StrEnum):
     ETCD_FULL = "etcd-full"
     ETCD_NO_FAULT_TOLERANCE = "etcd-no-fault-tolerance"
     ETCD_NO_QUORUM = "etcd-no-quorum"
+    ETCD_NO_UPDATES = "etcd-no-updates"
     ETCD_REMOVED = "etcd-removed"
     ETCD_SETTING_IGNORED = "etcd-setting-ignored"
     ETCD_STARTING = "etcd-starting"

@@ -102,6 +102,11 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_UPDATE: warning(
         "etcd-server {detail}", "run `keel mesh etcd upgrade` on each member, one at a time"
     ),
+    Code.ETCD_NO_UPDATES: warning(
+        "etcd-server {subject} gets no updates: apt offers {detail}, which keel's pin holds back",
+        "run `keel mesh etcd upgrade etcd-server={detail} etcd-client={detail}` on each member, one"
+        " at a time",
+    ),
     Code.ETCD_WAITS: warning(
         "{subject} is waiting for {detail}",
         "keel continues automatically when the wait is over. To check again now, run `keel mesh"

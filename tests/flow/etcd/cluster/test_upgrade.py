@@ -241,6 +241,46 @@ def test_an_upgrade_with_apt_alone_clears_the_warning_at_once(world):
     assert update_warnings(world, "b") == []
 
 
+def offer_only(world, name, version):
+    """Return the warnings after apt's indexes have changed to this version, which is pinned out."""
+    machine = world.net.nodes[name].machine
+    machine.candidate, machine.pinned_out = "", (version,)
+    world.tend(name)
+    return document(world, name, "mesh status")[1]["warnings"]
+
+
+@pytest.mark.parametrize(
+    ("version", "hint"),
+    [
+        ("3.6.14-1", "upgrade each member to etcd 3.5.26 or a later 3.5 first"),
+        ("3.7.1-1", "upgrade keel to a version that supports etcd 3.7"),
+    ],
+)
+def test_a_series_that_is_out_of_reach_is_reported_until_apt_has_the_old_one(world, version, hint):
+    (warning,) = offer_only(world, "b", version)
+    assert warning["code"] == "etcd-no-updates"
+    assert warning["text"].startswith(f"etcd-server 3.5.16-4 gets no updates: apt offers {version}")
+    assert warning["remedy"].startswith(hint)
+    world.tend("b")  # This pass does not query apt.
+    status, found = document(world, "b", "mesh status --check")
+    assert (status, found["warnings"][0]["code"]) == (1, "etcd-no-updates")
+    world.net.nodes["b"].machine.candidate = "3.5.16-4"
+    world.tend("b")
+    assert document(world, "b", "mesh status")[1]["warnings"] == []
+
+
+def test_the_hint_for_the_next_series_installs_that_series(world):
+    for name in "bca":
+        upgrade(world, name)
+    offer(world, "3.6.14")
+    (warning,) = offer_only(world, "c", "3.6.14-2")
+    world.net.nodes["c"].proc.answers["grep",] = b"0\n"
+    command = warning["remedy"].split("`")[1]
+    assert typed(world, "c", command.removeprefix("keel "))[0] == 0
+    assert runs(world)[2] == "3.6.14"
+    assert document(world, "c", "mesh status")[1]["warnings"] == []
+
+
 def test_an_older_candidate_is_no_update(world):
     offer(world, "3.5.16", "3")
     world.tend("b")
