@@ -8,6 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.system import apt_kit
+
 PROGRAM = Path(__file__).parents[2] / "ansible/roles/postgresql/files/pending_work.py"
 pending = SimpleNamespace(**runpy.run_path(str(PROGRAM)))
 
@@ -60,3 +62,18 @@ def test_many_reasons_leave_room_for_the_hint():
     facts = {"updates": [], "restart": list("abcde"), "port_restart": []}
     assert pending.summary(facts) == "A restart waits because of a, b, c and 2 more"
     assert pending.summary(facts | {"restart": []}) == ""
+
+
+@pytest.mark.parametrize(
+    ("offered", "warning"),
+    [
+        ("18", "PostgreSQL 17 gets no updates, because apt offers only version 18"),
+        ("15 19 17-pgvector", "PostgreSQL 17 gets no updates, because apt offers only version 19"),
+        ("17 18", ""),
+        ("", ""),
+    ],
+)
+def test_a_server_that_has_left_apts_indexes_is_reported(tmp_path, offered, warning):
+    packages = [f"postgresql-{name}=1.0-1" for name in offered.split()]
+    variable = apt_kit.set_up(tmp_path, installed=["postgresql-17=17.6-1"], offered=packages)
+    assert pending.unmaintained(17, ("env", variable, "apt-cache")) == warning

@@ -13,7 +13,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -21,6 +21,7 @@ from typing import Any
 
 CONFIG = Path("/etc/patroni/config.yml")
 DEADLINES = Path("/usr/local/lib/keel-postgresql/pg_service.conf")
+MANUAL = "docs/postgresql-import.md"
 PACKAGE_LISTS = Path("/var/lib/dpkg/info")
 PYTHON_PACKAGES = ("patroni", "python3-etcd", "python3-psycopg2", "python3-urllib3")
 OTHER_PACKAGES = ("postgresql-common", "libpq5", "pgbackrest", "haproxy")
@@ -107,6 +108,20 @@ def output(*argv: str, user: str | None = None) -> str:
     )
 
 
+def unmaintained(major: int, apt_cache: Sequence[str] = ("apt-cache",)) -> str:
+    """Return a warning if apt offers only later major versions, or an empty text.
+
+    `madison` leaves out a package that is only installed, or that apt knows only by its name.
+    """
+    if output(*apt_cache, "madison", f"postgresql-{major}"):
+        return ""
+    names = output(*apt_cache, "pkgnames", "postgresql-")
+    for later in sorted(map(int, re.findall(r"^postgresql-(\d+)$", names, re.MULTILINE))):
+        if later > major and output(*apt_cache, "madison", f"postgresql-{later}"):
+            return f"PostgreSQL {major} gets no updates, because apt offers only version {later}"
+    return ""
+
+
 def main_pid(unit: str) -> int:
     return int(output("systemctl", "show", "--value", "--property=MainPID", unit))
 
@@ -163,6 +178,7 @@ def describe() -> dict[str, Any]:
         "is_primary": status.get("role") == "primary",
         "packages": list(packages),
         "updates": [name for name, has_update in packages.items() if has_update],
+        "unmaintained": unmaintained(int(programs.parent.name)),
         "restart": list(dict.fromkeys(reasons)),
         "port_restart": replaced_files(main_pid("postgresql-port.service")),
         "lowers_limit": lowers_limit(status.get("pending_restart_reason", {})),
@@ -179,6 +195,8 @@ def report(form: str) -> tuple[int, str]:
     if waiting := summary(facts):
         command = "ansible-playbook -i inventory.yml keel.cluster.postgresql_update"
         return 1, f"{waiting}. Hint: run `{command}` on your laptop"
+    if facts["unmaintained"]:
+        return 1, f"{facts['unmaintained']}. Hint: move to a new cluster, as {MANUAL} shows"
     return 0, "No update and no restart waits"
 
 
