@@ -131,8 +131,16 @@ def test_only_an_unused_address_in_the_mesh_misdirects_a_name(line, names):
 
 def test_an_ipv4_line_follows_the_ipv6_line_and_is_repaired_and_removed_like_it():
     ipv4 = {"a": IPv4Address("10.77.0.5")}
-    both = DEBIAN + OPEN + A + b"10.77.0.5 a.keel a\n" + B + CLOSE
-    for old in (DEBIAN, DEBIAN + BLOCK, both, DEBIAN + OPEN + A + b"10.77."):
+    start = DEBIAN + OPEN + A + b"10.77.0.5 a.keel a\n"
+    both = start + b"10.77.0.5 a.ipv4.keel\n" + B + CLOSE
+    interrupted = (DEBIAN + OPEN + A + b"10.77.", start + b"10.77.0.5 a.ip")
+    for old in (DEBIAN, DEBIAN + BLOCK, both, start + B + CLOSE, *interrupted):
         assert with_block(old, TWO, hostname="this", ipv4=ipv4) == both
     assert written(both) == DEBIAN + BLOCK
     assert removed(both) == DEBIAN
+
+
+def test_an_operator_s_line_with_the_name_for_ipv4_takes_only_that_name():
+    mine = b"192.0.2.7 a.ipv4.keel\n"
+    new = with_block(mine, TWO, hostname="this", ipv4={"a": IPv4Address("10.77.0.5")})
+    assert new == mine + OPEN + A + b"10.77.0.5 a.keel a\n" + B + CLOSE

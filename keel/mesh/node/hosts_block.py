@@ -1,5 +1,9 @@
 """Computes keel's block in /etc/hosts, which gives each member the names NAME.keel and NAME. Pure.
 
+A member with an IPv4 address also has the name NAME.ipv4.keel, for ports that have only IPv4. The
+order of the lines cannot do that job, because glibc sorts IPv6 first, and some clients, such as
+HAProxy, use only the first address.
+
 The file belongs to the operator. It is handled as bytes, because its encoding is unknown.
 
 Invariants:
@@ -12,6 +16,8 @@ Invariants:
      machine, that the system reserves, or that a resolver could read as an IPv4 address.
 (H5) A name that two members have points to neither of them.
 (H6) A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
+(H7) NAME.ipv4.keel has a line of its own. Release 0.5.0 takes a line with that name for the
+     operator's, and would otherwise no longer write NAME.keel.
 """
 
 import re
@@ -28,10 +34,12 @@ END = b"# END keel mesh members"
 Addresses = Mapping[NodeName, IPv6Address]
 Ipv4Addresses = Mapping[NodeName, IPv4Address]
 
+_IPV4_DOMAIN = f"ipv4.{NAME_DOMAIN}"
 _RESERVED = r"localhost[0-9]*|localdomain|loopback|ip6-.*|broadcasthost|wpad|isatap|metadata"
 _NUMBER = r"[0-9]+|0x[0-9a-f]*"
 _ADDRESS = rb"fd[0-9a-f:]+|(?:10|100|172|192)(?:\.[0-9]+){3}"
-_ENTRY = rb"(?:%b)[ \t]+[a-z0-9-]+\.%b(?:[ \t]+[a-z0-9-]+)?" % (_ADDRESS, NAME_DOMAIN.encode())
+_DOMAINS = f"{re.escape(_IPV4_DOMAIN)}|{NAME_DOMAIN}"
+_ENTRY = rb"(?:%b)[ \t]+[a-z0-9-]+\.(?:%b)(?:[ \t]+[a-z0-9-]+)?" % (_ADDRESS, _DOMAINS.encode())
 
 
 def addresses_of(view: View) -> Addresses:
@@ -119,6 +127,7 @@ def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses, ipv4: Ipv4Ad
     text = rest.rstrip(b"\0")
     expected = [_entry(name, address, short=True) for name, address in addresses.items()]
     expected += [_entry(name, address, short=True) for name, address in ipv4.items()]
+    expected += [_ipv4_only_entry(name, address) for name, address in ipv4.items()]
     return previous.strip() != END and any(line.startswith(text) for line in (END, *expected))
 
 
@@ -134,11 +143,17 @@ def _entries(
             yield _entry(name, address, short=short)
             if name in ipv4:
                 yield _entry(name, ipv4[name], short=short)
+        if name in ipv4 and f"{name}.{_IPV4_DOMAIN}" not in taken:
+            yield _ipv4_only_entry(name, ipv4[name])
 
 
 def _entry(name: NodeName, address: IPv4Address | IPv6Address, *, short: bool) -> bytes:
     line = f"{address.compressed} {name}.{NAME_DOMAIN}"
     return (f"{line} {name}" if short else line).encode()
+
+
+def _ipv4_only_entry(name: NodeName, address: IPv4Address) -> bytes:
+    return f"{address} {name}.{_IPV4_DOMAIN}".encode()  # (H7)
 
 
 def _names_in(content: bytes, addresses: Addresses) -> set[str]:
@@ -149,5 +164,5 @@ def _names_in(content: bytes, addresses: Addresses) -> set[str]:
     if not addresses:
         return set()
     text = re.sub(rb"#[^\n]*", b"", content).lower()
-    pattern = rf"[ \t]((?:{'|'.join(addresses)})(?:\.{NAME_DOMAIN})?)\.?(?!\S)"
+    pattern = rf"[ \t]((?:{'|'.join(addresses)})(?:\.(?:{_DOMAINS}))?)\.?(?!\S)"
     return {name.decode() for name in re.findall(pattern.encode(), text)}
