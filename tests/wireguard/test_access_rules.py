@@ -10,22 +10,29 @@ PREFIX, RANGE = IPv6Network("fd01::/64"), IPv4Network("10.77.0.0/16")
 
 WITHOUT_BRIDGES = """\
 table inet keel {
+  chain access_blocked {
+    drop
+  }
   chain access_arrivals {
     type filter hook prerouting priority raw; policy accept;
     iifname != { "keel0", "lo" } ip6 saddr fd01::/64 counter drop
+    iifname != { "keel0", "lo" } ip6 daddr fd01::/64 meta iifkind "bridge" \
+counter goto access_blocked
     iifname != { "keel0", "lo" } ip6 daddr fd01::/64 counter drop
     iifname != { "keel0", "lo" } ip saddr 10.77.0.0/16 counter drop
+    iifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 meta iifkind "bridge" \
+counter goto access_blocked
     iifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 counter drop
   }
   chain access_forward {
     type filter hook forward priority filter - 10; policy accept;
-    iifname "keel0" counter drop
+    iifname "keel0" counter goto access_blocked
     oifname "keel0" counter drop
     ip daddr 10.77.0.0/16 counter drop
   }
   chain access_output {
     type filter hook output priority filter - 10; policy accept;
-    oifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 counter drop
+    oifname != { "keel0", "lo" } ip daddr 10.77.0.0/16 counter goto access_blocked
     ip daddr 10.77.0.0/16 udp sport 51820 counter drop
   }
 }

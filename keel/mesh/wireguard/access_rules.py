@@ -16,6 +16,9 @@ Invariants:
 (B6) WireGuard sends nothing to the IPv4 range, so no packet circles there, and fragments are safe.
 (B7) The proxy's port for bridges is closed to the other members, so it is no way around an
      operator's rule for etcd's client port.
+(B8) A blocked packet is rejected, so that its sender does not wait, only if the packet comes from
+     this machine, from a bridge or from the mesh. A packet from any other network, or with a forged
+     mesh address as its source, gets no answer.
 """
 
 from collections.abc import Iterable, Iterator
@@ -30,6 +33,17 @@ from keel.types import parse_interface
 _BEFORE_MASQUERADE = 90
 """The rules of Docker and podman have priority 100, and would choose the relay address."""
 
+ARRIVALS = "access_arrivals"
+"""The chain that blocks the bridges that are not listed, and other networks in the IPv4 range."""
+
+_BLOCK = "counter goto access_blocked"
+_BLOCKED_CHAIN = "  chain access_blocked {\n    drop\n  }\n"
+REJECTIONS = """\
+insert rule inet keel access_blocked reject with icmpx type admin-prohibited
+insert rule inet keel access_blocked meta l4proto tcp reject with tcp reset
+"""
+"""These rules (B8) are loaded apart, because a kernel may lack them. That kernel only drops."""
+
 
 class Access(Struct, frozen=True, kw_only=True):
     interface: str
@@ -40,6 +54,10 @@ class Access(Struct, frozen=True, kw_only=True):
     ipv4_address: IPv4Address | None  # During a collision, a node has a range but no address.
     bridges: tuple[str, ...]
     has_etcd_proxy: bool
+
+    @property
+    def has_rules(self) -> bool:
+        return bool(self.ipv4_range or self.bridges)  # (B1)
 
     @property
     def networks(self) -> Iterator[tuple[str, IPv4Network | IPv6Network]]:
@@ -57,10 +75,11 @@ class Access(Struct, frozen=True, kw_only=True):
 
 def render(access: Access) -> str:
     """Return the input for `nft -f -` that follows `ruleset` and `relayed_rules`."""
-    if not (access.ipv4_range or access.bridges):
+    if not access.has_rules:
         return ""
     chains = (
-        _chain("access_arrivals", "filter hook prerouting priority raw", _arrivals(access)),
+        _BLOCKED_CHAIN,
+        _chain(ARRIVALS, "filter hook prerouting priority raw", _arrivals(access)),
         _chain("access_forward", "filter hook forward priority filter - 10", _forward(access)),
         _chain("access_output", "filter hook output priority filter - 10", _output(access)),
         *_translations(access),
@@ -83,13 +102,15 @@ def _arrivals(access: Access) -> Iterator[str]:
     own = (access.interface, "lo")
     for ip, network in access.networks:  # (B2)
         yield f"iifname != {_names(*own)} {ip} saddr {network} counter drop"
-        yield f"iifname != {_names(*own, *access.bridges)} {ip} daddr {network} counter drop"
+        from_outside = f"iifname != {_names(*own, *access.bridges)} {ip} daddr {network}"
+        yield f'{from_outside} meta iifkind "bridge" {_BLOCK}'  # (B8)
+        yield f"{from_outside} counter drop"
     if access.bridges:  # (B5) These two services have no IPv4 address.
         services = f"ip6 daddr {access.prefix} tcp dport {{ {PEER_PORT}, {CHANNEL_PORT} }}"
-        yield f"iifname {_names(*access.bridges)} {services} counter drop"
+        yield f"iifname {_names(*access.bridges)} {services} {_BLOCK}"
     if access.bridges and access.has_etcd_proxy:  # (B7)
         proxy = f"ip6 daddr {access.address} tcp dport {BRIDGE_PORT}"
-        yield f"iifname {_names(access.interface)} {proxy} counter drop"
+        yield f"iifname {_names(access.interface)} {proxy} {_BLOCK}"
 
 
 def _forward(access: Access) -> Iterator[str]:
@@ -99,7 +120,7 @@ def _forward(access: Access) -> Iterator[str]:
         for ip, network in access.networks:
             yield f"iifname {bridges} oifname {mesh} {ip} daddr {network} accept"
         yield f"iifname {mesh} oifname {bridges} ct status snat,dnat accept"
-    yield f"iifname {mesh} counter drop"
+    yield f"iifname {mesh} {_BLOCK}"
     yield f"oifname {mesh} counter drop"
     if access.ipv4_range:
         yield f"ip daddr {access.ipv4_range} counter drop"  # (B3)
@@ -108,7 +129,7 @@ def _forward(access: Access) -> Iterator[str]:
 def _output(access: Access) -> Iterator[str]:
     if access.ipv4_range:
         to_range = f"ip daddr {access.ipv4_range}"
-        yield f"oifname != {_names(access.interface, 'lo')} {to_range} counter drop"  # (B3)
+        yield f"oifname != {_names(access.interface, 'lo')} {to_range} {_BLOCK}"  # (B3)
         yield f"{to_range} udp sport {access.port} counter drop"  # (B6)
 
 
