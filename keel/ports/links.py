@@ -41,6 +41,9 @@ class Links(Protocol):
     def link(self, name: str) -> Link | None:
         """The interface, or None if it does not exist."""
 
+    def interfaces(self) -> Mapping[str, Mapping[str, str]]:
+        """The name of every interface, with its `Link.ports`."""
+
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
         """The destination and the interface of the routes in all tables, local ones included."""
 

@@ -1,11 +1,12 @@
 """Reads interfaces, addresses and routes from the kernel, with pyroute2.
 
 pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module, a
-join or a sync that has reached no member, and the check of a new IPv4 range or bridge. The module
+join or a sync that has reached no member, and the checks of an IPv4 range or a bridge. The module
 uses only calls that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
 """
 
 import socket
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_interface, ip_network
 from pathlib import Path
@@ -53,12 +54,13 @@ class NetlinkLinks:
             mtu=link.get_attr("IFLA_MTU"),
             addresses=tuple(ip_interface(_address(address)) for address in addresses),
             routes=tuple(dict.fromkeys(ip_network(destination(route)) for route in routes)),
-            ports={
-                port: _kind(message)
-                for port, message in links.items()
-                if message.get_attr("IFLA_MASTER") == index
-            },
+            ports=_ports(link, links.values()),
         )
+
+    def interfaces(self) -> Mapping[str, Mapping[str, str]]:
+        with IPRoute() as kernel:
+            links = list(kernel.get_links())
+        return {link.get_attr("IFLA_IFNAME"): _ports(link, links) for link in links}
 
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
         names = dict(socket.if_nameindex())
@@ -103,6 +105,14 @@ class NetlinkLinks:
 
 def _kind(link: Any) -> str:
     return link.get_nested("IFLA_LINKINFO", "IFLA_INFO_KIND") or ""
+
+
+def _ports(master: Any, links: Iterable[Any]) -> Mapping[str, str]:
+    return {
+        link.get_attr("IFLA_IFNAME"): _kind(link)
+        for link in links
+        if link.get_attr("IFLA_MASTER") == master["index"]
+    }
 
 
 def _address(message: Any) -> str:

@@ -1,5 +1,6 @@
 """A machine's network interfaces, routes, routing rules and UDP ports, in memory."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
@@ -27,6 +28,9 @@ class FakeLinks:
 
     def link(self, name: str) -> Link | None:
         return self.links.get(name)
+
+    def interfaces(self) -> Mapping[str, Mapping[str, str]]:
+        return {name: link.ports for name, link in self.links.items()}
 
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
         own = [(device.ipv4.network, name) for name, device in self.devices.items() if device.ipv4]

@@ -15,6 +15,7 @@ CAUSES = {
     # code: (the module in SCENARIOS or FLOW_TESTS, the cause)
     "alerts-ended": ("recovery/test_status", "the only member with an alert channel leaves"),
     "all-silent": ("warnings_network", "a member boots after it was removed"),
+    "bridge-missing": ("network/test_ipv4", "a listed bridge gets another name"),
     "certificate-ends": ("warnings_leaves", "no timer runs for 25 days"),
     "channel-down": ("warnings_node", "another program listens on the port"),
     "check-failed": ("service_checks", "a service that a plugin checks is stopped"),
@@ -61,6 +62,7 @@ CAUSES = {
     "hosts-outdated": ("node/test_hosts_file", "/etc/hosts is immutable"),
     "interface-changed": ("warnings_node", "ip link set down"),
     "interface-missing": ("warnings_node", "ip link delete"),
+    "ipv4-overlap": ("network/test_ipv4", "a later network is inside the range"),
     "ipv4-range-differs": ("network/test_ipv4", "two specs have different ranges"),
     "ipv4-twice": ("network/test_ipv4", "two names give one address"),
     "join-unconfirmed": ("monitoring/test_warning_causes", "the confirmation is lost"),

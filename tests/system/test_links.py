@@ -16,6 +16,7 @@ def test_the_loopback_has_its_address_and_a_missing_interface_is_none():
     assert (loopback.kind, loopback.up) == ("", True)
     assert IPv4Interface("127.0.0.1/8") in loopback.addresses
     assert links.link("no-such-interface-of-any-length") is None
+    assert links.interfaces()["lo"] == {}
 
 
 def test_the_kernel_chooses_the_interface_for_an_address():

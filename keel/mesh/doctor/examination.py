@@ -17,6 +17,7 @@ from keel import codec
 from keel.errors import KeelError, PortTaken
 from keel.mesh.channel.worker_api import DiskCheck
 from keel.mesh.doctor import (
+    bridge_check,
     etcd_option_checks,
     findings,
     firewall_check,
@@ -51,6 +52,7 @@ from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
+from keel.mesh.wireguard import bridge_survey
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
@@ -95,6 +97,7 @@ class _Examination:
         self._run(Topic.ROUTES, self._routes)
         if self.is_set_up:  # Otherwise keel's port and interface may be unknown.
             self._run(Topic.FIREWALL, self._firewall)
+        self._run(Topic.BRIDGES, self._bridges)
         self._run(Topic.DISK, self._disk)
         self._run(Topic.UNITS, self._units)
         self._run(Topic.PROXY, self._proxy)
@@ -280,6 +283,14 @@ class _Examination:
         ufw = host.files.read_shared(host.paths.ufw_settings, max_bytes=MAX_SETTINGS_BYTES) or b""
         rules = host.machine.firewall_rules()
         return firewall_check.check(rules, ufw.decode("utf-8", "replace"), counts, needs)
+
+    def _bridges(self) -> Check | None:
+        """Without the interface, or without both settings, keel has no rules for bridges."""
+        network = self.spec.network
+        if self.device is None or not (network.ipv4_range or network.bridges):
+            return None
+        interfaces = self.host.links().interfaces()
+        return bridge_check.check(bridge_survey.survey(network.bridges, interfaces))
 
     def _disk(self) -> Check:
         host = self.host

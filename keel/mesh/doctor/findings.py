@@ -14,7 +14,7 @@ SEE_BELOW = "see below"
 FROM_STATUS = "`keel mesh status` shows this"
 
 
-_SOUNDS_HEALTHY = (Topic.SETUP, Topic.FIREWALL, Topic.STATUS)
+_SOUNDS_HEALTHY = (Topic.SETUP, Topic.ROUTES, Topic.FIREWALL, Topic.STATUS)
 """Without a finding, these checks have a `detail` that a warning would contradict."""
 
 

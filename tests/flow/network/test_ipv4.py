@@ -96,6 +96,7 @@ def test_only_members_with_the_range_use_ipv4_with_each_other(world):
         assert own(world, name) in RANGE
         assert allowed(world, on, name) == [own(world, name)]
         assert f"\n{own(world, name)} {name}.keel {name}\n" in hosts(world, on).read_text()
+        assert f"\n{own(world, name)} {name}.ipv4.keel\n" in hosts(world, on).read_text()
     assert allowed(world, "a", "c") == allowed(world, "c", "a") == []
     assert own(world, "c") is None
     assert "10.77." not in hosts(world, "c").read_text() + rules(world, "c")
@@ -219,6 +220,70 @@ def test_doctor_finds_a_later_route_that_hides_a_member(world):
     assert "route-diverted" not in doctor_kit.codes(world)
     add_link(world, "a", "br-1", "bridge", own(world, "b"))
     assert "route-diverted" in doctor_kit.codes(world)
+
+
+def test_a_later_network_inside_the_range_is_reported(world):
+    add_link(world, "a", "vpn0", "tun", "10.0.0.0/8")
+    assert codes(world, "a") == []
+    add_link(world, "a", "br-1", "bridge", "10.77.255.0/24")
+    assert codes(world, "a") == ["ipv4-overlap"]
+    finding = doctor_kit.first(world)
+    assert "10.77.255.0/24 on br-1" in finding["text"]
+    assert "access_arrivals" in finding["evidence"][0]
+    assert doctor_kit.detail(world, "routes") == SEE_BELOW
+
+
+def bridges_check(world):
+    checks = doctor_kit.diagnosis(world)["checks"]
+    return next(
+        ((one["result"], one["detail"]) for one in checks if one["name"] == "bridges"), None
+    )
+
+
+def test_a_renamed_bridge_is_reported_until_the_new_name_is_applied(world):
+    add_link(world, "a", "br-1", "bridge", "172.18.0.0/16", veth0="veth")
+    configure(world, "a", bridges="br-1")
+    assert bridges_check(world) == ("ok", "keel's rules admit br-1")
+    del world.host("a").links().links["br-1"]
+    assert codes(world, "a") == []
+    assert bridges_check(world) == ("unknown", "this machine has no br-1")
+    add_link(world, "a", "br-2", "bridge", "172.18.0.0/16", veth0="veth")
+    assert doctor_kit.first(world)["evidence"] == [
+        "nftables chain inet keel access_arrivals blocks br-2"
+    ]
+    write(world, "a", bridges="br-2")
+    assert codes(world, "a") == ["bridge-missing"]
+    run(world, "a", "spec apply")
+    assert codes(world, "a") == []
+
+
+def test_an_idle_bridge_and_the_lan_are_not_taken_for_a_missing_bridge(world):
+    add_link(world, "a", "docker0", "bridge", "172.17.0.0/16")
+    add_link(world, "a", "br0", "bridge", "192.168.1.0/24", veth0="veth", eth0="")
+    configure(world, "a", bridges="podman0")
+    assert codes(world, "a") == []
+
+
+def test_an_unlisted_bridge_causes_no_warning_but_the_doctor_names_the_rule(world):
+    assert bridges_check(world) is None
+    configure(world, "a", bridges="guest0")
+    add_link(world, "a", "guest0", "wireguard", "10.78.0.0/24")
+    add_link(world, "a", "br-1", "bridge", "172.18.0.0/16", veth0="veth")
+    assert codes(world, "a") == []
+    result, detail = bridges_check(world)
+    assert result == "unknown"
+    assert "access_arrivals blocks br-1" in detail
+
+
+def test_a_kernel_that_cannot_reject_packets_still_gets_the_other_rules(world):
+    proc = world.net.nodes["a"].proc
+    proc.answers["nft",] = lambda call: Completed(
+        returncode=int(b"reject" in call.stdin), stdout=b"", stderr=b"Not supported"
+    )
+    configure(world, "a", bridges="docker0")
+    assert any(b"reject" in call.stdin for call in proc.calls)
+    assert '"docker0"' in rules(world, "a")
+    assert world.net.nodes["a"].is_relay
 
 
 @pytest.mark.parametrize(

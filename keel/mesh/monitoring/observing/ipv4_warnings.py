@@ -1,6 +1,7 @@
-"""The warnings about the members' IPv4 addresses, and about etcd's proxy."""
+"""The warnings about the members' IPv4 addresses, this node's bridges, and etcd's proxy."""
 
 from collections.abc import Iterator
+from ipaddress import IPv4Network
 
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import join_names
@@ -9,19 +10,24 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import etcd_proxy, store
 from keel.mesh.node.store import Node
+from keel.mesh.wireguard import bridge_survey
 from keel.ports import Host
+from keel.record_types import replace
+from keel.spec.model import Spec
 from keel.unit_names import ETCD_PROXY_SOCKET
 
 
-def warnings(host: Host, node: Node) -> Iterator[Problem]:
+def warnings(host: Host, spec: Spec, node: Node) -> Iterator[Problem]:
     if etcd_proxy.is_down(host):
         remedy = etcd_proxy.REMEDY
         yield warn(
             Code.UNIT_IDLE, subject=ETCD_PROXY_SOCKET, detail="is not listening", remedy=remedy
         )
+    yield from _missing_bridges(host, spec)
     network = node.me.ipv4_range if node.me else None
     if network is None:
         return
+    yield from _networks_inside(host, network, spec.network.wireguard.interface)
     for member in store.others(node):
         if member.ipv4_range not in (None, network):
             detail = f"{member.ipv4_range}, but this node has {network}"
@@ -32,3 +38,29 @@ def warnings(host: Host, node: Node) -> Iterator[Problem]:
         if is_wanted and names_differ:
             names = join_names([member.display for member in members])
             yield warn(Code.IPV4_TWICE, subject=str(address), detail=names)
+
+
+def _missing_bridges(host: Host, spec: Spec) -> Iterator[Problem]:
+    """A bridge that was renamed or mistyped leaves a missing name, and an unlisted bridge."""
+    if not spec.network.bridges:
+        return
+    bridges = bridge_survey.survey(spec.network.bridges, host.links().interfaces())
+    if bridges.unlisted:
+        for name in bridges.missing:
+            missing = warn(Code.BRIDGE_MISSING, subject=name, detail=join_names(bridges.unlisted))
+            yield replace(missing, evidence=(bridges.blocking_rule,))
+
+
+def _networks_inside(host: Host, ipv4_range: IPv4Network, interface: str) -> Iterator[Problem]:
+    """Warn once for each other interface, with its widest route in the range.
+
+    A route that is wider than the range causes no warning, because its network may still work.
+    """
+    widest: dict[str | None, IPv4Network] = {}
+    for route, device in sorted(host.links().ipv4_routes(), key=lambda pair: pair[0].prefixlen):
+        if device not in (interface, None) and route.subnet_of(ipv4_range):
+            widest.setdefault(device, route)
+    for device, route in widest.items():
+        inside = warn(Code.IPV4_OVERLAP, subject=f"{route} on {device}", detail=str(ipv4_range))
+        rule = f"{bridge_survey.BLOCKING_CHAIN} drops packets from {ipv4_range} on {device}"
+        yield replace(inside, evidence=(rule,))

@@ -234,7 +234,7 @@ def _local_warnings(
         if member.is_too_old:
             yield warn(Code.MEMBER_TOO_OLD, subject=member.display)
     yield from _unfinished_commands(host, node, change)
-    yield from ipv4_warnings.warnings(host, node)
+    yield from ipv4_warnings.warnings(host, spec, node)
     yield from heartbeat.warnings(host, spec)
 
 

@@ -6,6 +6,7 @@ from enum import StrEnum
 class Code(StrEnum):
     # Warnings about the mesh and this node
     ALL_SILENT = "all-silent"
+    BRIDGE_MISSING = "bridge-missing"
     CHANNEL_DOWN = "channel-down"
     CHECK_FAILED = "check-failed"
     CLOCK_OFF = "clock-off"
@@ -20,6 +21,7 @@ class Code(StrEnum):
     HOSTS_OUTDATED = "hosts-outdated"
     INTERFACE_CHANGED = "interface-changed"
     INTERFACE_MISSING = "interface-missing"
+    IPV4_OVERLAP = "ipv4-overlap"
     IPV4_RANGE_DIFFERS = "ipv4-range-differs"
     IPV4_TWICE = "ipv4-twice"
     JOIN_UNCONFIRMED = "join-unconfirmed"

@@ -109,6 +109,20 @@ ENTRIES: Mapping[Code, Entry] = {
         "set the same network.ipv4_range in the spec of both members, and run `keel spec apply`"
         " where you changed it",
     ),
+    Code.IPV4_OVERLAP: warning(
+        "keel blocks the network {subject}, because it is inside network.ipv4_range, {detail}",
+        "give that network addresses outside {detail}. If it belongs to containers,"
+        " `docker network ls` or `podman network ls` lists it. Or set another network.ipv4_range in"
+        " the spec of every member, and run `keel spec apply` on each",
+        topic=Topic.ROUTES,
+    ),
+    Code.BRIDGE_MISSING: warning(
+        "network.bridges lists {subject}, which does not exist, and the containers on {detail}"
+        " cannot reach the mesh",
+        "correct or remove {subject} in /etc/keel/spec.yaml, and run `keel spec apply`. If Docker"
+        " Compose has renamed the bridge, first give it a fixed name, as in docs/network.md",
+        topic=Topic.BRIDGES,
+    ),
     Code.JOIN_UNCONFIRMED: warning(
         "{subject} has not confirmed this node's join yet",
         "if the join was interrupted, run `keel mesh join` again with the same token. Otherwise"

@@ -44,6 +44,7 @@ class Topic(StrEnum):
     SETUP = "setup"
     ROUTES = "routes"
     FIREWALL = "firewall"
+    BRIDGES = "bridges"
     CLOCK = "clock"
     DISK = "disk"
     MEMORY = "memory"
