@@ -24,6 +24,7 @@ Each layer is named by a hash of its recipe.
     laptop      on bare: ansible-core, age and SSH, and no keel (netns.steps.laptop)
     linter      on laptop: ansible-lint
     engines     on appliance: podman, Docker and Compose (netns.steps.engines)
+    clients     on appliance: HAProxy, nginx, wget, and what rootless podman needs; in its `repo/`
     nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
     venv        on appliance: python3-venv (netns.images.wheels)
     guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (`make vm`)
@@ -169,6 +170,10 @@ ENGINES = Recipe(
     # Docker changes the firewall, so it runs only where a scenario enables it.
     setup="systemctl disable docker.socket docker containerd; rm -f /etc/systemd/system/*/podman*",
 )
+FOR_ROOTLESS = ("passt", "uidmap")  # codespell:ignore passt
+CLIENTS = Recipe(
+    name="clients", parent=APPLIANCE, packages=("haproxy", "nginx", "wget", *FOR_ROOTLESS)
+)
 NEBULA = Recipe(name="nebula", parent=APPLIANCE, packages=("nebula", "iperf3"))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
 GUEST = Recipe(
@@ -236,6 +241,7 @@ _ALL = (
     *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
+    CLIENTS,
 )
 RECIPES = {one.name: one for one in _ALL}
 

@@ -2,7 +2,9 @@
 
 b and c are behind NAT, and reach each other through a. The containers reach every member, write to
 etcd before and after a new root, and lose no commit when PostgreSQL's primary dies. An unlisted
-bridge and the LAN gain nothing from the engines' rules.
+bridge and the LAN gain nothing from the engines' rules. The status reports a renamed bridge, and a
+network inside the IPv4 range. HAProxy, nginx, wget and Python on a reach the containers through ufw
+and firewalld, also after a reboot.
 """
 
 from __future__ import annotations
@@ -15,8 +17,20 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.steps import bridges, engines, etcdcluster, etcdoptions, postgresql, tunnels
-from netns.steps.bridges import PORT, PUBLISHED_PORT, RANGE, Place
+from netns.steps import (
+    bridges,
+    container_firewalls,
+    diagnosis,
+    engines,
+    etcdcluster,
+    etcdoptions,
+    hints,
+    postgresql,
+    repository,
+    tunnels,
+    web_clients,
+)
+from netns.steps.bridges import PORT, PUBLISHED_PORT, RANGE, Place, wait_until_open
 from netns.steps.engines import Container
 from netns.steps.laptop import Laptop
 
@@ -38,6 +52,13 @@ FROM_HOST = f"{postgresql.LOCAL_PORT} dbname=app user=app password={PASSWORD}"
 OPEN_PORT = 8082
 """The container on the unlisted bridge publishes this port at all addresses of its member."""
 ETCD_PORT, DATABASE_PORT = 2379, 5000
+HOSTS = ("cat", "/etc/hosts")
+TIMED_OUT = 124  # the exit status of timeout(1)
+BLOG = f"""\
+services:
+  web: {{image: {engines.IMAGE}, container_name: blog, ports: ["{OPEN_PORT}:{PORT}"]}}
+"""
+"""A project whose bridge has no fixed name."""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -50,6 +71,11 @@ def run(lab: Lab, report: Report) -> None:
     failover(lab, report)
     changed_names(lab, report)
     both_engines(lab, report)
+    make_room(lab)
+    wrong_bridge_names(lab, report)
+    network_inside_the_range(lab, report)
+    rootless(lab, report)
+    firewalls(lab, report)
 
 
 def form_mesh(lab: Lab, report: Report) -> None:
@@ -58,8 +84,11 @@ def form_mesh(lab: Lab, report: Report) -> None:
     tunnels.join_through_first(lab, EVERYONE).expect_path(report, B, C, A)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     for name in EVERYONE:
-        listed = [one.bridge for one in CONTAINERS if one.appliance == name]
-        bridges.configure(lab, name, RANGE, listed)
+        bridges.configure(lab, name, RANGE, listed_on(name))
+
+
+def listed_on(name: Name) -> list[str]:
+    return [one.bridge for one in CONTAINERS if one.appliance == name]
 
 
 def set_up_database(lab: Lab, report: Report) -> None:
@@ -87,7 +116,7 @@ def start_containers(lab: Lab, report: Report) -> None:
     engines.type_example(lab, C, "systemctl start myapp")
     engines.prepare_docker(lab, B)
     lab.put(B, "/root/compose.yaml", engines.example(lab, B, "services:"))
-    for text in ("systemctl edit", "docker run", "docker compose up"):
+    for text in ("docker.service.d", "docker run", "docker compose up"):
         engines.type_example(lab, B, text)
     rules = lab.exec(B, ["iptables", "--list-rules", "FORWARD"]).stdout
     report.expect("-P FORWARD DROP" in rules, "Docker has set the policy of FORWARD to DROP")
@@ -106,7 +135,7 @@ def every_member(lab: Lab, report: Report) -> None:
     expect_published(lab, report, PODMAN, DOCKER)
     expect_published(lab, report, COMPOSE, PODMAN)
     for source, target in ((Place(C), PODMAN), (Place(B), DOCKER), (DOCKER, COMPOSE)):
-        wait_until_open(lab, source, f"{target.appliance}.keel", target.published_port)
+        wait_until_open(lab, source, bridges.ipv4_name(target.appliance), target.published_port)
     report.note("a published port also answers its own member and another container there")
     tunnels.Tunnels(lab, EVERYONE).expect_path(report, B, C, A)
 
@@ -131,6 +160,8 @@ def outsiders(lab: Lab, report: Report) -> None:
         closed += [(local, port) for port in (ETCD_PORT, PUBLISHED_PORT, DATABASE_PORT)]
         reached = [target for target in closed if lan_connects(lab, name, *target)]
         report.expect(not reached, f"{name}'s LAN reaches the open port, and besides {reached}")
+        status = from_lan(lab, name, own, PORT)
+        report.expect(status == TIMED_OUT, f"keel does not answer the LAN: exit status {status}")
 
         is_reached = bridges.connects(lab, Place(A), own, OPEN_PORT)
         report.expect(not is_reached, f"a cannot reach the published port of {other}")
@@ -154,8 +185,13 @@ def on_lan(lab: Lab, name: Name, *argv: str) -> list[str]:
 
 
 def lan_connects(lab: Lab, name: Name, host: str, port: int) -> bool:
+    return from_lan(lab, name, host, port) == 0
+
+
+def from_lan(lab: Lab, name: Name, host: str, port: int) -> int:
+    """Return the exit status of an attempt to connect."""
     argv = on_lan(lab, name, "timeout", "1.5", "bash", "-c", f": < /dev/tcp/{host}/{port}")
-    return subprocess.run(argv, capture_output=True, check=False).returncode == 0
+    return subprocess.run(argv, capture_output=True, check=False).returncode
 
 
 def new_root(lab: Lab, report: Report) -> None:
@@ -202,16 +238,26 @@ def start_writer(lab: Lab, container: Container) -> postgresql.Writer:
 
 
 def changed_names(lab: Lab, report: Report) -> None:
-    """a gives up its IPv4 address."""
+    """a gives up its IPv4 address. It gets the address back after an edit of b's /etc/hosts."""
     line = f"{bridges.address(lab, A)} a.keel"
 
     def has_line(container: Container) -> bool:
-        return line in lab.exec(container.appliance, container.command("cat", "/etc/hosts")).stdout
+        return line in lab.exec(container.appliance, container.command(*HOSTS)).stdout
 
     report.expect(all(map(has_line, CONTAINERS)), f"each container has the line `{line}`")
     bridges.configure(lab, A, None)
     lab.wait(lambda: not any(map(has_line, CONTAINERS)), PATIENCE_SECONDS, "that line to go")
     report.note("the running containers see keel's change of /etc/hosts")
+    lab.exec(B, ["sed", "-i", "1i # edited", "/etc/hosts"])
+    bridges.configure(lab, A, RANGE)
+    lab.wait(lambda: line in lab.exec(B, HOSTS).stdout, PATIENCE_SECONDS, "that line to return")
+    report.expect(not has_line(DOCKER), f"{DOCKER} has the replaced file")
+    lab.exec(B, ["docker", "restart", DOCKER.name, COMPOSE.name])
+    report.expect(has_line(DOCKER), "a restart gives the container the new file")
+    own_name = ["python3", "-c", "import socket; socket.gethostbyname(socket.gethostname())"]
+    options = ["--rm", "--volume=/etc/hosts:/etc/hosts:ro", "--hostname=b"]
+    lab.exec(B, ["docker", "run", *options, engines.IMAGE, *own_name])
+    report.note("with the host's name, a container resolves its own name")
 
 
 def both_engines(lab: Lab, report: Report) -> None:
@@ -226,6 +272,108 @@ def both_engines(lab: Lab, report: Report) -> None:
     engines.type_example(lab, B, "DOCKER-USER")
     wait_until_open(lab, beside, *target)
     expect_published(lab, report, Place(C), beside)
+    lab.exec(B, ["podman", "rm", "--force", beside.name])
+
+
+def make_room(lab: Lab) -> None:
+    """The remaining steps need other packages, and no database."""
+    for name in EVERYONE:
+        lab.exec(name, ["systemctl", "disable", "--now", "patroni", "postgresql-port"])
+        repository.offer(lab, name, web_clients.LAYER, *container_firewalls.LAYERS)
+
+
+def wrong_bridge_names(lab: Lab, report: Report) -> None:
+    """Compose renames a listed bridge. Later, the operator mistypes the name of another."""
+    lab.put(B, "/root/blog/compose.yaml", BLOG)
+    old = start_blog(lab)
+    bridges.configure(lab, B, RANGE, [*listed_on(B), old.bridge])
+    wait_until_open(lab, old, bridges.address(lab, A), PORT)
+    diagnosis.expect_results(lab, report, B, bridges="ok")
+    compose_blog(lab, "down")
+    new = start_blog(lab)
+    warning = hints.expect_raised(lab, report, B, "bridge-missing")
+    expect_rule(lab, report, "bridge-missing", new.bridge)
+    bridges.expect_refused(lab, report, new, bridges.address(lab, A), PORT)
+    bridges.expect_refused(lab, report, Place(A), bridges.ipv4_name(B), OPEN_PORT)
+    bridges.edit_spec(lab, B, RANGE, [*listed_on(B), new.bridge])
+    warning.type("keel spec apply")
+    warning.expect_cleared()
+    expect_published(lab, report, Place(A), new)
+    compose_blog(lab, "down")
+
+    bridges.configure(lab, B, RANGE, ["Docker0", COMPOSE.bridge])
+    warning = hints.expect_raised(lab, report, B, "bridge-missing")
+    bridges.expect_refused(lab, report, DOCKER, bridges.address(lab, A), PORT)
+    bridges.configure(lab, B, RANGE, listed_on(B))
+    warning.expect_cleared()
+
+
+def compose_blog(lab: Lab, *words: str) -> None:
+    lab.exec(B, ["docker", "compose", "--project-directory=/root/blog", *words])
+
+
+def start_blog(lab: Lab) -> Container:
+    compose_blog(lab, "up", "--detach")
+    network = lab.exec(B, ["docker", "network", "inspect", "--format={{.Id}}", "blog_default"])
+    bridge = f"br-{network.stdout[:12]}"
+    return Container(B, bridge, engine="docker", name="blog", published_port=OPEN_PORT)
+
+
+def expect_rule(lab: Lab, report: Report, code: str, bridge: str) -> None:
+    """The doctor on b names the bridge, and a chain that exists."""
+    (finding,) = (one for one in diagnosis.examine(lab, B)["findings"] if one["code"] == code)
+    (evidence,) = finding["evidence"]
+    report.expect(bridge in evidence, f"doctor: {evidence}")
+    lab.exec(B, ["nft", "list", *evidence.split()[1:5]])
+
+
+def network_inside_the_range(lab: Lab, report: Report) -> None:
+    """No member has an address in the last /24, so the network hides no member."""
+    options = ["--subnet=10.77.255.0/24", "--opt=com.docker.network.bridge.name=late0"]
+    lab.exec(B, ["docker", "network", "create", *options, "late"])
+    warning = hints.expect_raised(lab, report, B, "ipv4-overlap")
+    report.expect("late" in warning.type("docker network ls"), "the hint finds the network")
+    expect_rule(lab, report, "ipv4-overlap", "late0")
+    diagnosis.expect_results(lab, report, B, routes="problem")
+    bridges.expect_refused(lab, report, Place(B), "10.77.255.2", PORT)
+    lab.exec(B, ["docker", "network", "rm", "late"])
+    warning.expect_cleared()
+
+
+def rootless(lab: Lab, report: Report) -> None:
+    """c has no other IPv6 address than the one in the mesh."""
+    tenant = Container(C, "rootless podman", engine=engines.ROOTLESS, name="tenant")
+    engines.prepare_rootless_podman(lab, C)
+    lab.exec(C, [tenant.engine, "run", "--detach", f"--name={tenant.name}", engines.IMAGE])
+    for host in (etcdcluster.address(lab, A), bridges.ipv4_name(A), bridges.ipv4_name(C)):
+        wait_until_open(lab, tenant, host, ETCD_PORT)
+        report.note(f"{tenant} reaches {host}")
+    bridges.expect_refused(lab, report, tenant, etcdcluster.address(lab, C), ETCD_PORT)
+    lab.exec(C, [tenant.engine, "rm", "--force", tenant.name])
+
+
+def firewalls(lab: Lab, report: Report) -> None:
+    """Each engine gets each firewall."""
+    web_clients.start_proxies(lab, A)
+    for with_ufw, with_firewalld in ((B, C), (C, B)):
+        container_firewalls.use_ufw(lab, with_ufw, listed_on(with_ufw))
+        container_firewalls.use_firewalld(lab, with_firewalld, listed_on(with_firewalld))
+        for name, firewall in ((with_ufw, "ufw"), (with_firewalld, "firewalld")):
+            expect_through_firewall(lab, report, name, firewall)
+            lab.reboot(name)
+            report.note(f"{name} has rebooted")
+            expect_through_firewall(lab, report, name, firewall)
+
+
+def expect_through_firewall(lab: Lab, report: Report, name: Name, firewall: str) -> None:
+    running = container_firewalls.running(lab, name)
+    report.expect(running == [firewall], f"{name} runs {running}")
+    for container in CONTAINERS:
+        if container.appliance == name:
+            web_clients.expect_served(lab, report, A, container, proxies=container == DOCKER)
+            for member in EVERYONE:
+                wait_until_open(lab, container, f"{member}.keel", ETCD_PORT)
+            report.note(f"{container} reaches every member")
 
 
 def expect_etcd(lab: Lab, report: Report, container: Container) -> None:
@@ -236,10 +384,5 @@ def expect_etcd(lab: Lab, report: Report, container: Container) -> None:
 
 
 def expect_published(lab: Lab, report: Report, source: Place, target: Container) -> None:
-    host, seen_as = f"{target.appliance}.keel", bridges.address(lab, source.appliance)
+    host, seen_as = bridges.ipv4_name(target.appliance), bridges.address(lab, source.appliance)
     bridges.expect_reaches(lab, report, source, host, seen_as, target.published_port)
-
-
-def wait_until_open(lab: Lab, source: Place, host: str, port: int) -> None:
-    is_open = partial(bridges.connects, lab, source, host, port)
-    lab.wait(is_open, PATIENCE_SECONDS, f"{source} to reach {host}:{port}")

@@ -85,16 +85,16 @@ def ipv6_bridge(lab: Lab, report: Report) -> None:
     other = Place(C, "other0")
     bridges.configure(lab, C, RANGE, ["docker0", other.bridge])
     seen_as = bridges.address(lab, A)
-    bridges.expect_reaches(lab, report, Place(A), "c.keel", seen_as, PUBLISHED_PORT + 1)
+    bridges.expect_reaches(lab, report, Place(A), "c.ipv4.keel", seen_as, PUBLISHED_PORT + 1)
     bridges.expect_writes(lab, report, other, f"[{etcdcluster.address(lab, C)}]")
-    expect_closed(lab, report, Place(A), [(etcdcluster.address(lab, C), BRIDGE_PORT)])
+    bridges.expect_refused(lab, report, Place(A), etcdcluster.address(lab, C), BRIDGE_PORT)
     for name in (B, C):
         bridges.expect_reaches(lab, report, other, f"{name}.keel", etcdcluster.address(lab, C))
         private = [(etcdcluster.address(lab, name), port) for port in (CHANNEL_PORT, PEER_PORT)]
         for target in private:
             is_open = partial(bridges.connects, lab, Place(C), *target)
             lab.wait(is_open, PATIENCE_SECONDS, f"c itself to reach {target}")
-        expect_closed(lab, report, other, private)
+            bridges.expect_refused(lab, report, other, *target)
 
 
 def unwritable_drop_in(lab: Lab, report: Report) -> None:

@@ -64,7 +64,7 @@ def run(lab: Lab, report: Report) -> None:
 def expect_b(lab: Lab, report: Report, appliance: Name, address: str) -> None:
     bridges.expect_reaches(lab, report, CONTAINER, address, bridges.address(lab, C))
     bridges.expect_writes(lab, report, CONTAINER, "b.keel")
-    bridges.expect_reaches(lab, report, Place(appliance), "c.keel", address, PUBLISHED_PORT)
+    bridges.expect_reaches(lab, report, Place(appliance), "c.ipv4.keel", address, PUBLISHED_PORT)
 
 
 def replace_b(lab: Lab, report: Report) -> None:

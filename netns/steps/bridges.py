@@ -89,6 +89,11 @@ def address(lab: Lab, name: Name) -> str:
     return shown.split()[3].removesuffix("/32") if shown else ""
 
 
+def ipv4_name(name: Name) -> str:
+    """Return the manual's name for a port that has only IPv4."""
+    return f"{name}.ipv4.keel"
+
+
 def attach(lab: Lab, name: Name, bridge: str, number: int = 0, *, ipv6: bool = False) -> Place:
     """Create a bridge with one namespace, whose PORT is published at PUBLISHED_PORT + `number`."""
     words = (bridge, number, "ipv6" if ipv6 else "ipv4", PUBLISHED_PORT + number, PORT)
@@ -106,8 +111,8 @@ def expect_reaches(
     lab: Lab, report: Report, source: Place, target: str, seen_as: str, port: int = PORT
 ) -> None:
     """Wait until data passes both ways, and check the address that the server has seen."""
-    family = "-6" if ":" in seen_as else "-4"
-    curl = source.command("curl", family, "-s", "-m", "20", "-d", "@-", f"http://{target}:{port}")
+    family = ["-6"] if ":" in seen_as else []
+    curl = source.command("curl", *family, "-s", "-m", "20", "-d", "@-", f"http://{target}:{port}")
     answer = ""
 
     def answers() -> bool:
@@ -123,6 +128,19 @@ def expect_reaches(
 def connects(lab: Lab, source: Place, target: str, port: int = PORT) -> bool:
     argv = source.command("timeout", "1.5", "bash", "-c", f": < /dev/tcp/{target}/{port}")
     return lab.exec(source.appliance, argv, check=False).returncode == 0
+
+
+def wait_until_open(lab: Lab, source: Place, host: str, port: int) -> None:
+    is_open = partial(connects, lab, source, host, port)
+    lab.wait(is_open, PATIENCE_SECONDS, f"{source} to reach {host}:{port}")
+
+
+def expect_refused(lab: Lab, report: Report, source: Place, target: str, port: int) -> None:
+    """Expect that the connection is refused. A dropped packet would end in the timeout instead."""
+    argv = source.command("timeout", "20", "bash", "-c", f": < /dev/tcp/{target}/{port}")
+    done = lab.exec(source.appliance, argv, check=False)
+    result = done.stderr.rpartition(": ")[2].strip() or f"exit status {done.returncode}"
+    report.expect(result == "Connection refused", f"{source} to {target}:{port}: {result}")
 
 
 def expect_writes(lab: Lab, report: Report, source: Place, host: str) -> None:
@@ -144,5 +162,5 @@ def connect_container(lab: Lab, report: Report, on: Name, members: Sequence[Name
         expect_writes(lab, report, container, f"{name}.keel")
         if name != on:
             seen_as = address(lab, name)
-            expect_reaches(lab, report, Place(name), f"{on}.keel", seen_as, PUBLISHED_PORT)
+            expect_reaches(lab, report, Place(name), ipv4_name(on), seen_as, PUBLISHED_PORT)
     return container

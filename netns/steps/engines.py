@@ -12,11 +12,13 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass
+from pathlib import Path
 
+from netns.images.image import FOR_ROOTLESS
 from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.network.topology import Name
-from netns.steps import bridges
+from netns.steps import bridges, repository
 
 MANUAL = CHECKOUT / "docs/network.md"
 IMAGE = "localhost/app"
@@ -46,6 +48,22 @@ DOCKER_SETTINGS = {
     "runtimes": {"lab": {"path": RUNTIME}},
     "default-runtime": "lab",
 }
+ROOTLESS = "/usr/local/bin/rootless-podman"
+ROOTLESS_SCRIPT = """\
+#!/bin/sh
+cd /home/tenant
+exec runuser -u tenant -- env XDG_RUNTIME_DIR=/run/tenant podman "$@"
+"""
+# An appliance has no logind, and only root may open its TUN device. A user namespace may mount proc
+# and sysfs only if the appliance has a mount of each that hides no file.
+ROOTLESS_SETUP = """
+useradd --create-home tenant
+install -d -o tenant -m 700 /run/tenant
+umount --lazy /dev/net/tun && rm /dev/net/tun && mknod -m 666 /dev/net/tun c 10 200
+install -d -m 700 /run/whole /run/whole/proc /run/whole/sys
+mount -t proc proc /run/whole/proc
+mount -t sysfs -o ro sysfs /run/whole/sys
+"""
 # $1 engine, $2 the image's command, $3 its name. The server is PID 1, and so ignores SIGTERM.
 IMPORT = r"""
 programs=$(echo /bin/{sh,bash,cat,curl,etcdctl,timeout} /usr/bin/python3)
@@ -76,6 +94,14 @@ def prepare_podman(lab: Lab, name: Name) -> None:
     _import_image(lab, name, "podman")
 
 
+def prepare_rootless_podman(lab: Lab, name: Name) -> None:
+    """The appliance needs `prepare_podman`, and a repository with the layer `clients`."""
+    repository.install(lab, name, *FOR_ROOTLESS)
+    lab.put(name, ROOTLESS, ROOTLESS_SCRIPT, mode=0o755)
+    lab.exec(name, ["sh", "-ec", ROOTLESS_SETUP])
+    _import_image(lab, name, ROOTLESS)
+
+
 def prepare_docker(lab: Lab, name: Name) -> None:
     lab.put(name, RUNTIME, RUNTIME_SCRIPT, mode=0o755)
     lab.put(name, "/etc/docker/daemon.json", json.dumps(DOCKER_SETTINGS))
@@ -90,16 +116,16 @@ def _import_image(lab: Lab, name: Name, engine: str) -> None:
     lab.exec(name, ["bash", "-euc", IMPORT, "import", engine, command, IMAGE])
 
 
-def example(lab: Lab, name: Name, text: str) -> str:
+def example(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> str:
     """Return the manual's only block that has this text, filled in for this member."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
     (block,) = (str(block) for block in blocks if text in block)
     return block.replace("IMAGE", IMAGE).replace("ADDRESS", bridges.address(lab, name))
 
 
-def type_example(lab: Lab, name: Name, text: str) -> None:
+def type_example(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> None:
     """Type the commands of that block in /root."""
-    lab.exec(name, ["env", "--chdir=/root", "sh", "-ec", example(lab, name, text)])
+    lab.exec(name, ["env", "--chdir=/root", "sh", "-ec", example(lab, name, text, page)])
 
 
 def database_url(container: Container) -> str:
