@@ -101,6 +101,15 @@ class WireGuard(Protocol):
     def send_datagram(self, endpoint: Endpoint) -> None:
         """Send one UDP packet that WireGuard ignores. Does not wait."""
 
+    def fragmented_packets(self) -> int:
+        """How many packets of any program the kernel has fragmented since the boot."""
+
+    def set_batches(self, interface: str, *, allowed: bool) -> bool:
+        """Allow or stop wireguard-go's batches of packets. Returns whether that was a change.
+
+        Does nothing to the kernel's WireGuard, or if the interface does not exist.
+        """
+
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         """Add or change a peer. A peer without an endpoint keeps its current endpoint."""
 

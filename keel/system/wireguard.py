@@ -21,6 +21,7 @@ from keel.mesh.wireguard.wgconf import (
     allowed_ips,
     find_peer,
     parse_dump,
+    parse_fragmented,
     parse_link,
     peer_for,
 )
@@ -45,6 +46,7 @@ NO_KEY = "/dev/null"  # an empty key file makes `wg` remove the preshared key
 USERSPACE_SECONDS = 10.0
 """wireguard-go usually creates its interface at once, but a busy machine may take longer."""
 POLL_SECONDS = 0.1
+FULL_BATCH = 65535  # the kernel's default for gso_max_segs
 PING_SECONDS = 4.0  # TCP sends its first packet at least three times.
 IN_USE = "Address already in use"
 """wireguard-go reports this error when the port is set. The kernel reports it when the link comes
@@ -71,6 +73,7 @@ class WireGuardTools:
         self._clock = clock
         self._ping_port = ping_port
         self._ipv6 = root / "proc/sys/net/ipv6"
+        self._counters = root / "proc/net"
         self._tun = root / "dev/net/tun"
         self._wireguard_go = root / "usr/bin/wireguard-go"
 
@@ -145,7 +148,8 @@ class WireGuardTools:
             self._create(interface)
         link, device = self._wait_for(interface, current)
         self._enable_ipv6(interface)
-        self._disable_batches(interface, link)
+        if device.key is None:  # The interface is new, and nothing is known about its paths.
+            self._set_batches(interface, link, allowed=False)
         key = [] if device.key == wg_pair(private).public else ["private-key", STDIN]
         listen = [] if device.port == port else ["listen-port", str(port)]
         try:
@@ -233,6 +237,15 @@ class WireGuardTools:
         with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as udp:
             udp.sendto(b"keel", socket.MSG_DONTWAIT, (str(endpoint.host), endpoint.port))
 
+    def fragmented_packets(self) -> int:
+        with disk_errors(self._counters):
+            ipv4, ipv6 = ((self._counters / name).read_text() for name in ("snmp", "snmp6"))
+        return parse_fragmented(ipv4, ipv6)
+
+    def set_batches(self, interface: str, *, allowed: bool) -> bool:
+        link = self._link(interface)
+        return link is not None and self._set_batches(interface, link, allowed=allowed)
+
     def remove_peer(self, interface: str, key: WgKey) -> None:
         self._proc.run(["wg", "set", interface, "peer", key, "remove"])
 
@@ -251,14 +264,13 @@ class WireGuardTools:
             if switch.read_text().strip() != "0":
                 switch.write_text("0\n")
 
-    def _disable_batches(self, interface: str, link: LinkFacts) -> None:
-        """Make wireguard-go send each packet by itself.
-
-        The kernel fragments a single packet that exceeds the path's MTU, but rejects a batch of
-        such packets. Pings would then pass, and large transfers would stall.
-        """
-        if _BACKENDS[link.kind] is WgBackend.USERSPACE and link.batch_packets > 1:
-            self._proc.run(["ip", "link", "set", "dev", interface, "gso_max_segs", "1"])
+    def _set_batches(self, interface: str, link: LinkFacts, *, allowed: bool) -> bool:
+        """wireguard-go has no such option, but it batches only what it reads at once."""
+        if _BACKENDS[link.kind] is WgBackend.KERNEL or (link.batch_packets > 1) == allowed:
+            return False
+        packets = FULL_BATCH if allowed else 1
+        self._proc.run(["ip", "link", "set", "dev", interface, "gso_max_segs", str(packets)])
+        return True
 
     def _link(self, interface: str) -> LinkFacts | None:
         """Return the interface, or None if it does not exist. Raises Refused if the kernel has no

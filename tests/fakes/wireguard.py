@@ -54,6 +54,7 @@ class Device:
     prefix: IPv6Network | None = None
     relay_address: IPv4Address | None = None
     ipv4: IPv4Interface | None = None
+    sends_batches: bool = False
     peers: dict[WgKey, Peer] = field(default_factory=dict)
 
     @property
@@ -85,6 +86,7 @@ class FakeWireGuard:
         """Names of existing interfaces that are not WireGuard interfaces."""
         self.ports_taken: set[int] = set()
         self.is_supported = True
+        self.fragmented = 0
         self.on_ping: Callable[[IPv6Address], None] | None = None
         """The network, which carries the pings."""
         self.is_connected: Callable[[IPv6Address], bool] | None = None
@@ -158,6 +160,17 @@ class FakeWireGuard:
     def send_datagram(self, endpoint: Endpoint) -> None:
         if self.on_datagram is not None:
             self.on_datagram(endpoint)
+
+    def fragmented_packets(self) -> int:
+        return self.fragmented
+
+    def set_batches(self, interface: str, *, allowed: bool) -> bool:
+        device = self.devices.get(interface)
+        if device is None or device.backend is WgBackend.KERNEL or device.sends_batches == allowed:
+            return False
+        self.effects.happen(f"wg batches {interface} {allowed}")
+        device.sends_batches = allowed
+        return True
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         device = self._device(interface)

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6
 
 import pytest
 
-from keel.errors import DeadlinePassed, DiskTrouble, Exit, PortTaken, ProcFailed, Refused
+from keel.errors import BadValue, DeadlinePassed, DiskTrouble, Exit, PortTaken, ProcFailed, Refused
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.ports import Completed, WgBackend, WgPeer
 from keel.system.wireguard import WireGuardTools
@@ -419,11 +419,48 @@ def test_a_failure_of_wg_or_ip_is_an_error(played, command, act):
         act(played.tools)
 
 
-@pytest.mark.parametrize(("kind", "is_changed"), [("tun", True), ("wireguard", False)])
-def test_only_wireguard_go_is_kept_from_sending_batches(played, kind, is_changed):
+@cases(
+    "kind, key, is_changed",
+    {
+        "a new interface of wireguard-go": ("tun", "(none)", True),
+        "a configured interface": ("tun", OTHER, False),
+        "a new interface of the kernel": ("wireguard", "(none)", False),
+    },
+)
+def test_only_a_new_wireguard_go_is_kept_from_sending_batches(played, kind, key, is_changed):
     played.proc.answers[SHOW_LINK] = _link(kind=kind, batch=65535)
+    played.proc.answers[SHOW_DEVICE] = _dump(key=key)
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert (("ip link set dev keel0 gso_max_segs 1", b"") in played.changes()) is is_changed
+
+
+@cases(
+    "link, allowed, packets",
+    {
+        "allowed": (_link(kind="tun", batch=1), True, 65535),
+        "stopped": (_link(kind="tun", batch=65535), False, 1),
+        "already allowed": (_link(kind="tun", batch=65535), True, None),
+        "already stopped": (_link(kind="tun", batch=1), False, None),
+        "the kernel's WireGuard": (_link(batch=65535), False, None),
+        "no interface": (ABSENT, True, None),
+    },
+)
+def test_batches_are_set_only_if_that_changes_wireguard_go(played, link, allowed, packets):
+    played.proc.answers[SHOW_LINK] = link
+    assert played.tools.set_batches("keel0", allowed=allowed) is bool(packets)
+    wanted = [(f"ip link set dev keel0 gso_max_segs {packets}", b"")] if packets else []
+    assert played.changes() == wanted
+
+
+def test_the_fragmented_packets_of_both_ip_versions_are_counted(played, tmp_path):
+    counters = tmp_path / "proc/net"
+    counters.mkdir()
+    (counters / "snmp").write_text("Ip: ReasmOKs FragOKs FragCreates\nIp: 1 20 40\nIcmp: InMsgs\n")
+    (counters / "snmp6").write_text("Ip6ReasmOKs  \t5\nIp6FragOKs  \t3\nIp6FragCreates  \t6\n")
+    assert played.tools.fragmented_packets() == 23
+    (counters / "snmp6").write_text("")
+    with pytest.raises(BadValue):
+        played.tools.fragmented_packets()
 
 
 def test_the_outer_peer_is_the_one_into_which_the_kernel_routes_an_address(played):

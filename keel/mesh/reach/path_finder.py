@@ -4,12 +4,14 @@ The path finder runs in the channel's process, because a timer's pass would be t
 expensive. keel.mesh.reach.path_policy makes the decisions.
 
 Invariants:
-(F1) The path finder changes nothing but the source port (keel.mesh.reach.spare_port) and the
-     endpoints of existing peers, if necessary by renewing a peer. It holds the lock and reads the
-     peers again before a change, because `wg set` would add a peer that was just removed.
+(F1) The path finder changes nothing but the source port (keel.mesh.reach.spare_port), the batches
+     (keel.mesh.reach.batches) and the endpoints of existing peers, if necessary by renewing a peer.
+     It holds the lock and reads the peers again before it changes one, because `wg set` would add
+     a peer that was just removed.
 (F2) A removed or blocked member has no peer. So it is neither chosen as a relay, nor can it use
      this node as one.
-(F3) While all paths are direct, a check runs one program and reads no file.
+(F3) While all paths are direct, a check runs one program and reads nothing from the disk. The
+     batches need a second program once a minute, and after fragments.
 """
 
 import contextlib
@@ -21,6 +23,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import hints as hint_file, path_policy, peer_renewal, relay_addresses
+from keel.mesh.reach.batches import Batches
 from keel.mesh.reach.current_paths import Findings
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.path_policy import Attempt, Candidates, Track
@@ -42,6 +45,7 @@ class PathFinder:
         self._tracks: dict[WgKey, Track] = {}
         self._findings: Findings | None = None
         self._spare_port = SparePort(host)
+        self._batches = Batches(host, interface)
 
     def check(self) -> None:
         """Run one check. Call this method every path_policy.CHECK_SECONDS."""
@@ -61,6 +65,7 @@ class PathFinder:
         for address, peer in peers.items():
             if self._tracks[peer.key].quiet_checks:
                 self._host.wireguard.send_ping(address)
+        self._batches.check(uses_relay=any(track.is_relayed for track in self._tracks.values()))
 
     def _peers_in_mesh(self) -> Iterator[tuple[IPv6Address, WgPeerState]]:
         """Yield the peers with their mesh addresses, except the temporary peers of invites."""

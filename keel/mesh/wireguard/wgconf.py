@@ -76,6 +76,16 @@ def parse_link(text: str) -> LinkFacts:
         raise BadValue("ip", "cannot parse the output of `ip -j address show`") from error
 
 
+def parse_fragmented(snmp: str, snmp6: str) -> int:
+    """Return the number of fragmented packets in /proc/net/snmp and /proc/net/snmp6."""
+    try:
+        names, values = (line.split() for line in snmp.splitlines() if line.startswith("Ip:"))
+        ipv6 = snmp6.split()
+        return int(values[names.index("FragOKs")]) + int(ipv6[ipv6.index("Ip6FragOKs") + 1])
+    except (ValueError, IndexError) as error:
+        raise BadValue("/proc/net", "cannot parse the counters in snmp and snmp6") from error
+
+
 def _may_be_keels(address: IPv4Interface) -> bool:
     return address.ip in RELAY_NETWORK or address.network.num_addresses == 1
 
