@@ -92,6 +92,10 @@ class Router:
         script = f"echo {seconds} >{prefix}_timeout_established; echo 0 >{prefix}_loose"
         self._within(["ip", "netns", "exec", self.node.namespace, "sh", "-ec", script])
 
+    def set_mtu(self, mtu: int) -> None:
+        """Set the MTU towards the link. The appliance can learn it only from ICMP."""
+        self._within(["ip", "-n", self.node.namespace, "link", "set", INTERFACE, "mtu", str(mtu)])
+
     def delete(self) -> None:
         """Remove the namespace, if it exists."""
         if Path(f"/proc/{self.anchor_pid}/root/run/netns/{self.node.namespace}").exists():

@@ -5,14 +5,16 @@ keel must either carry the traffic, or name the cause with a hint that works.
 
 from __future__ import annotations
 
+import time
 from functools import partial
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
+from netns.network.router import Router
 from netns.network.topology import INTERFACE, Family, Name, Nat, names
 from netns.scenario import Report
 from netns.scenarios.doctor import install_ufw, shell
-from netns.steps import etcdcluster, hints, mesh
+from netns.steps import batches, etcdcluster, hints, mesh, tunnels
 from netns.steps.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_results
 from netns.steps.tunnels import Tunnels
 
@@ -26,6 +28,15 @@ NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 LARGE_WRITE = f"""
 head -c 270000 /dev/zero | tr '\\0' x | ({etcdcluster.ETCDCTL})
 """
+FILE_BYTES = 4_000_000
+SERVE = f"""
+mkdir /run/served; head -c {FILE_BYTES} /dev/urandom >/run/served/file
+systemd-run -q python3 -m http.server --bind :: --directory /run/served 8000
+until ss -Hltn 'sport = :8000' | grep -q .; do sleep 0.2; done
+"""
+DOWNLOAD = "import sys, urllib.request as web; print(len(web.urlopen(sys.argv[1]).read()))"
+DOWNLOAD_SECONDS = 30  # A stalled download would take several minutes.
+STALL_SECONDS = 10
 FILTER = """\
 table inet filter {{
   set friends {{ type ipv6_addr; elements = {{ {friends} }}; }}
@@ -49,7 +60,8 @@ def run(lab: Lab, report: Report) -> None:
     hints.run_steps(
         lab,
         report,
-        *(known_mtu, port_on_one_interface, port_for_one_address, named_set, no_replies),
+        *(small_mtu_appears, known_mtu),
+        *(port_on_one_interface, port_for_one_address, named_set, no_replies),
         *(nftables_restarts, ufw_without_ipv6),
     )
 
@@ -62,10 +74,63 @@ def expect_healthy(lab: Lab, report: Report, *members: Name) -> None:
         report.expect(codes <= {"path-relayed"}, f"{name} has no other finding: {codes}")
 
 
+def downloads(lab: Lab, source: Name, target: Name, seconds: int = DOWNLOAD_SECONDS) -> bool:
+    url = f"http://[{etcdcluster.address(lab, source)}]:8000/file"
+    argv = ["timeout", str(seconds), "python3", "-c", DOWNLOAD, url]
+    return lab.exec(target, argv, check=False).stdout == f"{FILE_BYTES}\n"
+
+
+def expect_download(lab: Lab, report: Report, source: Name, target: Name, when: str) -> None:
+    begun = time.monotonic()
+    is_complete = downloads(lab, source, target)
+    took = time.monotonic() - begun
+    report.expect(is_complete, f"{when}: {source} sends 4 MB to {target} in {took:.1f} s")
+
+
+def expect_batches(lab: Lab, report: Report, *wanted: Name) -> None:
+    found = tuple(name for name in EVERYONE if batches.are_allowed(lab, name))
+    report.expect(found == wanted, f"the members that send batches: {', '.join(found) or 'none'}")
+
+
+def rejected_batches(lab: Lab, name: Name) -> int:
+    return lab.journal(name, "--unit=keel-wireguard@keel0").count("Failed to send data packets")
+
+
+def small_mtu_appears(lab: Lab, report: Report) -> None:
+    """One member after the other gets a small MTU, and only that member stops its batches."""
+    found = Tunnels(lab, EVERYONE)
+    for name in (B, C):
+        shell(lab, SERVE, name)
+    batches.wait_until_allowed(lab, *EVERYONE)
+    expect_download(lab, report, B, C, "MTU 1500")
+    expect_batches(lab, report, A, B, C)
+
+    shell(lab, f"ip link set {INTERFACE} mtu 1400", A)
+    expect_download(lab, report, B, C, "MTU 1400 on the relay")
+    expect_batches(lab, report, B, C)
+
+    router = Router(node=lab.machine(B).node, anchor_pid=lab.state().anchor_pid)
+    router.set_mtu(1400)
+    found.carries(B, C)  # The router answers this ping with ICMP, but it would fragment a batch.
+    expect_download(lab, report, B, C, "MTU 1400 on b's router")
+    expect_batches(lab, report, C)
+    router.set_mtu(1500)
+
+    tunnels.stop_keel(lab, C)
+    for name in (A, C):  # c's interface would silently drop a's larger packets.
+        shell(lab, f"ip link set {INTERFACE} mtu 1280", name)
+    is_stalled = not downloads(lab, C, A, STALL_SECONDS) and rejected_batches(lab, C) > 0
+    report.expect(is_stalled, "MTU 1280 on c: without keel, the kernel rejects c's batches")
+    shell(lab, "systemctl start keel-channel.service keel-mesh-sync.timer", C)
+    expect_download(lab, report, C, A, "keel runs again")
+    expect_batches(lab, report)
+
+
 def known_mtu(lab: Lab, report: Report) -> None:
     """1400 bytes are too few for a relayed packet, and 1280 bytes also for a direct packet.
 
-    b becomes the leader, so that the writes also travel between b and c.
+    b becomes the leader, so that the writes also travel between b and c. After the previous step,
+    no member sends batches.
     """
     (status,) = etcdcluster.query(lab, B, "endpoint", "status")
     new_leader = f"{status['Status']['header']['member_id']:x}"
@@ -73,6 +138,7 @@ def known_mtu(lab: Lab, report: Report) -> None:
         etcdcluster.etcdctl(lab, name, "move-leader", new_leader, check=False)
     (status,) = etcdcluster.query(lab, B, "endpoint", "status")
     report.expect(f"{status['Status']['leader']:x}" == new_leader, "b is the leader")
+    rejected = {name: rejected_batches(lab, name) for name in EVERYONE}
     for mtu in (1400, 1280, 1500):
         for name in EVERYONE:
             shell(lab, f"ip link set {INTERFACE} mtu {mtu}", name)
@@ -81,8 +147,9 @@ def known_mtu(lab: Lab, report: Report) -> None:
             reply = lab.exec(name, argv, check=False)
             report.expect(reply.stdout == "OK\n", f"MTU {mtu}: {name} writes 270 kB {reply.stderr}")
     for name in EVERYONE:
-        journal = lab.journal(name, "--unit=keel-wireguard@keel0")
-        report.expect("message too long" not in journal, f"{name} has sent every packet")
+        report.expect(
+            rejected_batches(lab, name) == rejected[name], f"{name} has sent every packet"
+        )
 
 
 def filter_input(lab: Lab, *rules: str) -> None:
