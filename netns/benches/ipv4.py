@@ -16,7 +16,7 @@ from netns.benches.relay import EVERYONE, A, B, C
 from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.network.topology import Family, Mode, Nat
-from netns.steps import bridges, tunnels
+from netns.steps import batches, bridges, tunnels
 from netns.steps.tunnels import DIRECT
 
 SECONDS = 4
@@ -39,6 +39,7 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> Row:
     found = tunnels.join_through_first(lab, EVERYONE)
     found.wait_for_path(B, C, path)
     relay.start_iperf(lab)
+    batches.wait_until_allowed(lab, *EVERYONE)
     ipv4, ipv6 = bridges.address(lab, C), found.addresses[C]
     over_ipv4, over_ipv6 = [], []
     for _ in range(rounds):

@@ -1,16 +1,18 @@
-"""Compares the throughput and the CPU time of keel's mesh with Nebula's, direct and relayed.
+"""Compares the throughput and the CPU time of keel's mesh with plain wireguard-go's and Nebula's.
 
-Both meshes run on the same appliances and links, with the same MTU, and take turns. a is public,
+All tunnels run on the same appliances and links, with the same MTU, and take turns. a is public,
 and is Nebula's lighthouse and relay. b sends one TCP stream to c. Behind 1:1 NAT the pair is
 direct, and behind NAT with random ports it is relayed. The link's counters confirm each path.
+Plain wireguard-go has no relay.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Sequence
-from dataclasses import dataclass
+import statistics
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from netns.benches import rows
 from netns.benches.cuts import Say
@@ -19,14 +21,26 @@ from netns.images import build
 from netns.machines.lab import Lab, LabError
 from netns.network.topology import Family, Mode, Name, Nat, names
 from netns.scenario import STANDARD
-from netns.steps import tunnels
+from netns.steps import batches, tunnels
 from netns.steps.tunnels import DIRECT, UNTIL_REPLY
 
 A, B, C = EVERYONE = names(3)
 NEBULA = {name: f"10.42.0.{number}" for number, name in enumerate(EVERYONE, 1)}
+PLAIN = {B: "fd99::2", C: "fd99::3"}
+PLAIN_PORT = 51821
+START_PLAIN = f"""
+systemd-run -q -u lab-plain wireguard-go -f plain0
+until wg show plain0 >/dev/null 2>&1; do sleep 0.1; done
+wg genkey | wg set plain0 listen-port {PLAIN_PORT} private-key /dev/stdin
+ip link set plain0 mtu 1280 up
+ip address add "$1/64" dev plain0 nodad
+wg show plain0 public-key
+"""
 IPERF_UNIT = "lab-iperf3.service"
 IPERF_PORT = "5202"
-FAST_SECONDS, SLOW_SECONDS = 8, 20
+FAST_SECONDS, SLOW_SECONDS = 4, 20
+DIRECT_GOAL, RELAYED_GOAL = ("wireguard-go", 0.9), ("Nebula", 1.0)
+"""The reference, and the lowest ratio of keel's rate to its rate."""
 MEGABYTE = 1e6
 
 
@@ -37,6 +51,10 @@ class Transfer:
     megabits: float
     ends_cpu: float
     relay_cpu: float
+
+
+Results = Mapping[str, Sequence[Transfer]]
+"""The transfers through each tunnel, in the order in which they ran."""
 
 
 def measure(lab: Lab, rounds: int, out: Say) -> list[Row]:
@@ -57,33 +75,51 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
     keel.wait_for_path(B, C, path)
     start_nebula(lab, use_relay=is_relayed)
     start_iperf(lab)
+    addresses = {"keel": keel.addresses[C], "Nebula": NEBULA[C]}
+    if not is_relayed:
+        start_plain(lab)
+        addresses["wireguard-go"] = PLAIN[C]
+    batches.wait_until_allowed(lab, *EVERYONE)
 
-    def turns(seconds: int) -> tuple[list[Transfer], list[Transfer]]:
-        ours = []
-        theirs = []
+    def turns(order: Sequence[str], seconds: int) -> Results:
+        results: dict[str, list[Transfer]] = {tunnel: [] for tunnel in order}
         for _ in range(rounds):
-            ours.append(transfer(lab, keel.addresses[C], seconds, is_relayed=is_relayed))
-            theirs.append(transfer(lab, NEBULA[C], seconds, is_relayed=is_relayed))
-            speeds = f"keel {ours[-1].megabits:.2f}, Nebula {theirs[-1].megabits:.2f} Mbit/s"
-            out(f"{label}: {speeds}, load {os.getloadavg()[0]:.1f}")
-        return ours, theirs
+            speeds = []
+            for tunnel in order:
+                done = transfer(lab, addresses[tunnel], seconds, is_relayed=is_relayed)
+                results[tunnel].append(done)
+                speeds.append(f"{tunnel} {done.megabits:.1f}")
+            out(f"{label}: {', '.join(speeds)} Mbit/s, load {os.getloadavg()[0]:.1f}")
+        return results
 
-    fast = turns(FAST_SECONDS)
+    fast = turns([*addresses, *reversed(addresses)], FAST_SECONDS)  # This order cancels a drift.
     for name in EVERYONE:
         lab.set_link(name, STANDARD)
-    slow = turns(SLOW_SECONDS)
+    slow = turns(["keel", "Nebula"], SLOW_SECONDS)
+    rate = _row(f"{label}: one TCP stream without delay or loss (Mbit/s)", fast, "megabits", 0)
     found = [
         _row(f"{label}: one TCP stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2),
-        _row(f"{label}: one TCP stream without delay or loss (Mbit/s)", fast, "megabits", 0),
-        _row(f"{label}: CPU time of the sender and the receiver (ms/MB)", fast, "ends_cpu", 0),
+        replace(rate, goal=verdict(fast, *(RELAYED_GOAL if is_relayed else DIRECT_GOAL))),
+        _row(f"{label}: CPU time of the sender and the receiver (ms/MB)", fast, "ends_cpu", 1),
     ]
     if is_relayed:
-        found.append(_row(f"{label}: CPU time of the relay (ms/MB)", fast, "relay_cpu", 0))
+        found.append(_row(f"{label}: CPU time of the relay (ms/MB)", fast, "relay_cpu", 1))
     return found
 
 
 def start_iperf(lab: Lab) -> None:
     lab.exec(C, ["systemd-run", "-q", "-u", IPERF_UNIT, "iperf3", "--server", "--port", IPERF_PORT])
+
+
+def start_plain(lab: Lab) -> None:
+    """Connect b and c by a wireguard-go that keel does not configure."""
+    keys = {
+        name: lab.exec(name, ["sh", "-euc", START_PLAIN, "sh", address]).stdout.strip()
+        for name, address in PLAIN.items()
+    }
+    for name, peer in ((B, C), (C, B)):
+        settings = ["endpoint", f"{lab.address(peer)}:{PLAIN_PORT}", "allowed-ips", PLAIN[peer]]
+        lab.exec(name, ["wg", "set", "plain0", "peer", keys[peer], *settings])
 
 
 def start_nebula(lab: Lab, *, use_relay: bool) -> None:
@@ -100,7 +136,7 @@ def start_nebula(lab: Lab, *, use_relay: bool) -> None:
 
 
 def nebula_settings(name: Name, public: str, *, use_relay: bool) -> dict[str, object]:
-    """Return Nebula's settings. The allow list keeps Nebula's packets out of keel's tunnel."""
+    """Return Nebula's settings. The allow list keeps Nebula's packets out of the other tunnels."""
     is_public = name == A
     servers = [] if is_public else [NEBULA[A]]
     anything = [{"port": "any", "proto": "any", "host": "any"}]
@@ -109,7 +145,7 @@ def nebula_settings(name: Name, public: str, *, use_relay: bool) -> dict[str, ob
         "lighthouse": {
             "am_lighthouse": is_public,
             "hosts": servers,
-            "local_allow_list": {"interfaces": {"keel0": False}},
+            "local_allow_list": {"interfaces": {"keel0": False, "plain0": False}},
         },
         "listen": {"host": "0.0.0.0", "port": 4242},
         "punchy": {"punch": True, "respond": True},
@@ -145,6 +181,20 @@ def transfer(lab: Lab, address: str, seconds: int, *, is_relayed: bool) -> Trans
     )
 
 
-def _row(what: str, sides: Sequence[Sequence[Transfer]], field: str, digits: int) -> Row:
-    ours, theirs = (rows.listed([getattr(one, field) for one in side], digits) for side in sides)
-    return Row(what=what, keel=ours, beside=f"Nebula: {theirs}")
+def verdict(results: Results, reference: str, goal: float) -> str:
+    """Compare each of keel's rates with the reference's rate in the same half of a round."""
+    pairs = zip(results["keel"], results[reference], strict=True)
+    ratio = statistics.median(ours.megabits / theirs.megabits for ours, theirs in pairs)
+    outcome = "met" if ratio >= goal else "**not met**"
+    return f"at least {goal:g} x {reference} in the median ({ratio:.2f}): {outcome}"
+
+
+def _row(what: str, results: Results, field: str, digits: int) -> Row:
+    cells = {}
+    for tunnel, transfers in results.items():
+        values = [getattr(one, field) for one in transfers]
+        median = statistics.median(values)
+        cells[tunnel] = f"median {median:.{digits}f} ({rows.listed(values, digits)})"
+    ours = cells.pop("keel")
+    beside = "; ".join(f"{tunnel}: {cell}" for tunnel, cell in cells.items())
+    return Row(what=what, keel=ours, beside=beside)

@@ -112,7 +112,7 @@ parts:
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
   paths      time until members find a path after a join, a cut and a move
-  relay      throughput and CPU time, direct and relayed, compared with Nebula
+  relay      throughput and CPU time, direct and relayed, compared with wireguard-go and Nebula
   ipv4       throughput over the members' IPv4 addresses, compared with IPv6
   idle       CPU time of a mesh with direct paths, compared with keel {sources.RELEASE_0_2.version}
 """

@@ -2,7 +2,7 @@
 
 import pytest
 
-from netns.benches import database, failover
+from netns.benches import database, failover, relay
 from netns.benches.rows import Row
 from netns.commands import bench
 from netns.commands.bench import BenchLab
@@ -85,6 +85,15 @@ def test_the_goals_of_the_failover():
     assert failover.idle_row(0, 1800).goal.endswith(": met")
     assert "too short" in failover.idle_row(0, 20).goal
     assert "not met" in failover.idle_row(1, 20).goal
+
+
+def test_the_goal_of_the_throughput_is_the_median_of_the_ratios():
+    def rates(*megabits):
+        return [relay.Transfer(megabits=one, ends_cpu=1, relay_cpu=1) for one in megabits]
+
+    results = {"keel": rates(95, 10, 400), "Nebula": rates(100, 100, 200)}
+    assert relay.verdict(results, "Nebula", 0.9).endswith("(0.95): met")
+    assert "not met" in relay.verdict(results, "Nebula", 1.0)
 
 
 def death(pause, *, of_primary=False, of_etcd_leader=True, lost=0):
