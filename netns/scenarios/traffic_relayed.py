@@ -123,6 +123,10 @@ def small_mtu_appears(lab: Lab, report: Report) -> None:
     report.expect(is_stalled, "MTU 1280 on c: without keel, the kernel rejects c's batches")
     shell(lab, "systemctl start keel-channel.service keel-mesh-sync.timer", C)
     expect_download(lab, report, C, A, "keel runs again")
+
+    shell(lab, "systemctl restart keel-wireguard@keel0", C)
+    found.wait_for_path(B, C, A)
+    expect_download(lab, report, C, B, "wireguard-go has restarted")
     expect_batches(lab, report)
 
 
