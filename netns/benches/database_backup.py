@@ -1,7 +1,8 @@
 """Times a full backup and a restore beside plain pgBackRest, which has the same configuration.
 
-The database and the link are those of the scenario postgresql_import. The server runs alone,
-because standbys take no part in either, and their copies would fill the lab's memory.
+The tables and the link are those of the scenario postgresql_import, but with 1 GB of rows. The
+server runs alone, because standbys take no part in either, and their copies would fill the lab's
+memory.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from netns.steps.postgresql_backup import PROGRAM, SftpStore
 
 A, STORE = names(2)
 GOAL = 1.2
+GIGABYTE = CONTENT.format(note="repeat(md5(random()::text), 7)", rows=480_000)
 BIN = "/usr/lib/postgresql/17/bin"
 LIBRARY = f"/usr/local/lib/{PROGRAM}"
 # A web server stands in for Patroni, which a backup asks for its lock.
@@ -98,6 +100,6 @@ def set_up(lab: Lab) -> None:
     variables = SftpStore(lab, STORE).variables()
     request = {name.removeprefix("postgresql_backup_"): text for name, text in variables.items()}
     lab.exec(A, [PROGRAM, "configure"], input=json.dumps(request | SETTINGS))
-    psql(lab, A, CONTENT + ARCHIVE, "postgres")
+    psql(lab, A, GIGABYTE + ARCHIVE, "postgres")
     lab.exec(A, [PROGRAM, "begin"], timeout=PLAY_SECONDS)
     lab.set_link(STORE, LOSSY)

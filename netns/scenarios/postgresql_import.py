@@ -1,7 +1,10 @@
-"""A database of 1 GB, with 4,000 tables and an extension, moves in, and outlasts all its machines.
+"""A database with 4,000 tables and an extension moves in, and outlasts all its machines.
 
 Its primary is behind a router that forgets idle connections. The repository is SFTP over a lossy
 link, which is cut once during the restore.
+
+The data crosses the mesh four times, which costs most of the CPU time. So the database has only
+300 MB, but its rows are random, and its backup is as large as that of 1 GB of ordinary rows.
 """
 
 from __future__ import annotations
@@ -46,10 +49,11 @@ create database app owner shop;
 create extension vector;
 set role shop;
 create table points as select array[n, 1]::vector from generate_series(1, 1000) n;
-select format($$create table t%s as select n, repeat(md5(random()::text), 7) as note
-                from generate_series(1, %s) n$$, t, case when t <= 8 then 480000 else 40 end)
+select format($$create table t%s as select n, {note} as note
+                from generate_series(1, %s) n$$, t, case when t <= 8 then {rows} else 40 end)
 from generate_series(1, 4000) t \gexec
 """
+RANDOM_NOTE = "encode(sha512(uuid_send(gen_random_uuid())) || sha512(random()::text::bytea), 'hex')"
 CHANGE = r"""
 set synchronous_commit = local;
 select format('insert into t%s values (0)', t) from generate_series(9, 4000, 2) t \gexec
@@ -122,13 +126,13 @@ def move_in(lab: Lab, report: Report) -> None:
     repository.offer(lab, STORE, "vector")
     repository.install(lab, STORE, EXTENSION)
     lab.exec(STORE, ["sh", "-ec", OLD_SERVER])
-    psql(lab, STORE, CONTENT, "postgres")
+    psql(lab, STORE, CONTENT.format(note=RANDOM_NOTE, rows=90_000), "postgres")
     report.note("the old server has its database")
     argv = ["keel-postgresql-import", f"postgresql://shop@{lab.address(STORE)}/app"]
     output = lab.exec(A, argv, input="secret\n", timeout=PLAY_SECONDS).stdout
     report.expect("with 4001 tables" in output, output.splitlines()[-1])
     (size,) = psql(lab, A, "select pg_database_size('app')")
-    report.expect(int(size) >= 10**9, f"the database has {size} bytes")
+    report.expect(int(size) >= 300 * 10**6, f"the database has {size} bytes")
     report.expect(psql(lab, A, CHECKSUMS) == psql(lab, STORE, CHECKSUMS), "the checksums agree")
     lab.exec(STORE, ["pg_dropcluster", "--stop", "17", "old"])
 
@@ -139,7 +143,7 @@ def restore_with_cut(lab: Lab, report: Report, laptop: Laptop) -> None:
 
     with ThreadPoolExecutor(1) as pool:
         restore = pool.submit(backup.restore_cluster, laptop)
-        lab.wait(lambda: restore.done() or megabytes() > 200, PLAY_SECONDS, "a part of the copy")
+        lab.wait(lambda: restore.done() or megabytes() > 100, PLAY_SECONDS, "a part of the copy")
         lab.cut(STORE)
         report.note(f"the link is cut after {megabytes()} MB")
         time.sleep(CUT_SECONDS)
