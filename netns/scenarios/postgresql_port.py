@@ -1,7 +1,7 @@
 """The playbook takes over a database of version 0.4.0 without an outage, and adds the local port.
 
-The port serves containers but no neighbor, and follows a switchover, a hanging Patroni, and a host
-that is added or replaced. Its sessions outlast a bad link.
+The port serves containers and a guest behind NAT, but no neighbor. It follows a switchover, a
+hanging Patroni, and a host that is added or replaced. Its sessions outlast a bad link.
 """
 
 from __future__ import annotations
@@ -12,18 +12,21 @@ import time
 from netns.images import sources
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Name, names
+from netns.network.topology import Mode, Name, Nat, names, spec
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import etcdcluster, etcdoptions, mesh, postgresql, repository
+from netns.steps import etcdcluster, etcdoptions, guests, mesh, postgresql, repository
 from netns.steps.laptop import INVENTORY, Laptop
 from netns.steps.postgresql import LOCAL_PORT, PATRONICTL, Session, Writer
 
 NAME = "postgresql_port"
 LINK = "5ms,0ms,0%"
-MEMBERS = 4
+MEMBERS = 5
+IMAGE = "patroni"
 
-A, B, C, D = EVERYONE = names(4)
-FIRST = (A, B, C)
+A, B, C, D, GUEST = names(5)
+FIRST, EVERYONE = (A, B, C), (A, B, C, D)
+NAT = {GUEST: Nat.MASQUERADE}
+PASSWORD = "lab"
 BAD_LINK_SECONDS = 60
 OWN_PROXY = """\
 frontend own
@@ -48,6 +51,7 @@ def run(lab: Lab, report: Report) -> None:
     laptop = old_database(lab, report)
     take_over(lab, report, laptop)
     bridges(lab, report)
+    guest(lab, report, laptop)
     bad_link(lab, report)
     patroni_hangs(lab, report)
     primary_cut_off(lab, report)
@@ -59,6 +63,8 @@ def run(lab: Lab, report: Report) -> None:
 def old_database(lab: Lab, report: Report) -> Laptop:
     """Set up a, b and c with the collection of 0.4.0. Returns the laptop with the current one."""
     for name in EVERYONE:
+        # Without an endpoint in the spec, a member would publish the addresses of `bridges` too.
+        lab.put(name, etcdoptions.SPEC, spec(lab.machine(name).node, Mode.CLOUD_ADVANCED))
         etcdoptions.write(lab, name, "election_ms: 1500")
     mesh.join_all(lab, FIRST)
     laptop = Laptop(lab, report)
@@ -127,6 +133,30 @@ def reaches(lab: Lab, name: Name, namespace: str, address: str) -> bool:
     return lab.exec(name, [*argv, "--timeout=10"], check=False).returncode == 0
 
 
+def guest(lab: Lab, report: Report, laptop: Laptop) -> None:
+    """A guest of a follows docs/guests.md, and commits while the primary c is cut off."""
+    guests.prepare(lab, A, FIRST)
+    guests.add(lab, A)
+    guests.connect(lab, A, GUEST)
+    laptop.play(
+        "postgresql",
+        "--limit",
+        A,
+        postgresql_local_bridges=guests.database_bridges(),
+        postgresql_users=[{"name": "app", "password": PASSWORD}],
+        postgresql_databases=[{"name": "app", "owner": "app"}],
+    )
+    target = f"{guests.database_url()}?password={PASSWORD}"
+    postgresql.sql(lab, GUEST, "create table commits (writer text, number integer)", target=target)
+    postgresql.switch_over(lab, FIRST, C)
+    writers = postgresql.start_writers(lab, [GUEST], target=target)
+    lab.cut(C)
+    postgresql.wait_for_primary(lab, (A, B))
+    finish(report, writers, "the primary c is cut off from a guest")
+    lab.heal(C)
+    postgresql.wait_for_primary(lab, FIRST)
+
+
 def bad_link(lab: Lab, report: Report) -> None:
     sessions = [Session(lab, name) for name in FIRST]
     for name in FIRST:
@@ -165,7 +195,8 @@ def primary_cut_off(lab: Lab, report: Report) -> None:
 
 
 def client(lab: Lab, report: Report, laptop: Laptop) -> None:
-    """d is a member without the database."""
+    """d is a member without the database, and without the image's server packages."""
+    lab.exec(D, ["dpkg", "--purge", "patroni", "postgresql", "postgresql-17"])
     join(lab)
     laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
     inventory = json.loads(laptop.path(INVENTORY).read_text())
@@ -173,7 +204,6 @@ def client(lab: Lab, report: Report, laptop: Laptop) -> None:
     inventory["postgresql_clients"] = {"hosts": {D: None}}
     laptop.path(INVENTORY).write_text(json.dumps(inventory))
     laptop.play("postgresql", "--limit", D)
-    repository.install(lab, D, "postgresql-client-17")
     attach(lab, D, "podman0", "10.88")
     lab.wait(lambda: reaches(lab, D, "podman0", "10.88.0.1"), PATIENCE_SECONDS, "the port of d")
     report.note("a container on a member without the database reaches the database")

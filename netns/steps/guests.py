@@ -53,3 +53,13 @@ def connect(lab: Lab, member: Name, guest: Name, name: str = NAME) -> None:
 
 def copy_names(lab: Lab, member: Name, guest: Name) -> None:
     lab.exec(guest, ["tee", "--append", "/etc/hosts"], input=type_example(lab, member, "grep"))
+
+
+def database_bridges() -> dict[str, str]:
+    """Return the manual's value of postgresql_local_bridges."""
+    return dict(re.findall(r"(\w+): ([\d./]+)", example("postgresql_local_bridges")))
+
+
+def database_url() -> str:
+    (url,) = re.findall(r"`(postgresql://\S+)`", MANUAL.read_text())
+    return str(url)
