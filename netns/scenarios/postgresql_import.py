@@ -4,7 +4,7 @@ Its primary is behind a router that forgets idle connections. The repository is 
 link, which is cut once during the restore.
 
 The data crosses the mesh four times, which costs most of the CPU time. So the database has only
-300 MB, but its rows are random, and its backup is as large as that of 1 GB of ordinary rows.
+500 MB, but its rows are random, and its backup is as large as that of 1 GB of ordinary rows.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def move_in(lab: Lab, report: Report) -> None:
     output = lab.exec(A, argv, input="secret\n", timeout=PLAY_SECONDS).stdout
     report.expect("with 4001 tables" in output, output.splitlines()[-1])
     (size,) = psql(lab, A, "select pg_database_size('app')")
-    report.expect(int(size) >= 300 * 10**6, f"the database has {size} bytes")
+    report.expect(int(size) >= 450 * 10**6, f"the database has {size} bytes")
     report.expect(psql(lab, A, CHECKSUMS) == psql(lab, STORE, CHECKSUMS), "the checksums agree")
     lab.exec(STORE, ["pg_dropcluster", "--stop", "17", "old"])
 
