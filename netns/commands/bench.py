@@ -72,6 +72,7 @@ class Part(StrEnum):
     REBOOT = "reboot"
     FAILOVER = "failover"
     POSTGRESQL = "postgresql"
+    POSTGRESQL_SHORT = "postgresql-short"
     POSTGRESQL_FAST = "postgresql-fast"
     POSTGRESQL_UPKEEP = "postgresql-upkeep"
     POSTGRESQL_BACKUP = "postgresql-backup"
@@ -102,6 +103,8 @@ parts:
   failover   pause in writes after the leader's death, and idle elections, at a short timeout
   postgresql
              pause in commits, lost commits and demotions when a site of the database dies
+  postgresql-short
+             the same at the longest election timeout that gives Patroni its shortest lock
   postgresql-fast
              the same over the link of `failover`, and at its short timeout
   postgresql-upkeep
@@ -370,7 +373,11 @@ def failed_over(asked: Wanted) -> list[Row]:
 
 def databases(asked: Wanted) -> Iterator[Row]:
     """Run the parts about the database that the playbook has set up."""
-    for part, setting in ((Part.POSTGRESQL, database.SLOW), (Part.POSTGRESQL_FAST, database.FAST)):
+    for part, setting in (
+        (Part.POSTGRESQL, database.SLOW),
+        (Part.POSTGRESQL_SHORT, database.SHORT_LOCK),
+        (Part.POSTGRESQL_FAST, database.FAST),
+    ):
         if part in asked.parts:
             with BenchLab(f"{_instance()}-postgresql") as lab:
                 database.set_up(lab, THREE, setting)

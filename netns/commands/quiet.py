@@ -1,7 +1,8 @@
 """`make quiet` checks that a healthy cluster fires none of the package's Prometheus alerts.
 
 The cluster runs for an hour over the standard bad link, while a client writes. The metrics are
-scraped every 30 seconds. Afterwards promtool evaluates the rules on those samples.
+scraped every 30 seconds. Afterwards promtool evaluates the rules on those samples. etcd must also
+have held no election. KEEL_QUIET_ELECTION_MS sets `etcd.election_ms`.
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ from netns.images import build, sources
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Failed, Report, is_void, measure_link
-from netns.steps import mesh
+from netns.steps import etcdoptions, mesh, rekeying
 from netns.steps.writer import Writer
 
 EVERYONE = names(3)
 SECONDS = int(os.environ.get("KEEL_QUIET_SECONDS", "3600"))
+ELECTION_MS = os.environ.get("KEEL_QUIET_ELECTION_MS")
 EVERY_SECONDS = 30
 RULES = sources.CHECKOUT / "debian/monitoring/keel.rules.yml"
 DIRECTORY = "/var/lib/prometheus/node-exporter"
@@ -36,7 +38,7 @@ Series = dict[str, dict[int, str]]
 
 
 def main() -> int:
-    """Return 0 if no alert fired."""
+    """Return 0 if no alert fired, and the leader stayed."""
     if os.geteuid() != 0:
         sys.stderr.write("netns/quiet: error: the lab requires root\n")
         return 77
@@ -49,15 +51,25 @@ def main() -> int:
             report.note(f"link {STANDARD}: {pings}{' (out of range)' if is_void(pings) else ''}")
             for name in EVERYONE:
                 lab.exec(name, ["mkdir", "-p", DIRECTORY])
+                if ELECTION_MS:
+                    etcdoptions.write(lab, name, f"election_ms: {ELECTION_MS}")
             mesh.join_all(lab, EVERYONE)
             writer = Writer(lab, EVERYONE[1])
+            first_term = term(lab)
             series = watch(lab, report)
+            elections = term(lab) - first_term
             writer.judge(report, EVERYONE)
         judge(series, report)
+        report.expect(elections == 0, f"etcd held {elections} elections")
     except (Failed, *EXPECTED) as error:
         sys.stderr.write(f"netns/quiet: error: {error}\n")
         return 1
     return 0
+
+
+def term(lab: Lab) -> int:
+    """Return the highest raft term. Each election raises it."""
+    return max(rekeying.leadership(lab, name)[1] for name in EVERYONE)
 
 
 def watch(lab: Lab, report: Report) -> Series:
