@@ -70,7 +70,7 @@ BAD = {
     "slow disk": ((alone(replace(GOOD, sync_seconds=0.1001)),), "disk-sync", "100.1 ms"),
     "no etcd": ((alone(replace(GOOD, etcd=None)),), "etcd-version", "<none>"),
     "older etcd of the series": ((alone(replace(GOOD, etcd="3.5.15")),), "etcd-version", "3.5.15"),
-    "another series of etcd": ((alone(replace(GOOD, etcd="3.6.1")),), "etcd-version", "3.6.1"),
+    "unsupported etcd": ((alone(replace(GOOD, etcd="3.7.1")),), "etcd-version", "3.7.1"),
     "a stray etcd": ((alone(replace(GOOD, foreign=ForeignEtcd.STRAY)),), "foreign-etcd", "stray"),
     "foreign data": ((alone(replace(GOOD, foreign=ForeignEtcd.DATA)),), "foreign-etcd", "data"),
     "another etcd runs": (
@@ -128,3 +128,18 @@ def test_an_oversized_measurement_request_is_rejected():
         Measure(peers=(A,) * 33)
     with pytest.raises(ValueError, match="too much"):
         Measure(peers=(), padding=bytes(4097))
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "remedies"),
+    [
+        ("3.6.14", "3.6.1", []),
+        ("3.6.14", "3.5.16", ["install etcd-server 3.6.0 or a later 3.6 version on b"]),
+        ("3.5.16", "3.6.14", ["install etcd-server 3.5.16 or a later 3.5 version on b"]),
+        ("3.7.1", "3.5.30", ["install etcd-server 3.5.16 or a later 3.5 version on a"]),
+    ],
+)
+def test_all_members_need_this_nodes_series_of_etcd_if_that_is_supported(own, other, remedies):
+    a = alone(replace(GOOD, etcd=own))
+    b = alone(replace(GOOD, etcd=other), name="b", address=B)
+    assert [check.remedy for check in checks((a, b)) if check.remedy] == remedies

@@ -12,6 +12,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel.mesh.etcd.local.series import BESIDE, Version, version_text
 from keel.mesh.etcdmsg.formmessages import Link, Measured
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.local_etcd import ForeignEtcd
@@ -28,7 +29,7 @@ SYNC_SECONDS = 0.1  # a third of a heartbeat; every write waits for the disks of
 FREE_BYTES = 1 << 30
 """Four times the quota of 256 MiB: for the data, the log, an incoming snapshot, and for
 defragmentation."""
-LEAST_ETCD = "3.5.16"
+LEAST_ETCD = (3, 5, 16)
 FOREIGN = {
     ForeignEtcd.STRAY: "move /var/lib/etcd/default aside",
     ForeignEtcd.DATA: "move /var/lib/keel-etcd aside",
@@ -43,7 +44,7 @@ REMEDIES = {
     " there",
     "disk-free": f"free at least {FREE_BYTES >> 20} MiB under /var/lib on {{0}}",
     "disk-sync": "use a faster disk for /var/lib/keel-etcd on {0}, or reduce the load on the disk",
-    "etcd-version": f"install etcd-server {LEAST_ETCD} or a later 3.5 version on {{0}}",
+    "etcd-version": "install etcd-server {detail} on {0}",
     "foreign-etcd": "{0} has an etcd that keel does not manage. If that etcd is not needed,"
     " {detail} on {0}",
     "keel-version": "upgrade keel on {0} to {detail}",
@@ -84,8 +85,12 @@ class Examined(Struct, frozen=True, kw_only=True):
 
 
 def checks(members: tuple[Examined, ...]) -> tuple[Check, ...]:
-    """Return the checks of each member, then of keel's versions, then of each path."""
-    results = [check for member in members for check in _check_member(member)]
+    """Return the checks of each member, then of keel's versions, then of each path.
+
+    The first member is this node.
+    """
+    least_etcd = _least_etcd(members[0].measured)
+    results = [check for member in members for check in _check_member(member, least_etcd)]
     reports = {member.name: member.measured for member in members if member.measured is not None}
     newest = max((report.keel for report in reports.values()), default="", key=parse_version)
     for name, report in reports.items():
@@ -102,7 +107,13 @@ def no_answer(name: str, why: str) -> Check:
     return _judge([name], "answer", why, False)
 
 
-def _check_member(member: Examined) -> Iterator[Check]:
+def _least_etcd(own: Measured | None) -> Version:
+    """All members are advised to have this node's series, if keel supports that series."""
+    series = parse_version(own.etcd or "")[:2] if own else ()
+    return max(LEAST_ETCD, (*series, 0)) if series in BESIDE else LEAST_ETCD
+
+
+def _check_member(member: Examined, least_etcd: Version) -> Iterator[Check]:
     report = member.measured
     ahead = member.ahead_seconds
     judge = partial(_judge, [member.name])
@@ -115,9 +126,10 @@ def _check_member(member: Examined) -> Iterator[Check]:
     yield check_free(member.name, report.free_bytes)
     yield check_sync(member.name, report.sync_seconds)
     etcd = parse_version(report.etcd or "")
-    least = parse_version(LEAST_ETCD)
-    same_series = etcd[:2] == least[:2]
-    yield judge("etcd-version", report.etcd or "<none>", etcd >= least and same_series)
+    series = least_etcd[:2]
+    wanted = f"{version_text(least_etcd)} or a later {version_text(series)} version"
+    is_wanted = etcd >= least_etcd and etcd[:2] == series
+    yield judge("etcd-version", report.etcd or "<none>", is_wanted, wanted)
     foreign = report.foreign
     yield judge("foreign-etcd", foreign.value, foreign not in FOREIGN, FOREIGN.get(foreign, ""))
 
