@@ -1,21 +1,26 @@
 """Reads interfaces, addresses and routes from the kernel, with pyroute2.
 
-pyroute2 is slow to import, so only `keel mesh adopt` and `keel mesh doctor` load this module, a
-join or a sync that has reached no member, and the checks of an IPv4 range or a bridge. The module
-uses only calls that behave alike in pyroute2 0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
+pyroute2 is slow to import, so this module is loaded only on demand: by `keel mesh adopt` and
+`keel mesh doctor`, by a join or a sync that has reached no member, and by the checks and the status
+of a node with an IPv4 range or a bridge. The module uses only calls that behave alike in pyroute2
+0.7.2 (Debian 12), 0.7.7 (Debian 13) and 0.9.
 """
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_interface, ip_network
 from pathlib import Path
 from typing import Any
 
 from pyroute2 import IPRoute, NetlinkError
+from pyroute2.netlink.exceptions import NetlinkDumpInterrupted
 
+from keel.errors import DeadlinePassed
 from keel.ports.links import Link, Rule
 
+DUMP_TRIES = 10
 IFF_UP = 1
 RTN_UNICAST = 1  # The other types of route are for local, broadcast and multicast addresses.
 FR_ACT_TO_TBL = 1
@@ -35,16 +40,16 @@ class NetlinkLinks:
 
     def link(self, name: str) -> Link | None:
         with IPRoute() as kernel:
-            links = {link.get_attr("IFLA_IFNAME"): link for link in kernel.get_links()}
+            links = {link.get_attr("IFLA_IFNAME"): link for link in whole_dump(kernel.get_links)}
             if name not in links:
                 return None
             link = links[name]
             index = link["index"]
-            addresses = [one for one in kernel.get_addr() if one["index"] == index]
+            addresses = [one for one in whole_dump(kernel.get_addr) if one["index"] == index]
             routes = [
                 route
                 for family in _DEFAULT_ROUTE
-                for route in kernel.get_routes(family=family)
+                for route in whole_dump(partial(kernel.get_routes, family=family))
                 if route.get_attr("RTA_OIF") == index and route["type"] == RTN_UNICAST
             ]
         return Link(
@@ -59,15 +64,14 @@ class NetlinkLinks:
 
     def interfaces(self) -> Mapping[str, Mapping[str, str]]:
         with IPRoute() as kernel:
-            links = list(kernel.get_links())
-        return {link.get_attr("IFLA_IFNAME"): _ports(link, links) for link in links}
+            return ports_by_interface(whole_dump(kernel.get_links))
 
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
         names = dict(socket.if_nameindex())
         with IPRoute() as kernel:
             return tuple(
                 (IPv4Network(destination(route)), names.get(route.get_attr("RTA_OIF")))
-                for route in kernel.get_routes(family=socket.AF_INET)
+                for route in whole_dump(partial(kernel.get_routes, family=socket.AF_INET))
             )
 
     def interface_for(self, address: IPv4Address | IPv6Address) -> str | None:
@@ -101,6 +105,18 @@ class NetlinkLinks:
             for line in table.read_text().splitlines()[1:]
         ]
         return frozenset(int(line.split()[1].rpartition(":")[2], 16) for line in lines)
+
+
+def whole_dump(request: Callable[[], Iterable[Any]]) -> list[Any]:
+    """Repeat a request that a change has interrupted, such as the start of a container."""
+    for _ in range(DUMP_TRIES):
+        with suppress(NetlinkDumpInterrupted):
+            return list(request())
+    raise DeadlinePassed("reading the network interfaces", "the interfaces to stop changing")
+
+
+def ports_by_interface(links: list[Any]) -> Mapping[str, Mapping[str, str]]:
+    return {link.get_attr("IFLA_IFNAME"): _ports(link, links) for link in links}
 
 
 def _kind(link: Any) -> str:

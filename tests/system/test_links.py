@@ -4,10 +4,14 @@ import io
 import socket
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
+import pytest
+from pyroute2.netlink.exceptions import NetlinkDumpInterrupted
+from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 from keel.entrypoints.composition_root import compose
-from keel.system.links import NetlinkLinks, destination
+from keel.errors import DeadlinePassed
+from keel.system.links import DUMP_TRIES, NetlinkLinks, destination, ports_by_interface, whole_dump
 
 
 def test_the_loopback_has_its_address_and_a_missing_interface_is_none():
@@ -47,3 +51,42 @@ def test_a_route_without_a_destination_is_the_default_route():
     assert destination(route) == "::/0"
     route.update(dst_len=64, attrs=[("RTA_DST", "fd08::")])
     assert destination(route) == "fd08::/64"
+
+
+def interrupted(times):
+    """Return a request that fails as in pyroute2: after the last message of the dump."""
+    attempts = iter(range(times + 1))
+
+    def request():
+        attempt = next(attempts)
+        yield attempt
+        if attempt < times:
+            raise NetlinkDumpInterrupted
+
+    return request
+
+
+def test_an_interrupted_dump_is_repeated_a_limited_number_of_times():
+    assert whole_dump(interrupted(2)) == [2]
+    with pytest.raises(DeadlinePassed):
+        whole_dump(interrupted(DUMP_TRIES))
+
+
+def link_message(index, name, kind, *more):
+    """Return the message as pyroute2 decodes it from the kernel's bytes."""
+    sent = ifinfmsg()
+    info = {"attrs": [("IFLA_INFO_KIND", kind)]}
+    sent.update(index=index, attrs=[("IFLA_IFNAME", name), ("IFLA_LINKINFO", info), *more])
+    sent.encode()
+    received = ifinfmsg(sent.data)
+    received.decode()
+    return received
+
+
+def test_a_port_belongs_only_to_its_own_bridge():
+    links = [
+        link_message(2, "br0", "bridge"),
+        link_message(3, "br1", "bridge"),
+        link_message(4, "veth0", "veth", ("IFLA_MASTER", 3)),
+    ]
+    assert ports_by_interface(links) == {"br0": {}, "br1": {"veth0": "veth"}, "veth0": {}}
