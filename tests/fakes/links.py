@@ -25,6 +25,7 @@ class FakeLinks:
     policy: list[Rule] = field(default_factory=list)
     tables: dict[int, str] = field(default_factory=dict)
     default: str | None = "wan0"
+    blackholes: list[IPv4Network] = field(default_factory=list)
 
     def link(self, name: str) -> Link | None:
         return self.links.get(name)
@@ -35,7 +36,8 @@ class FakeLinks:
     def ipv4_routes(self) -> tuple[tuple[IPv4Network, str | None], ...]:
         own = [(device.ipv4.network, name) for name, device in self.devices.items() if device.ipv4]
         others = [(route, link.name) for link in self.links.values() for route in link.routes]
-        return (*own, *((route, name) for route, name in others if isinstance(route, IPv4Network)))
+        ipv4 = [(route, name) for route, name in others if isinstance(route, IPv4Network)]
+        return (*own, *ipv4, *((route, None) for route in self.blackholes))
 
     def interface_for(self, address: Address) -> str | None:
         return self._route(address)[1]

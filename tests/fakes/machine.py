@@ -9,7 +9,7 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
-from keel.errors import AlertFailed, ProcFailed
+from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
 from keel.ports.alerts import News
 from keel.ports.packets import Count, Flow
@@ -253,6 +253,7 @@ class FakeMachine:
     free: int = 10 << 30
     memory: int = 16 << 30
     etcd: str | None = "3.5.16"
+    etcd_version_hangs: bool = False
     revision: str = "4"
     """The Debian revision of the installed etcd-server."""
     candidate: str = ""
@@ -353,6 +354,8 @@ class FakeMachine:
         return self.free
 
     def etcd_version(self) -> str | None:
+        if self.etcd_version_hangs:
+            raise DeadlinePassed("keel", "etcd to exit")
         return self.etcd
 
     def installed_version(self, package: str) -> str:

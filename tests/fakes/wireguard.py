@@ -84,6 +84,8 @@ class FakeWireGuard:
         """Keys for which `wg set` fails."""
         self.taken: set[str] = set()
         """Names of existing interfaces that are not WireGuard interfaces."""
+        self.other_tunnels: set[str] = set()
+        """Names of TUN devices of other programs, such as OpenVPN, on which `wg` fails."""
         self.ports_taken: set[int] = set()
         self.is_supported = True
         self.fragmented = 0
@@ -97,6 +99,8 @@ class FakeWireGuard:
 
     def show(self, interface: str) -> WgDevice | None:
         self._refuse_taken(interface)
+        if interface in self.other_tunnels:
+            raise ProcFailed(("wg", "show", interface), 1, "Operation not supported")
         device = self.devices.get(interface)
         return device.shown() if device is not None else None
 

@@ -5,6 +5,7 @@ from ipaddress import IPv4Network, IPv6Network
 import pytest
 
 from keel.mesh.wireguard.access_rules import Access, render
+from keel.ports import CHANNEL_PORT
 
 PREFIX, RANGE = IPv6Network("fd01::/64"), IPv4Network("10.77.0.0/16")
 
@@ -81,3 +82,13 @@ def test_a_bridge_is_redirected_only_on_a_node_with_the_proxy():
 def test_an_invalid_name_is_not_rendered():
     with pytest.raises(ValueError, match="exact name"):
         rules(bridges=('a"b',))
+
+
+def test_a_bridge_reaches_neither_the_peer_port_nor_the_channel():
+    services = f"ip6 daddr fd01::/64 tcp dport {{ 2380, {CHANNEL_PORT} }}"
+    assert f'iifname "wg0" {services} counter goto access_blocked\n' in rules(bridges=("wg0",))
+
+
+def test_other_members_do_not_reach_the_proxys_port_for_bridges():
+    rule = 'iifname "keel0" ip6 daddr fd01::1 tcp dport 4782 counter goto access_blocked\n'
+    assert rule in rules(bridges=("docker0",))

@@ -224,6 +224,7 @@ def test_doctor_finds_a_later_route_that_hides_a_member(world):
 
 def test_a_later_network_inside_the_range_is_reported(world):
     add_link(world, "a", "vpn0", "tun", "10.0.0.0/8")
+    world.host("a").links().blackholes.append(RANGE)
     assert codes(world, "a") == []
     add_link(world, "a", "br-1", "bridge", "10.77.255.0/24")
     assert codes(world, "a") == ["ipv4-overlap"]
@@ -291,6 +292,8 @@ def test_a_kernel_that_cannot_reject_packets_still_gets_the_other_rules(world):
 )
 def test_the_lan_is_refused_as_a_bridge(world, kind, route):
     add_link(world, "a", "lan0", kind, route)
+    if kind == "tun":
+        world.net.nodes["a"].wireguard.other_tunnels.add("lan0")
     write(world, "a", bridges="lan0")
     assert refusal(world, "a") == "bridge-lan"
 

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.flow.commands import document, typed
+from tests.flow.etcd.cluster.member_replacement_kit import lose, recover, whole_again
 from tests.flow.growing import grow, three_voters
 from tests.flow.world import World
 
@@ -83,3 +84,14 @@ def test_a_member_that_got_the_series_after_its_join_waits_with_a_hint(world):
     world.tends("abc")
     grow(world, *"abc")
     assert world.formed("abc")
+
+
+@pytest.mark.lives
+def test_a_member_of_a_cluster_that_already_runs_the_series_can_recover(tmp_path):
+    world = three_voters(tmp_path)
+    for name in "abc":
+        world.net.nodes[name].machine.etcd = NEWER
+        world.etcd.processes[name].version = NEWER
+    lose(world, "b")
+    recover(world, "b")
+    whole_again(world, "b")

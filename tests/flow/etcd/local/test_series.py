@@ -7,6 +7,7 @@ from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.growing import three_in_a_cluster
+from tests.flow.world import Asks
 
 world = given(three_in_a_cluster)
 
@@ -47,6 +48,19 @@ def test_a_package_that_is_only_installed_changes_no_setting(world):
     world.tend("b")
     assert checks(world) == VARIABLES
     assert not start_guard.restart_due(world.host("b"))
+
+
+def test_a_guard_that_runs_beside_a_running_etcd_changes_no_setting(world):
+    world.net.nodes["b"].machine.etcd = "3.7.1"
+    start_guard.guard(world.host("b"), Asks(world.host("b")), invocation="")
+    assert checks(world) == VARIABLES
+
+
+def test_etcd_starts_in_the_installed_form_if_its_version_cannot_be_read_in_time(world):
+    start(world, "3.7.1")
+    world.net.nodes["b"].machine.etcd_version_hangs = True
+    start(world, "3.7.1")
+    assert checks(world) == GATES
 
 
 def test_the_form_stays_for_an_unknown_version_and_follows_a_downgrade(world):
