@@ -7,7 +7,7 @@ Invariants:
 (Y1) The number of connections is limited, and each holds at most one chunk for each direction.
      Further clients wait in the socket's queue.
 (Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
-(Y3) A connection ends if its TLS handshake stalls. etcd would wait for ever, so clients that never
+(Y3) A connection ends if its TLS handshake stalls. etcd would wait forever, so clients that never
      finish a handshake would take all places.
 """
 
@@ -50,7 +50,8 @@ class _Handshake:
     """Lifts a connection's deadline at the end of its TLS handshake (Y3).
 
     The proxy sees only the order of the bytes. The client says hello, and the server replies. The
-    client's next bytes have its certificate, and the server closes the connection if that is wrong.
+    client's next bytes contain its certificate, and the server closes the connection if the
+    certificate is wrong. A client that stalls in the middle of those bytes is not detected.
     """
 
     def __init__(self, deadline: asyncio.Timeout) -> None:

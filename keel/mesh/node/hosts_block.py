@@ -16,8 +16,8 @@ Invariants:
      machine, that the system reserves, or that a resolver could read as an IPv4 address.
 (H5) A name that two members have points to neither of them.
 (H6) A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
-(H7) NAME.ipv4.keel has a line of its own. Release 0.5.0 takes a line with that name for the
-     operator's, and would otherwise no longer write NAME.keel.
+(H7) NAME.ipv4.keel has a line of its own. Release 0.5.0 treats a line with that name as the
+     operator's. If that line also had NAME.keel, release 0.5.0 would no longer write that name.
 """
 
 import re

@@ -4,9 +4,10 @@ Batches save most of wireguard-go's CPU time. But if the packets exceed the path
 rejects a batch, although it fragments a single packet. wireguard-go then drops the batch, so pings
 pass while transfers stall.
 
-TCP repeats a lost packet by itself, so a stalled transfer always causes fragments. keel watches the
-kernel's count of them instead of the routes' MTUs, because the count also covers policy routing
-and the larger packets that this node relays. Fragments of other programs cost only speed.
+TCP resends a lost packet outside any batch, so a stalled transfer always causes fragments. keel
+watches the kernel's count of fragmented packets instead of the routes' MTUs, because the count also
+covers policy routing and the larger packets that this node relays. Fragments of other programs stop
+the batches too, which costs only speed.
 
 Invariants:
 (B1) A new interface sends no batches (keel.system.wireguard), because a join has no path finder.
@@ -36,7 +37,7 @@ class Batches:
             self._stop("this machine has fragmented packets that exceeded a path's MTU")
             self._fragmented = fragmented
         elif uses_relay and host.files.exists(host.paths.cannot_relay):
-            # The rule in firewall.rules_without_relay takes some batches for circling packets.
+            # The rule in firewall.rules_without_relay mistakes some batches for circling packets.
             self._stop("this node uses a relay, and its kernel has rejected the relay's rules")
         elif self._allowed_from.passed(host.clock):
             self._allow()

@@ -42,7 +42,8 @@ REJECTIONS = """\
 insert rule inet keel access_blocked reject with icmpx type admin-prohibited
 insert rule inet keel access_blocked meta l4proto tcp reject with tcp reset
 """
-"""These rules (B8) are loaded apart, because a kernel may lack them. That kernel only drops."""
+"""These rules (B8) are loaded separately, because a kernel may not support `reject`. Such a kernel
+drops the packets instead."""
 
 
 class Access(Struct, frozen=True, kw_only=True):

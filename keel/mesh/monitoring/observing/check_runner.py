@@ -117,7 +117,7 @@ def _wrong_access(path: Path, access: tuple[int, str] | None) -> str:
 
 
 def _is_script_with_crlf(host: Host, program: Path) -> bool:
-    """The kernel takes the CR for a part of the interpreter's name, or of its option."""
+    """The kernel treats the CR as part of the interpreter's name, or of its option."""
     try:
         content = host.files.read_shared(program, max_bytes=MAX_SCRIPT_BYTES) or b""
     except (DiskTrouble, StateCorrupt):  # for example, a large compiled program

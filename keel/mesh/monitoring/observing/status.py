@@ -211,7 +211,7 @@ def _was_heard(member: Member, before: WgDevice | None, after: WgDevice | None) 
 def _local_warnings(
     host: Host, spec: Spec, node: Node, change: pendingchange.PendingChange | None
 ) -> Iterator[Problem]:
-    """Return the warnings that depend only on this node's files."""
+    """Return the warnings that depend only on this node's files and interfaces."""
     yield from exposed_directories(host)
     if directory := _directory_on_full_disk(host):
         yield warn(Code.DISK_SPACE, subject=str(directory))
