@@ -29,6 +29,7 @@ Each layer is named by a hash of its recipe.
     venv        on appliance: python3-venv (netns.images.wheels)
     guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (`make vm`)
     newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
+    next        on appliance: no packages; its `repo/` has a full upgrade to the next Debian
     older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
 
 A layer's `root/` is an overlay's upper directory, or the whole tree if the layer has no parent.
@@ -200,6 +201,18 @@ NEWER = Recipe(
         rm -rf /var/lib/apt/lists/* /tmp/next.list
     """,
 )
+NEXT = Recipe(
+    name="next",
+    parent=APPLIANCE,
+    packages=(),
+    setup="""
+        sed -n '1s/ trixie / forky /p' /etc/apt/sources.list > /tmp/next.list
+        next='-o Dir::Etc::SourceList=/tmp/next.list -o Dir::Etc::SourceParts=/none'
+        apt-get $next -o Acquire::Check-Valid-Until=false update -q
+        apt-get $next full-upgrade -q -y --no-install-recommends --download-only
+        rm -rf /var/lib/apt/lists/* /tmp/next.list
+    """,
+)
 OLDER = Recipe(
     name="older",
     parent=APPLIANCE,
@@ -238,7 +251,7 @@ NEXT_DATABASE = Recipe(
     """,
 )
 _ALL = (
-    *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE),
+    *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE, NEXT),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
     CLIENTS,

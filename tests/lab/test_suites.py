@@ -34,7 +34,7 @@ def test_every_scenario_is_in_exactly_one_suite():
 
 def test_only_a_scenario_that_downloads_other_programs_is_outside_ci():
     assert list(LISTED) == [suites.QUICK, suites.FIXED, *SHARDS.values(), suites.OUTSIDE]
-    assert set(LISTED[suites.OUTSIDE]) == {"applications"}
+    assert set(LISTED[suites.OUTSIDE]) == {"applications", "next_debian"}
 
 
 def test_the_shards_are_numbered_from_one_and_one_is_selected():
