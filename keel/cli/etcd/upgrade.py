@@ -14,7 +14,10 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.types import parse_version
 
-NO_UPDATE = "hint: apt offers no newer etcd. Run `apt-get update` to refresh its package indexes"
+NO_UPDATE = (
+    "hint: apt offers no newer etcd, or a pin holds it back. Run `apt-get update` to refresh the"
+    " package indexes"
+)
 
 
 @changes(

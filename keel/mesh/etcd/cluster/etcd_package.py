@@ -133,11 +133,15 @@ def find_held_back(machine: Machine, installed: str) -> str | None:
     """Return the next version that apt offers, if keel's pin forbids every update.
 
     A newer series counts only if apt no longer offers the installed one, as in the next Debian. The
-    pin also hides the updates within a series from 3.6 on.
+    pin also hides the updates within a series from 3.6 on. A source with an older release than the
+    installed one does not count, because apt would never install its updates.
     """
-    offered = {version: parse_version(version)[:2] for version in machine.offered_versions(SERVER)}
-    own = parse_version(installed)[:2]
-    nearest = min((series for series in offered.values() if series >= own), default=())
+    offered = {
+        version: parse_version(version)[:2]
+        for version in machine.offered_versions(SERVER)
+        if parse_version(version) >= parse_version(installed)
+    }
+    nearest = min(offered.values(), default=())
     if nearest < FIRST_PINNED:
         return None
     newest = installed

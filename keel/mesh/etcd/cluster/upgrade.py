@@ -194,7 +194,8 @@ def refuse_series(members: Sequence[Database], gets: str) -> None:
             f" older version: {', '.join(behind)}",
             "run `keel mesh etcd upgrade etcd-server=VERSION etcd-client=VERSION` on each of these"
             f" members. VERSION is the newest {least[0]}.{least[1]} that"
-            " `apt-cache madison etcd-server` lists",
+            " `apt-cache madison etcd-server` lists. If that version is too old, download the"
+            " packages as in docs/upkeep.md",
         )
 
 

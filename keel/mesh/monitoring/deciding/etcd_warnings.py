@@ -111,7 +111,7 @@ def _update(package: Versions) -> Iterator[Problem]:
 def _no_updates(installed: str, offered: str) -> Problem:
     """The catalog's hint applies only if `keel mesh etcd upgrade` accepts the offered version."""
     series = parse_version(offered)[:2]
-    meanwhile = "Until then, add the previous Debian release to apt's sources, to get its updates"
+    meanwhile = "Until then, add the Debian release that has this etcd to apt's sources"
     remedy = ""
     if series not in BESIDE:
         remedy = f"upgrade keel to a version that supports etcd {version_text(series)}. {meanwhile}"
