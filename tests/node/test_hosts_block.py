@@ -144,3 +144,10 @@ def test_an_operator_s_line_with_the_name_for_ipv4_takes_only_that_name():
     mine = b"192.0.2.7 a.ipv4.keel\n"
     new = with_block(mine, TWO, hostname="this", ipv4={"a": IPv4Address("10.77.0.5")})
     assert new == mine + OPEN + A + b"10.77.0.5 a.keel a\n" + B + CLOSE
+
+
+def test_a_line_for_ipv4_with_an_added_name_is_the_operator_s():
+    mine = b"10.77.0.5 a.ipv4.keel shop\n"
+    old = OPEN + A + b"10.77.0.5 a.keel a\n" + mine + B + CLOSE
+    assert mine in with_block(old, TWO, hostname="this", ipv4={"a": IPv4Address("10.77.0.5")})
+    assert removed(old) == mine

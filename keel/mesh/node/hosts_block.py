@@ -23,10 +23,11 @@ Invariants:
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
+from keel.mesh.membership.ipv4_addresses import address_of
 from keel.mesh.membership.members import View
-from keel.types import NAME_DOMAIN, NodeName
+from keel.types import NAME_DOMAIN, MeshId, NodeName
 
 BEGIN = b"# BEGIN keel mesh members (to remove this block, see network.hosts_file in keel.spec(5))"
 END = b"# END keel mesh members"
@@ -37,9 +38,11 @@ Ipv4Addresses = Mapping[NodeName, IPv4Address]
 _IPV4_DOMAIN = f"ipv4.{NAME_DOMAIN}"
 _RESERVED = r"localhost[0-9]*|localdomain|loopback|ip6-.*|broadcasthost|wpad|isatap|metadata"
 _NUMBER = r"[0-9]+|0x[0-9a-f]*"
-_ADDRESS = rb"fd[0-9a-f:]+|(?:10|100|172|192)(?:\.[0-9]+){3}"
+_PRIVATE_IPV4 = rb"(?:10|100|172|192)(?:\.[0-9]+){3}"
+_ADDRESS = rb"fd[0-9a-f:]+|%b" % _PRIVATE_IPV4
 _DOMAINS = f"{re.escape(_IPV4_DOMAIN)}|{NAME_DOMAIN}"
-_ENTRY = rb"(?:%b)[ \t]+[a-z0-9-]+\.(?:%b)(?:[ \t]+[a-z0-9-]+)?" % (_ADDRESS, _DOMAINS.encode())
+_NAMES = rf"[a-z0-9-]+\.(?:{re.escape(_IPV4_DOMAIN)}|{NAME_DOMAIN}(?:[ \t]+[a-z0-9-]+)?)"
+_ENTRY = rb"(?:%b)[ \t]+%b" % (_ADDRESS, _NAMES.encode())
 
 
 def addresses_of(view: View) -> Addresses:
@@ -92,6 +95,25 @@ def misdirected_names(content: bytes, addresses: Addresses, prefix: IPv6Network)
             if address in prefix and address not in addresses.values():
                 found |= long_names.intersection(names.lower().split())
     return sorted(name.decode() for name in found)
+
+
+def misdirected_ipv4_names(
+    content: bytes, addresses: Addresses, ipv4: Ipv4Addresses, mesh: MeshId
+) -> list[str]:
+    """Return the members' long names that point to their IPv4 address in an earlier range.
+
+    Such an address follows from its range and the name. Any other address is the operator's choice.
+    """
+    owners = {f"{name}.{domain}": name for name in addresses for domain in (NAME_DOMAIN, _IPV4_DOMAIN)}
+    found: set[str] = set()
+    for text, names in re.findall(rb"(?m)^[ \t]*(%b)[ \t]([^#\n]*)" % _PRIVATE_IPV4, content):
+        for long_name in owners.keys() & names.lower().decode("latin-1").split():
+            with suppress(ValueError):
+                address, name = IPv4Address(text.decode()), owners[long_name]
+                network = IPv4Network((address, 16), strict=False)
+                if address == address_of(mesh, network, name) and address != ipv4.get(name):
+                    found.add(long_name)
+    return sorted(found)
 
 
 def _own_lines(lines: Sequence[bytes]) -> set[int]:

@@ -51,7 +51,7 @@ def update(host: Host, spec: Spec, node: Node) -> bool:
         if old != new:
             with store.locked(host):
                 changed = _write(host, *_contents(host, spec, store.load(host)))
-        if names := hosts_block.misdirected_names(new, _wanted(spec, node), node.prefix):
+        if names := _misdirected_names(new, spec, node):
             problem = f"has an old address for {', '.join(names)} in a line that was edited by hand"
             raise StateCorrupt(host.paths.hosts, problem)
     except (DiskTrouble, StateCorrupt) as error:
@@ -110,6 +110,13 @@ def _wanted(spec: Spec, node: Node | None) -> hosts_block.Addresses:
 def _ipv4_by_name(node: Node) -> hosts_block.Ipv4Addresses:
     by_key = ipv4_addresses.announced(node.mesh, node.view, node.key)
     return {member.name: by_key[member.key] for member in node.view.members if member.key in by_key}
+
+
+def _misdirected_names(content: bytes, spec: Spec, node: Node) -> list[str]:
+    wanted = _wanted(spec, node)
+    ipv6 = hosts_block.misdirected_names(content, wanted, node.prefix)
+    ipv4 = hosts_block.misdirected_ipv4_names(content, wanted, _ipv4_by_name(node), node.mesh)
+    return sorted({*ipv6, *ipv4})
 
 
 def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:

@@ -10,6 +10,7 @@ from keel.cli.status import collect_status
 from keel.errors import Exit, Refused
 from keel.mesh.doctor.findings import SEE_BELOW
 from keel.mesh.membership.ipv4_addresses import address_of
+from keel.mesh.node.hosts_file import GRACE_SECONDS
 from keel.outcome import Incomplete
 from keel.ports import Completed
 from keel.ports.links import Link
@@ -232,6 +233,24 @@ def test_a_later_network_inside_the_range_is_reported(world):
     assert "10.77.255.0/24 on br-1" in finding["text"]
     assert "access_arrivals" in finding["evidence"][0]
     assert doctor_kit.detail(world, "routes") == SEE_BELOW
+
+
+@pytest.mark.parametrize("name", ["b.keel b", "b.ipv4.keel"])
+def test_an_edited_line_with_the_address_of_an_earlier_range_is_reported(world, name):
+    file = world.host("a").paths.hosts
+    file.write_text("192.168.1.9 c.ipv4.keel\n")
+    world.timers("a")
+    line = f"{own(world, 'b')} {name}"
+    assert f"{line}\n" in file.read_text()
+    file.write_text(file.read_text().replace(f"{line}\n", f"{line} shop\n"))
+    world.timers(seconds=GRACE_SECONDS, rounds=2)
+    assert codes(world, "a") == []
+    configure(world, "ab", OTHER)
+    world.timers(seconds=GRACE_SECONDS, rounds=2)
+    assert codes(world, "a") == ["hosts-outdated"]
+    file.write_text(file.read_text().replace(f"{line} shop\n", ""))
+    run(world, "a", "mesh sync")
+    assert codes(world, "a") == []
 
 
 def bridges_check(world):
