@@ -161,6 +161,8 @@ def _quote(value: object) -> str:
 
 
 def _text(value: object, path: str) -> str:
+    if isinstance(value, list):
+        raise SpecError(path, "expected a single string, not a list")
     if not isinstance(value, str):
         raise SpecError(path, "expected a string. Put the value in quotes")
     if re.search("[\0\ud800-\udfff]", value):

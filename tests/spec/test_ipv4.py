@@ -21,6 +21,11 @@ def test_a_range_is_a_private_network_of_16_bits(value):
         spec_of({"network": {"ipv4_range": value}})
 
 
+def test_a_range_in_brackets_is_not_advised_to_get_quotes():
+    with pytest.raises(SpecError, match="not a list"):
+        parse_spec(b"network: {ipv4_range: [10.77.0.0/16]}")
+
+
 @pytest.mark.parametrize("value", ["10.77.1.0/16", "10.77.0.1/16"])
 def test_an_address_inside_a_range_is_refused_with_that_range(value):
     with pytest.raises(SpecError, match=r"must end in \.0\.0, so write 10\.77\.0\.0/16"):
