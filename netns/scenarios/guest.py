@@ -17,7 +17,17 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.steps import bridges, etcdcluster, guests, hints, mesh, postgresql, repository, tunnels
+from netns.steps import (
+    bridges,
+    diagnosis,
+    etcdcluster,
+    guests,
+    hints,
+    mesh,
+    postgresql,
+    repository,
+    tunnels,
+)
 from netns.steps.bridges import PORT, PUBLISHED_PORT, RANGE, Place
 
 A, B, C, PHONE, LAPTOP = names(5)
@@ -52,11 +62,14 @@ sysctl net.ipv4.ip_forward=0
 systemctl start docker
 """
 STOP_DOCKER = "systemctl stop docker.socket docker containerd; iptables --flush FORWARD"
-OTHER_TUNNELS = """
-ip tuntap add tun0 mode tun
-printf '[Interface]\\nPrivateKey = %s\\n' $(wg genkey) > /etc/wireguard/vpn0.conf
+START_VPN = """
 systemctl start wg-quick@vpn0
 ip route add default dev vpn0 table 100
+"""
+OTHER_TUNNELS = f"""
+ip tuntap add tun0 mode tun
+printf '[Interface]\\nPrivateKey = %s\\n' $(wg genkey) > /etc/wireguard/vpn0.conf
+{START_VPN}
 """
 
 
@@ -163,7 +176,15 @@ def other_tunnels(lab: Lab, report: Report) -> None:
         bridges.edit_spec(lab, C, RANGE, [name])
         done = lab.exec(C, bridges.APPLY, check=False)
         report.expect(done.returncode == 3 and why in done.stderr, done.stderr)
+    lab.exec(C, ["systemctl", "stop", "wg-quick@vpn0"])
+    bridges.configure(lab, C, RANGE, ["vpn0"])
+    report.note("an interface that does not exist yet is accepted")
+    lab.exec(C, ["sh", "-ec", START_VPN])
+    found = diagnosis.expect_first(lab, report, C, "bridge-lan")
     bridges.edit_spec(lab, C, RANGE)
+    found.type("keel spec apply")
+    codes = [one["code"] for one in diagnosis.examine(lab, C)["findings"]]
+    report.expect("bridge-lan" not in codes, "the doctor's hint has worked")
 
 
 def docker(lab: Lab, report: Report) -> None:
@@ -202,6 +223,8 @@ def removal(lab: Lab, report: Report) -> None:
     guests.type_example(lab, A, "sed -i")
     reached = [address for address in addresses if bridges.connects(lab, Place(PHONE), address)]
     report.expect(not reached, "the removed guest reaches no member")
+    listed = lab.exec(A, ["wg", "show", guests.INTERFACE, "allowed-ips"]).stdout
+    report.expect(guests.ADDRESS not in listed, "a no longer lists the guest's address")
     report.expect(bridges.connects(lab, Place(LAPTOP), "a.keel"), "the other guest stays connected")
 
 

@@ -52,7 +52,7 @@ from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
-from keel.mesh.wireguard import bridge_survey
+from keel.mesh.wireguard import access_checks, bridge_survey
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
@@ -290,7 +290,9 @@ class _Examination:
         if self.device is None or not (network.ipv4_range or network.bridges):
             return None
         interfaces = self.host.links().interfaces()
-        return bridge_check.check(bridge_survey.survey(network.bridges, interfaces))
+        bridges = bridge_survey.survey(network.bridges, interfaces)
+        faults = {name: access_checks.bridge_fault(self.host, name) for name in bridges.present}
+        return bridge_check.check(bridges, faults)
 
     def _disk(self) -> Check:
         host = self.host

@@ -104,7 +104,9 @@ def misdirected_ipv4_names(
 
     Such an address follows from its range and the name. Any other address is the operator's choice.
     """
-    owners = {f"{name}.{domain}": name for name in addresses for domain in (NAME_DOMAIN, _IPV4_DOMAIN)}
+    owners = {
+        f"{name}.{domain}": name for name in addresses for domain in (NAME_DOMAIN, _IPV4_DOMAIN)
+    }
     found: set[str] = set()
     for text, names in re.findall(rb"(?m)^[ \t]*(%b)[ \t]([^#\n]*)" % _PRIVATE_IPV4, content):
         for long_name in owners.keys() & names.lower().decode("latin-1").split():

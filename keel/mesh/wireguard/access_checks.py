@@ -59,27 +59,33 @@ def _overlaps(
 
 
 def _refuse_lan(host: Host, name: str) -> None:
-    """Accept a bridge of containers, and a WireGuard interface, whose peers the operator chooses.
+    if fault := bridge_fault(host, name):
+        raise Refused(
+            "bridge-lan",
+            f"network.bridges: {name} {fault}, so other machines could reach the mesh through it",
+            "in /etc/keel/spec.yaml, list only bridges of containers, such as docker0 or podman0,"
+            " and WireGuard interfaces for guests (docs/guests.md). Then run the same command"
+            " again",
+        )
 
-    A missing bridge is accepted, because podman creates its bridge with the first container.
+
+def bridge_fault(host: Host, name: str) -> str | None:
+    """Return why this interface must not be in `network.bridges`.
+
+    A bridge of containers is accepted, and so is a WireGuard interface, whose peers the operator
+    chooses. A missing bridge is accepted, because podman creates its bridge with the first
+    container.
     """
     link = host.links().link(name)
     if link is None:
-        return
+        return None
     if link.kind != "bridge" and not _is_wireguard(host, link):
-        fault = "is neither a bridge nor a WireGuard interface"
-    elif any(route.prefixlen < SHORTEST_PREFIX for route in link.routes):
-        fault = "has this machine's default route"
-    elif uplinks := [port for port, kind in link.ports.items() if kind not in LOCAL_KINDS]:
-        fault = f"contains the interface {uplinks[0]}"
-    else:
-        return
-    raise Refused(
-        "bridge-lan",
-        f"network.bridges: {name} {fault}, so other machines could reach the mesh through it",
-        "in /etc/keel/spec.yaml, list only bridges of containers, such as docker0 or podman0, and"
-        " WireGuard interfaces for guests (docs/guests.md). Then run the same command again",
-    )
+        return "is neither a bridge nor a WireGuard interface"
+    if any(route.prefixlen < SHORTEST_PREFIX for route in link.routes):
+        return "has this machine's default route"
+    if uplinks := [port for port, kind in link.ports.items() if kind not in LOCAL_KINDS]:
+        return f"contains the interface {uplinks[0]}"
+    return None
 
 
 def _is_wireguard(host: Host, link: Link) -> bool:

@@ -235,6 +235,7 @@ def test_a_later_network_inside_the_range_is_reported(world):
     assert doctor_kit.detail(world, "routes") == SEE_BELOW
 
 
+@pytest.mark.lives
 @pytest.mark.parametrize("name", ["b.keel b", "b.ipv4.keel"])
 def test_an_edited_line_with_the_address_of_an_earlier_range_is_reported(world, name):
     file = world.host("a").paths.hosts
@@ -326,6 +327,17 @@ def test_a_wireguard_interface_counts_as_a_bridge_unless_it_has_a_default_route(
     add_wg0(world.net.nodes["a"], "10.8.0.1/24", kind=kind)
     run(world, "a", "spec apply")
     assert '"wg0"' in rules(world, "a")
+
+
+def test_doctor_finds_a_listed_interface_that_has_appeared_with_the_default_route(world):
+    configure(world, "a", bridges="wg0")
+    add_wg0(world.net.nodes["a"], "10.8.0.1/24", routes="0.0.0.0/0")
+    finding = doctor_kit.first(world)
+    assert finding["code"] == "bridge-lan"
+    assert "default route" in finding["evidence"][0]
+    configure(world, "a")
+    assert "bridge-lan" not in doctor_kit.codes(world)
+    assert '"wg0"' not in rules(world, "a")
 
 
 @pytest.mark.parametrize("kind", ["", "bond", "vlan", "vxlan"])

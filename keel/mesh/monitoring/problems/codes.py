@@ -100,6 +100,7 @@ class Code(StrEnum):
     SITE_STOPS_ETCD = "site-stops-etcd"
 
     # Findings of the doctor
+    BRIDGE_LAN = "bridge-lan"
     CLOCK_UNCONFIRMED = "clock-unconfirmed"
     CLOCK_WRONG = "clock-wrong"
     COPY_MISSING = "copy-missing"

@@ -18,6 +18,11 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.FIREWALL_UDP: _DROPS,
     Code.FIREWALL_MESH: _DROPS,
     Code.FIREWALL_LOOPBACK: _DROPS,
+    Code.BRIDGE_LAN: warning(
+        "other machines can reach the mesh through {subject}",
+        "remove {subject} from network.bridges in /etc/keel/spec.yaml, and run `keel spec apply`",
+        topic=Topic.BRIDGES,
+    ),
     Code.CLOCK_WRONG: warning("{detail}", topic=Topic.CLOCK),
     Code.CLOCK_UNCONFIRMED: warning("{detail}", topic=Topic.CLOCK),
     Code.DISK_SLOW: warning(

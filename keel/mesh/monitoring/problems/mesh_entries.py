@@ -120,7 +120,8 @@ ENTRIES: Mapping[Code, Entry] = {
         "network.bridges lists {subject}, which does not exist, and the containers on {detail}"
         " cannot reach the mesh",
         "correct or remove {subject} in /etc/keel/spec.yaml, and run `keel spec apply`. If Docker"
-        " Compose has renamed the bridge, first give it a fixed name, as in docs/network.md",
+        " Compose has renamed the bridge, first give it a fixed name, as in docs/network.md. If"
+        " {subject} is for guests, run `systemctl start wg-quick@{subject}` instead",
         topic=Topic.BRIDGES,
     ),
     Code.JOIN_UNCONFIRMED: warning(
