@@ -12,7 +12,7 @@ from functools import partial
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
-from netns.scenario import Report
+from netns.scenario import Failed, Report
 from netns.steps import etcdcluster, mesh
 
 NAME = "etcd_bootstrap"
@@ -98,7 +98,12 @@ done </etc/probe
 echo probed
 """
 PROBE_PATH = "/usr/local/sbin/probe"
-CHANGED = ("ExecStart=", "Type=", "Restart", "Requires=", "SuccessExitStatus=", "RemainAfterExit=")
+PROBE_OUTPUT = "/root/probe.out"
+CHANGED = (
+    *("ExecStart=", "ExecCondition=", "Type=", "Restart", "Requires="),
+    *("SuccessExitStatus=", "RemainAfterExit="),
+)
+"""The settings that the probe's unit omits. ExecCondition= would skip the probe during a tend."""
 BUSY = re.compile(" is held by process |another keel command is running")
 """Two passes collided on this node or on a peer. That is harmless, as the next pass retries."""
 STARTING = "etcd is starting on a, b and c; this takes about ten seconds."
@@ -238,12 +243,12 @@ def inside(lab: Lab, unit: str, programs: str) -> list[str]:
     text = lab.exec(B, ["systemctl", "cat", unit]).stdout
     lab.put(B, f"/etc/systemd/system/probe-{unit}", probing(text))
     lab.exec(B, ["systemctl", "daemon-reload"])
-    begun = lab.exec(B, ["date", "+%s.%N"]).stdout.strip()
+    lab.put(B, PROBE_OUTPUT, "")
     lab.exec(B, ["systemctl", "start", f"probe-{unit}"], check=False)
-    lab.exec(B, ["journalctl", "--sync"])
-    output = lab.journal(B, "-u", f"probe-{unit}", "-o", "cat", "--since", f"@{begun}").splitlines()
+    output = lab.exec(B, ["cat", PROBE_OUTPUT]).stdout.splitlines()
     if "probed" not in output:
-        return ["the probe itself"]
+        status = lab.exec(B, ["systemctl", "status", f"probe-{unit}"], check=False).stdout
+        raise Failed(f"b: the probe did not finish inside {unit}: {output}\n{status}")
     return [line.removeprefix("failed: ") for line in output if line.startswith("failed: ")]
 
 
@@ -251,7 +256,9 @@ def probing(unit: str) -> str:
     """Return a unit that has the same sandbox, and runs the probe once."""
     kept = [line for line in unit.splitlines() if not line.startswith(CHANGED)]
     at = kept.index("[Service]") + 1
-    return "\n".join([*kept[:at], "Type=oneshot", f"ExecStart={PROBE_PATH}", *kept[at:], ""])
+    # The output goes to a file, because the journal may receive a line after the unit has ended.
+    probe = ["Type=oneshot", f"ExecStart={PROBE_PATH}", f"StandardOutput=append:{PROBE_OUTPUT}"]
+    return "\n".join([*kept[:at], *probe, *kept[at:], ""])
 
 
 def listeners(lab: Lab, report: Report, name: Name) -> None:
