@@ -78,6 +78,17 @@ class Recipe:
         return (self, *(self.parent.chain() if self.parent else ()))
 
 
+def _with_suite(suite: str, script: str) -> str:
+    """Return a `setup` script in which `apt-get $suite` uses another Debian release."""
+    return f"""
+        sed -n '1s/ {SUITE} / {suite} /p' /etc/apt/sources.list > /tmp/suite.list
+        suite='-o Dir::Etc::SourceList=/tmp/suite.list -o Dir::Etc::SourceParts=/none'
+        apt-get $suite -o Acquire::Check-Valid-Until=false update -q  # a mirror may be weeks behind
+        {script}
+        rm -rf /var/lib/apt/lists/* /tmp/suite.list
+    """
+
+
 BARE = Recipe(
     name="bare",
     packages=(
@@ -192,52 +203,45 @@ NEWER = Recipe(
     name="newer",
     parent=APPLIANCE,
     packages=(),
-    setup="""
-        sed -n '1s/ trixie / forky /p' /etc/apt/sources.list > /tmp/next.list
-        next='-o Dir::Etc::SourceList=/tmp/next.list -o Dir::Etc::SourceParts=/none'
-        apt-get $next -o Acquire::Check-Valid-Until=false update -q  # a mirror may be weeks behind
+    setup=_with_suite(
+        "forky",
+        """
         cd /var/cache/apt/archives
-        apt-get $next download -q 'etcd-server=3.5.*' 'etcd-client=3.5.*'
-        rm -rf /var/lib/apt/lists/* /tmp/next.list
-    """,
+        apt-get $suite download -q 'etcd-server=3.5.*' 'etcd-client=3.5.*'
+        """,
+    ),
 )
 NEXT = Recipe(
     name="next",
     parent=APPLIANCE,
     packages=(),
-    setup="""
-        sed -n '1s/ trixie / forky /p' /etc/apt/sources.list > /tmp/next.list
-        next='-o Dir::Etc::SourceList=/tmp/next.list -o Dir::Etc::SourceParts=/none'
-        apt-get $next -o Acquire::Check-Valid-Until=false update -q
-        apt-get $next full-upgrade -q -y --no-install-recommends --download-only
-        rm -rf /var/lib/apt/lists/* /tmp/next.list
-    """,
+    setup=_with_suite(
+        "forky", "apt-get $suite full-upgrade -q -y --no-install-recommends --download-only"
+    ),
 )
 OLDER = Recipe(
     name="older",
     parent=APPLIANCE,
     packages=(),
-    setup="""
-        sed -n '1s/ trixie / bookworm /p' /etc/apt/sources.list > /tmp/last.list
-        last='-o Dir::Etc::SourceList=/tmp/last.list -o Dir::Etc::SourceParts=/none'
-        apt-get $last -o Acquire::Check-Valid-Until=false update -q
+    setup=_with_suite(
+        "bookworm",
+        """
         cd /var/cache/apt/archives
-        apt-get $last download -q 'etcd-server=3.4.*' 'etcd-client=3.4.*'
-        rm -rf /var/lib/apt/lists/* /tmp/last.list
-    """,
+        apt-get $suite download -q 'etcd-server=3.4.*' 'etcd-client=3.4.*'
+        """,
+    ),
 )
 OLD_ANSIBLE = Recipe(
     name="oldansible",
     parent=LAPTOP,
     packages=(),
-    setup="""
-        sed -n '1s/ trixie / bookworm /p' /etc/apt/sources.list > /tmp/last.list
-        last='-o Dir::Etc::SourceList=/tmp/last.list -o Dir::Etc::SourceParts=/none'
-        apt-get $last -o Acquire::Check-Valid-Until=false update -q
-        (cd /tmp; apt-get $last download -q 'ansible-core=2.14.*')
+    setup=_with_suite(
+        "bookworm",
+        """
+        (cd /tmp; apt-get $suite download -q 'ansible-core=2.14.*')
         dpkg-deb --extract /tmp/ansible-core_*.deb /opt/bookworm
-        rm -rf /var/lib/apt/lists/* /tmp/last.list
-    """,
+        """,
+    ),
 )
 NEXT_DATABASE = Recipe(
     name="nextdatabase",
