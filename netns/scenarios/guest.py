@@ -85,6 +85,7 @@ def run(lab: Lab, report: Report) -> None:
     docker(lab, report)
     ufw(lab, report)
     reboot(lab, report)
+    stopped_interface(lab, report)
     removal(lab, report)
     health(lab, report)
 
@@ -213,6 +214,16 @@ def reboot(lab: Lab, report: Report) -> None:
     lab.reboot(A)
     bridges.serve(lab, Place(A))
     lab.wait(lambda: bool(of_a(lab)), PATIENCE_SECONDS, "the IPv4 address of a")
+    expect_services(lab, report, LAPTOP)
+
+
+def stopped_interface(lab: Lab, report: Report) -> None:
+    """The guests' interface stops on a member that also has an unlisted bridge."""
+    bridges.attach(lab, A, "br-shop")
+    lab.exec(A, ["systemctl", "stop", f"wg-quick@{guests.INTERFACE}"])
+    warning = hints.expect_raised(lab, report, A, "bridge-missing")
+    warning.type("systemctl start")
+    warning.expect_cleared()
     expect_services(lab, report, LAPTOP)
 
 
