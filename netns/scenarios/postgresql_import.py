@@ -34,7 +34,9 @@ NAT = {A: Nat.MASQUERADE}
 
 LOSSY = parse_quality("10ms,0ms,0.2%")
 IDLE_SECONDS = 25
-"""Shorter than the usual 90 s, so that the backup outlasts it on a fast machine too."""
+"""Shorter than the usual 90 s, so that a short backup outlasts it."""
+UPLOAD_MBYTES = 3
+"""Per second. The backup has 92 MB of random bytes, so it outlasts IDLE_SECONDS on any machine."""
 CUT_SECONDS = 45
 EXTENSION = "postgresql-17-pgvector"
 OLD_SERVER = """
@@ -76,7 +78,8 @@ def run(lab: Lab, report: Report) -> None:
     lab.set_link(STORE, LOSSY)
     Router(node=lab.machine(A).node, anchor_pid=lab.state().anchor_pid).forget_after(IDLE_SECONDS)
     write_inventory(laptop, **store.variables())
-    laptop.play("postgresql")
+    with store.limited_to(UPLOAD_MBYTES):
+        laptop.play("postgresql")
     (stanza,) = json.loads(
         lab.exec(A, [*AS_POSTGRES, *PLAIN.split(), "info", "--output=json"]).stdout
     )

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from netns.machines.lab import Lab
@@ -35,6 +36,11 @@ mkdir -p /run/sshd
 systemctl is-active store || systemd-run --collect --unit store --service-type notify \\
     /usr/sbin/sshd -D -p {PORT} -o PidFile=none -o UsePAM=no
 systemctl kill --signal CONT store
+"""
+LIMIT = """
+nft add table inet uplink
+nft add chain inet uplink input '{{ type filter hook input priority filter; }}'
+nft add rule inet uplink input tcp dport {port} limit rate over {mbytes} mbytes/second drop
 """
 
 
@@ -69,6 +75,13 @@ class SftpStore:
     def hang(self) -> None:
         """The kernel still accepts connections, but the server does not respond."""
         self._run("systemctl kill --signal STOP store")
+
+    @contextmanager
+    def limited_to(self, mbytes: int) -> Iterator[None]:
+        """Receive at most this many megabytes per second."""
+        self._run(LIMIT.format(port=PORT, mbytes=mbytes))
+        yield
+        self._run("nft delete table inet uplink")
 
     def fingerprint(self) -> str:
         """Return a text that changes with any file of the repository."""
