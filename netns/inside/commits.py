@@ -11,7 +11,7 @@ import select
 import sys
 import time
 
-import psycopg2  # type: ignore[import-untyped]
+import psycopg2
 
 INTERVAL_SECONDS = 0.2
 

@@ -13,7 +13,7 @@ import sys
 import time
 from typing import Any
 
-import psycopg2  # type: ignore[import-untyped]
+import psycopg2
 
 INTERVAL_SECONDS = 0.2
 STANDBYS = "select count(*) from pg_stat_replication where application_name = any(%(hosts)s)"

@@ -1,0 +1,49 @@
+"""Where the files of the database are on a host."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+LIBRARY = "/usr/local/lib/keel-postgresql"
+CONFIG = "/etc/patroni/config.yml"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Layout:
+    root: Path
+    """The root directory. Only the tests have another than `/`."""
+    version: str
+    """The cluster's major version, or `none` before the playbook has chosen one."""
+
+    def path(self, absolute: str) -> Path:
+        return self.root / absolute.lstrip("/")
+
+    @property
+    def library(self) -> Path:
+        return self.path(LIBRARY)
+
+    @property
+    def config(self) -> Path:
+        """Patroni's configuration."""
+        return self.path(CONFIG)
+
+    @property
+    def bin(self) -> Path:
+        return self.path(f"/usr/lib/postgresql/{self.version}/bin")
+
+    @property
+    def home(self) -> Path:
+        return self.path("/var/lib/postgresql")
+
+    @property
+    def data(self) -> Path:
+        return self.home / self.version / "keel"
+
+    @property
+    def wal(self) -> Path:
+        return self.data / "pg_wal"
+
+    @property
+    def sockets(self) -> Path:
+        return self.path("/run/postgresql")

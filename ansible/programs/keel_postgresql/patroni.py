@@ -1,0 +1,112 @@
+"""The only client of Patroni's API, and what this host's configuration of Patroni says."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+
+from .host import Host
+from .layout import CONFIG
+
+PATRONICTL = f"patronictl -c {CONFIG}"
+PORT = 8008
+SECONDS = 8
+ORDER_SECONDS = 40
+"""Patroni answers an order for a failover only when that failover has ended."""
+
+Document = dict[str, Any]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Account:
+    user: str
+    password: str = field(repr=False)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Config:
+    name: str
+    api: str
+    """This host's API, as HOST:PORT."""
+    api_account: Account
+    superuser: Account
+    replicator: Account
+    has_archive: bool
+    """Whether a standby can read the backups' archive."""
+
+    @property
+    def address(self) -> str:
+        """This host's address in the mesh."""
+        return self.api.rpartition(":")[0].strip("[]")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Member:
+    """A host whose Patroni is registered in etcd."""
+
+    name: str
+    address: str
+    role: str
+    """`leader` means only that the host has the lock. Its server may not be promoted yet."""
+    state: str
+
+
+def read_config(host: Host) -> Config:
+    def account(section: Document) -> Account:
+        return Account(user=section["username"], password=section["password"])
+
+    found = host.read_yaml(host.layout.config)
+    accounts = found["postgresql"]["authentication"]
+    return Config(
+        name=found["name"],
+        api=found["restapi"]["connect_address"],
+        api_account=account(found["restapi"]["authentication"]),
+        superuser=account(accounts["superuser"]),
+        replicator=account(accounts["replication"]),
+        has_archive="recovery_conf" in found["postgresql"],
+    )
+
+
+def api_of(address: str) -> str:
+    return f"[{address}]:{PORT}" if ":" in address else f"{address}:{PORT}"
+
+
+def document(host: Host, api: str, path: str, *, seconds: float = SECONDS) -> Document:
+    """Return a document of Patroni, or {} if Patroni denies it or does not respond."""
+    reply = host.patroni(api, "GET", path, seconds=seconds)
+    # GET /patroni has the status 200 in every state of the server.
+    if reply.status == HTTPStatus.OK:
+        with suppress(ValueError):
+            found = json.loads(reply.body)
+            return found if isinstance(found, dict) else {}
+    return {}
+
+
+def has_lock(host: Host, api: str, *, seconds: float = SECONDS) -> bool:
+    """Return whether that Patroni has the lock. Its server may not be promoted yet."""
+    return host.patroni(api, "GET", "/primary", seconds=seconds).status == HTTPStatus.OK
+
+
+def members(host: Host, config: Config) -> list[Member]:
+    """Return the members, or none if this host's Patroni cannot read etcd."""
+    return [
+        Member(name=one["name"], address=one.get("host", ""), role=one["role"], state=one["state"])
+        for one in document(host, config.api, "/cluster").get("members", [])
+    ]
+
+
+def order(host: Host, config: Config, method: str, path: str, body: Document | None = None) -> str:
+    """Give this host's Patroni an order. Return its objection, or an empty text."""
+    account = f"{config.api_account.user}:{config.api_account.password}"
+    reply = host.patroni(
+        config.api, method, path, body=body, account=account, seconds=ORDER_SECONDS
+    )
+    if reply.status == HTTPStatus.OK:
+        return ""
+    if reply.status == 0:
+        return "Patroni does not respond"
+    is_plain = reply.body and not reply.body.startswith("<")
+    return reply.body.strip() if is_plain else f"Patroni responds with the status {reply.status}"

@@ -1,0 +1,43 @@
+"""Starts a program by its name. This is the only module that knows the adapter.
+
+Each program is a module with `main(host, arguments)`, which returns the exit status.
+"""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from .host import Failure, Host
+from .system import System
+
+PROGRAMS = {
+    # The operator's commands, in /usr/local/sbin.
+    "keel-postgresql-backup": "backup.cli",
+    "keel-postgresql-import": "imports.cli",
+    # What the checks, the units and Patroni run, in /usr/local/lib/keel-postgresql.
+    "cluster_health.py": "health.cluster",
+    "pending_work.py": "health.pending",
+    "extensions.py": "health.extensions",
+    "check": "health.server",
+    "repair.py": "repair.timer",
+    "copy": "repair.transfer",
+    "failover": "failover.cli",
+    "create_objects.py": "setup.objects",
+}
+
+
+def main(argv: Sequence[str]) -> int:
+    """`argv` begins with the program's name or path."""
+    module = importlib.import_module(f".{PROGRAMS[Path(argv[0]).name]}", __package__)
+    host: Host = System()
+    try:
+        return int(module.main(host, argv[1:]))
+    except (Failure, OSError) as failure:
+        sys.stderr.write(f"{failure}\n")
+        return failure.status if isinstance(failure, Failure) else 1
+    except KeyboardInterrupt:
+        sys.stderr.write("Interrupted. Hint: run the command again.\n")
+        return 1
