@@ -178,6 +178,9 @@ class Host(Protocol):
     def become_postgres(self) -> None:
         """Give up root's rights, which must not be used in directories that postgres can change."""
 
+    def interrupt_on_signals(self) -> None:
+        """Let SIGTERM and SIGHUP raise KeyboardInterrupt, so that a program can clean up."""
+
     def read_input(self) -> str:
         """Return all of standard input."""
 

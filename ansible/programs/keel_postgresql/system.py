@@ -16,6 +16,7 @@ import os
 import pwd
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -224,6 +225,11 @@ class System:
         os.environ.clear()
         os.environ["HOME"] = user.pw_dir
         os.chdir("/")
+
+    def interrupt_on_signals(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) != signal.SIG_IGN:  # nohup has asked to go on.
+                signal.signal(number, signal.default_int_handler)
 
     def read_input(self) -> str:
         return sys.stdin.buffer.read().decode()

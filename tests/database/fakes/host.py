@@ -226,6 +226,9 @@ class FakeHost:
     def become_postgres(self) -> None:
         self.user = "postgres"
 
+    def interrupt_on_signals(self) -> None:
+        """A fake program raises KeyboardInterrupt itself."""
+
     def read_input(self) -> str:
         return self.input
 
