@@ -32,7 +32,7 @@ INSTALL = f"""
 echo 17 >/usr/local/lib/keel-postgresql/version
 mkdir -p /etc/keel
 chmod -R a+rx /usr/local/lib
-install {LIBRARY}/{PROGRAM} /usr/local/sbin
+install /usr/local/lib/keel-postgresql/keel_postgresql/launcher /usr/local/sbin/{PROGRAM}
 install -D /dev/null /srv/patroni/primary
 echo 'connect_address: "127.0.0.1:8008"' | install -m 644 /dev/stdin {CONFIG}
 systemd-run python3 -m http.server --bind 127.0.0.1 --directory /srv/patroni 8008
@@ -93,9 +93,8 @@ def measure(lab: Lab, rounds: int, out: Say) -> Iterator[Row]:
 
 def set_up(lab: Lab) -> None:
     lab.up(members=2, base="vector", packages=False, family=Family.IPV4)
-    roles = CHECKOUT / "ansible/roles"
-    lab.put_tree(A, roles / "postgresql/files", "/usr/local/lib/keel-postgresql")
-    lab.put_tree(A, roles / "postgresql_backup/files", LIBRARY)
+    lab.put_tree(A, CHECKOUT / "ansible/programs", "/usr/local/lib/keel-postgresql")
+    lab.put_tree(A, CHECKOUT / "ansible/roles/postgresql_backup/files", LIBRARY)
     lab.exec(A, ["sh", "-ec", INSTALL])
     variables = SftpStore(lab, STORE).variables()
     request = {name.removeprefix("postgresql_backup_"): text for name, text in variables.items()}

@@ -14,10 +14,12 @@ PATH=/usr/local/sbin:/usr/lib/postgresql/17/bin:$PATH
 set_up() {
     cd "$files" # Outside the sandbox, the script ends here.
     mkdir -p "$library" /etc/keel
-    cp -r pgbackup pgbackrest-* "$library"
-    cp -r "$source/ansible/roles/postgresql/files" "$programs"
-    echo 17 >"$programs/version"
-    install keel-postgresql-backup "$programs/keel-postgresql-import" /usr/local/sbin
+    playbook_program install >/dev/null <<<"{\"files\": {\"$programs/version\": \"17\"}, \"dry_run\": false}"
+    cp -r . "$library"
+    cp -r "$source/ansible/roles/postgresql/files/." "$programs"
+    for loose in keel-postgresql-backup "$programs/keel-postgresql-import"; do
+        [ ! -e "$loose" ] || install "$loose" /usr/local/sbin
+    done
     chmod -R a+rX "$library" "$programs"
     chmod 755 /
     cd /
@@ -35,6 +37,12 @@ set_up() {
     echo 'connect_address: "127.0.0.1:8008"' | install -m 644 /dev/stdin /etc/patroni/config.yml
     python3 -m http.server --bind 127.0.0.1 --directory /tmp/patroni 8008 &>/dev/null &
     until curl -fs http://127.0.0.1:8008/primary; do sleep 0.2; done
+}
+
+# Runs a program from the source, as the action keel.cluster.postgresql_program does.
+playbook_program() {
+    PYTHONPATH=$source/ansible/programs python3 -Bc \
+        'import sys; from keel_postgresql.programs import main; sys.exit(main(sys.argv[1:]))' "$@"
 }
 
 render() {

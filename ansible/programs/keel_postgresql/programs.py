@@ -27,11 +27,18 @@ PROGRAMS = {
     "failover": "failover.cli",
     "create_objects.py": "setup.objects",
 }
+"""The programs for which the playbook installs a launcher."""
+PLAYBOOK_PROGRAMS = {
+    "install": "setup.install",
+    "write-files": "setup.files",
+}
+"""The programs that only the action keel.cluster.postgresql_program runs."""
 
 
 def main(argv: Sequence[str]) -> int:
     """`argv` begins with the program's name or path."""
-    module = importlib.import_module(f".{PROGRAMS[Path(argv[0]).name]}", __package__)
+    name = (PROGRAMS | PLAYBOOK_PROGRAMS)[Path(argv[0]).name]
+    module = importlib.import_module(f".{name}", __package__)
     host: Host = System()
     try:
         return int(module.main(host, argv[1:]))

@@ -10,12 +10,10 @@
          else [postgresql_wait_minutes | int, 1] | min }}
   block:
     - name: Wait until {{ _keel_pg_goals[_keel_pg_question] }}
-      ansible.builtin.command:
-        argv: [python3, -I, "-", "{{ _keel_pg_question }}"]
-        stdin: "{{ lookup('file', 'cluster_health.py') }}"
+      keel.cluster.postgresql_program:
+        command: [cluster_health.py, "{{ _keel_pg_question }}"]
+        read_only: true
       register: _keel_pg_answer
-      check_mode: false
-      changed_when: false
       until: _keel_pg_answer.rc == 0
       retries: "{{ _keel_pg_minutes * 15 }}"
       delay: 3

@@ -1,11 +1,9 @@
 ---
 - name: Look for updates and restarts that wait
-  ansible.builtin.command:
-    argv: [python3, -I, "-", json]
-    stdin: "{{ lookup('file', 'pending_work.py') }}"
+  keel.cluster.postgresql_program:
+    command: [pending_work.py, json]
+    read_only: true
   register: _keel_pg_pending_work
-  check_mode: false
-  changed_when: false
 
 - name: Note what waits
   ansible.builtin.set_fact:

@@ -1,6 +1,5 @@
 ---
 # Without users and databases, this task still shows that the local port leads to the primary.
-# The time is limited, because a commit waits for a standby for ever.
 - name: Create the users and databases through the local port
   vars:
     _keel_pg_request:
@@ -8,10 +7,9 @@
       users: "{{ _keel_pg_users }}"
       databases: "{{ _keel_pg_databases }}"
       dry_run: "{{ ansible_check_mode }}"
-  ansible.builtin.command:
-    argv: [timeout, --verbose, 10m, runuser, -u, postgres, --, python3, -Ic, "{{ lookup('file', 'create_objects.py') }}"]
+  keel.cluster.postgresql_program:
+    command: [create_objects.py]
     stdin: "{{ _keel_pg_request | to_json }}"
-    expand_argument_vars: false
   register: _keel_pg_objects
   until: _keel_pg_objects.rc != 75
   retries: "{{ 0 if ansible_check_mode else 12 }}"

@@ -2,12 +2,10 @@
 # Makes this host the primary, because postgresql_primary names it.
 # Invariant: the switchover starts only if this host works, and the database can spare its primary.
 - name: Ask whether this host can become the primary
-  ansible.builtin.command:
-    argv: [python3, -I, "-", successor]
-    stdin: "{{ lookup('file', 'cluster_health.py') }}"
+  keel.cluster.postgresql_program:
+    command: [cluster_health.py, successor]
+    read_only: true
   register: _keel_pg_successor
-  check_mode: false
-  changed_when: false
   failed_when: false
 
 - name: Say why the primary stays where it is

@@ -2,13 +2,11 @@
 - name: Keep apt from restarting Patroni
   ansible.builtin.import_tasks: restrain_apt.yml
 
-- name: Install the programs of the checks
+- name: Install the rules for automatic updates
   ansible.builtin.import_tasks: write_files.yml
   vars:
-    _keel_pg_subject: the programs of the checks, and the rules for automatic updates
+    _keel_pg_subject: the rules for automatic updates
     _keel_pg_paths:
-      - "{{ _keel_pg_library }}/cluster_health.py"
-      - "{{ _keel_pg_library }}/pending_work.py"
       - /etc/apt/apt.conf.d/15keel-postgresql
       - /etc/needrestart/conf.d/keel-postgresql.conf
     _keel_pg_texts: "{{ query('file', *(_keel_pg_paths | map('basename')), rstrip=false) }}"

@@ -1,0 +1,1 @@
+"""Lets ansible-doc find `keel.cluster.postgresql_program`. See run.py."""
