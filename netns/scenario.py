@@ -8,12 +8,17 @@ A scenario is a module in `netns/scenarios/` that defines:
     NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
     PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
     JOINED = False                 optional; if True, the appliances already form a mesh
+    SAVED = install                optional; a function like `run`, which prepares the appliances
     MIXED = (B, D)                 optional; adds the scenario NAME_mixed
 
     def run(lab: Lab, report: Report) -> None: ...
 
 The appliances are running when `run` is called, and are removed afterwards. A scenario fails by
 raising an exception.
+
+Scenarios with the same appliances share the work of JOINED and SAVED. The first scenario of a run
+does that work over a fast link, and saves the disks. The others boot from those disks, as after a
+power cut of all appliances.
 
 NAME_mixed is the same story in a mesh of two releases. Its appliances boot with the previous
 release, and those in MIXED are upgraded just before `run` is called.
@@ -80,6 +85,7 @@ class Scenario:
     image: str
     joined: bool
     run: Callable[[Lab, Report], None]
+    saved: Callable[[Lab, Report], None] | None = None
     nat: Mapping[Name, Nat] = field(default_factory=dict)
     packaged_spec: bool = False
     upgraded: tuple[Name, ...] = ()
@@ -124,6 +130,7 @@ def load(module: str) -> list[Scenario]:
         image=getattr(found, "IMAGE", "appliance"),
         joined=getattr(found, "JOINED", False),
         run=found.run,
+        saved=getattr(found, "SAVED", None),
         nat=getattr(found, "NAT", {}),
         packaged_spec=getattr(found, "PACKAGED_SPEC", False),
     )

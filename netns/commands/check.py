@@ -35,7 +35,7 @@ from netns import suites
 from netns.images import image, sources
 from netns.machines.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import names
+from netns.network.topology import Quality, names
 from netns.scenario import (
     SHORT,
     STANDARD,
@@ -129,10 +129,12 @@ def table(results: Sequence[Result]) -> str:
 
 
 def snapshot_name(scenario: Scenario, run: int) -> str:
-    """Name the snapshot of a joined mesh that similar scenarios share. `run` is a process ID."""
-    kind = (scenario.members, scenario.link, scenario.mode, scenario.family, scenario.image)
+    """Name the snapshot that similar scenarios share. `run` is a process ID."""
+    kind = (scenario.members, scenario.mode, scenario.family, scenario.image)
     network = (sorted(scenario.nat.items()), scenario.packaged_spec)
-    return f"check-{run}-{hashlib.sha256(repr((kind, network)).encode()).hexdigest()[:8]}"
+    saved = scenario.saved and (scenario.saved.__module__, scenario.saved.__name__)
+    text = repr((kind, network, scenario.joined, saved))
+    return f"check-{run}-{hashlib.sha256(text.encode()).hexdigest()[:8]}"
 
 
 def lab_name(scenario: Scenario, run: int) -> str:
@@ -264,26 +266,35 @@ class VoidLink(Failed):
 
 def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report, first_seed: int) -> int:
     """Boot the scenario's lab, and return the seed of the accepted link. Raises VoidLink."""
-    if not scenario.joined:
+    if not scenario.joined and not scenario.saved:
         return _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
     saved = snapshot_name(scenario, run)
     with image.one_at_a_time(saved):
         if not has_snapshot(saved):
             seed = _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
-            _join(lab, scenario)
+            try:
+                _prepare(lab, scenario, report)
+            except BaseException:
+                lab.collect_failure()
+                raise
             lab.save(saved)
             return seed
-    return _measured(lab, scenario, report, first_seed, partial(_load, lab, saved))
+    return _measured(lab, scenario, report, first_seed, partial(_load, lab, scenario, saved))
 
 
-def _join(lab: Lab, scenario: Scenario) -> None:
-    """Create the mesh over a fast link. Other scenarios test joins over the bad link."""
-    everyone = names(scenario.members)
-    for name in everyone:
-        lab.set_link(name, SHORT)
-    mesh.join_all(lab, everyone)
-    for name in everyone:
-        lab.set_link(name, scenario.link)
+def _prepare(lab: Lab, scenario: Scenario, report: Report) -> None:
+    """Do the shared work over a fast link. Other scenarios test that work over the bad link."""
+    _set_links(lab, SHORT)
+    if scenario.joined:
+        mesh.join_all(lab, names(scenario.members))
+    if scenario.saved:
+        scenario.saved(lab, report)
+    _set_links(lab, scenario.link)
+
+
+def _set_links(lab: Lab, quality: Quality) -> None:
+    for name in lab.state().members:
+        lab.set_link(name, quality)
 
 
 def _measured(
@@ -302,8 +313,9 @@ def _measured(
     raise VoidLink("the link's delay or loss was out of range in both measurements")
 
 
-def _load(lab: Lab, saved: str, seed: int) -> None:
+def _load(lab: Lab, scenario: Scenario, saved: str, seed: int) -> None:
     lab.load(saved, seed=seed)
+    _set_links(lab, scenario.link)
 
 
 def _boot(lab: Lab, scenario: Scenario, seed: int) -> None:

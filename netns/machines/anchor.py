@@ -70,6 +70,11 @@ def start(state: Path, group: str) -> int:
     return int(done.stdout)
 
 
+def disks(pid: int) -> Path:
+    """Return the path on this machine of a lab's directory DISKS."""
+    return Path(f"/proc/{pid}/root{DISKS}")
+
+
 def cpu_seconds(pid: int, group: str) -> float:
     """Return the CPU seconds of a control group, including those of removed groups below it."""
     stat = Path(f"/proc/{pid}/root{CONTROL_GROUPS}/{group}/cpu.stat").read_text()

@@ -98,7 +98,7 @@ class Machine:
     @property
     def disk(self) -> Path:
         """The directory with `root` (the tree), `upper` (its changes) and `console` (the log)."""
-        return Path(f"/proc/{self.anchor_pid}/root{anchor.DISKS}/{self.name}")
+        return anchor.disks(self.anchor_pid) / self.name
 
     @property
     def _group(self) -> str:

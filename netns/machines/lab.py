@@ -297,7 +297,10 @@ class Lab:
     # --- The whole lab
 
     def save(self, snapshot: str) -> None:
-        """Save all disks at the same moment, as a power cut of all appliances would leave them."""
+        """Save all disks at the same moment, as a power cut of all appliances would leave them.
+
+        That includes the disks of machines beside the appliances, which `load` does not boot.
+        """
         with state.locked(self.instance):
             current = self.state()
             target = _snapshot(snapshot)
@@ -308,8 +311,8 @@ class Lab:
             try:
                 for machine in running:
                     machine.freeze(frozen=True)
-                for machine in machines:
-                    copy(machine.disk / "upper", scratch / machine.name)
+                for upper in anchor.disks(current.anchor_pid).glob("*/upper"):
+                    copy(upper, scratch / upper.parent.name)
             finally:
                 for machine in running:
                     machine.freeze(frozen=False)
@@ -339,10 +342,10 @@ class Lab:
                 saved, anchor_pid=pid, anchor_started=state.started(pid)
             )
         ):
+            for disk in filter(Path.is_dir, source.iterdir()):
+                copy(disk, anchor.disks(self.state().anchor_pid) / disk.name / "upper")
             for name in saved.members:
-                machine = self.machine(name)
-                copy(source / name, machine.disk / "upper")
-                machine.mount(saved.layers)
+                self.machine(name).mount(saved.layers)
             self._power_on(saved.members)
 
     def put_back(self, name: Name, snapshot: str) -> None:

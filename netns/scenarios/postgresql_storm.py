@@ -33,6 +33,7 @@ IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE}
+SAVED = postgresql_faults.install
 
 MINUTES = float(os.environ.get("KEEL_STORM_MINUTES", "3"))
 HEALING_SECONDS = 600
@@ -43,9 +44,7 @@ WELL = "All is well"
 
 
 def run(lab: Lab, report: Report) -> None:
-    # The times of the commits say exactly which rows a restore must have.
-    parameters = {"track_commit_timestamp": "on"}
-    weather(postgresql_faults.set_up(lab, report, postgresql_parameters=parameters))
+    weather(postgresql_faults.set_up(lab, report))
 
 
 def weather(database: Database) -> None:

@@ -38,6 +38,7 @@ MANAGEMENT = "mgmt0"
 USER = "admin"
 INVENTORY = "/root/inventory.yml"
 RECOVERY_KEY = "/root/recovery.key"
+SSH_KEY = "/root/.ssh/id_ed25519"
 LOG = "/root/ansible.log"
 PLAY_SECONDS = 8 * PATIENCE_SECONDS
 SHOWN_OUTPUT = 6000
@@ -127,7 +128,7 @@ class Laptop:
             self.add_user(name)
 
     def add_user(self, name: Name) -> None:
-        key = self.path("/root/.ssh/id_ed25519.pub").read_text()
+        key = self.path(f"{SSH_KEY}.pub").read_text()
         self.lab.exec(name, ["sh", "-ec", ADD_USER], input=key)
 
     def copy_packages(self) -> list[str]:
@@ -192,7 +193,8 @@ class Laptop:
         self.machine.add_namespace()
         self.machine.boot()
         self.lab.wait(self.machine.booted, BOOT_SECONDS, "the laptop to boot")
-        self.exec(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "/root/.ssh/id_ed25519"])
+        if not self.path(SSH_KEY).exists():  # The laptop of a snapshot has its key already.
+            self.exec(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", SSH_KEY])
 
 
 def wiring(member: Node) -> list[list[str]]:

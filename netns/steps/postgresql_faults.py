@@ -10,17 +10,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import postgresql
-from netns.steps.laptop import Laptop
+from netns.steps.laptop import Laptop, Variables
 from netns.steps.postgresql_backup import SftpStore
 
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)
+PARAMETERS = {"track_commit_timestamp": "on"}
+"""The times of the commits say exactly which rows a restore must have."""
 WORK = {
     "rewind": r"^/usr/lib/postgresql/17/bin/pg_rewind .*--source-server",
     "copy": r"/pg_basebackup ",
@@ -41,17 +44,40 @@ class Database:
         return sorted(HOSTS, key=lambda name: name != primary)
 
 
-def set_up(lab: Lab, report: Report, **variables: object) -> Database:
-    """Run the playbooks on a, b and c, with the repository on d."""
-    laptop, store = Laptop(lab, report), SftpStore(lab, STORE)
+def set_up(lab: Lab, report: Report, **variables: Any) -> Database:
+    """Return a working database on a, b and c, with the repository on d.
+
+    A scenario with `SAVED = install` has that database already, and runs the playbook
+    `postgresql` again only if it has variables of its own.
+    """
+    database = Database(lab, report, SftpStore(lab, STORE))
+    if lab.exec(A, ["test", "-e", postgresql.CONFIG], check=False).returncode != 0:
+        install(lab, report, **variables)
+    elif variables:
+        database.roles()
+        laptop = Laptop(lab, report)
+        write_inventory(laptop, database.store, variables)
+        laptop.play("postgresql")
+    database.roles()
+    return database
+
+
+def install(lab: Lab, report: Report, **variables: Any) -> None:
+    """Run the playbooks on new appliances."""
+    laptop = Laptop(lab, report)
     laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
-    hosts = {name: laptop.host(name, public=name not in lab.state().nat) for name in HOSTS}
-    spec = {"etcd": {"election_ms": 1500}}
-    laptop.write_inventory(hosts, keel_spec=spec, **store.variables(), **variables)
+    write_inventory(laptop, SftpStore(lab, STORE), variables)
     laptop.play("mesh")
     laptop.play("postgresql")
     postgresql.create_table(lab, A)
-    return Database(lab, report, store)
+
+
+def write_inventory(laptop: Laptop, store: SftpStore, variables: Variables) -> None:
+    behind_nat = laptop.lab.state().nat
+    hosts = {name: laptop.host(name, public=name not in behind_nat) for name in HOSTS}
+    parameters = {**PARAMETERS, **variables.get("postgresql_parameters", {})}
+    variables = {**store.variables(), **variables, "postgresql_parameters": parameters}
+    laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
 
 
 def patroni(lab: Lab, verb: str, *hosts: Name) -> None:

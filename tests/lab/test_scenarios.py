@@ -11,11 +11,12 @@ from netns.commands.check import (
     reason,
     run_all,
     run_in_child,
+    snapshot_name,
     table,
     without_history,
 )
 from netns.images.sources import require_commit
-from netns.scenario import Failed, Pings, Report, discover, is_void, load, parse_pings
+from netns.scenario import STANDARD, Failed, Pings, Report, discover, is_void, load, parse_pings
 from tests.cases import cases
 
 ANSWERS = """\
@@ -89,6 +90,13 @@ def test_a_mixed_variant_runs_the_same_story_from_the_previous_release():
     plain, mixed = load("sites")
     assert (plain.name, plain.image, plain.upgraded) == ("sites", "appliance", ())
     assert mixed == replace(plain, name="sites_mixed", image="released", upgraded=("d",))
+
+
+def test_scenarios_share_a_snapshot_across_links_but_not_across_preparations():
+    (storm,) = load("postgresql_storm")
+    assert snapshot_name(replace(storm, link=STANDARD), 1) == snapshot_name(storm, 1)
+    others = (replace(storm, saved=None), replace(storm, joined=True), replace(storm, nat={}))
+    assert snapshot_name(storm, 1) not in {snapshot_name(one, 1) for one in others}
 
 
 def test_the_reason_for_a_failure_names_the_line_and_is_truncated():
