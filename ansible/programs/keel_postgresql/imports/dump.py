@@ -14,10 +14,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import IO, cast
+from typing import IO
+
+from keel_postgresql.host import MB, Failure, Host
 
 from . import programs
-from .programs import MB, Failure
 
 NAME = r'(?:"(?:[^"]|"")+"|\w+)'
 """An identifier, as pg_dump writes it."""
@@ -90,7 +91,7 @@ def definition_of(script: bytes, new_name: str) -> tuple[str, bytes]:
 class Dump:
     """A file is opened at once, so that the user postgres need not be able to open it."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, host: Host, path: Path) -> None:
         if not path.exists():
             raise Failure(f"{path} does not exist.")
         if path.is_dir() and not (path / "toc.dat").exists():
@@ -101,6 +102,7 @@ class Dump:
             raise Failure(
                 f"{path} is no regular file. Hint: save the dump first, as it is read twice."
             )
+        self.host = host
         self.directory = [path.resolve()] if path.is_dir() else []
         self.file = (path / "toc.dat" if self.directory else path).open("rb", buffering=0)
         self.is_archive = self.file.read(8).startswith(ARCHIVES)
@@ -110,7 +112,7 @@ class Dump:
             if not os.access(directory / "toc.dat", os.R_OK):
                 raise Failure(
                     f"The user postgres cannot read {directory}. Hint: move that directory to "
-                    f"{programs.HOME}, and run `chown -R postgres` on it."
+                    f"{self.host.layout.home}, and run `chown -R postgres` on it."
                 )
 
     def rewound(self) -> IO[bytes]:
@@ -122,8 +124,8 @@ class Dump:
         """Yield the dump as SQL. The options apply only to an archive."""
         restore: list[str | Path] = [*RESTORE, *options, "--file=-", *self.directory]
         argv = restore if self.is_archive else ["zcat", "--force"]
-        with programs.started(*argv, stdin=self.rewound()) as process:
-            yield cast("IO[bytes]", process.stdout)
+        with programs.started(self.host, *argv, stdin=self.rewound()) as stream:
+            yield stream
 
     def contents(self) -> Contents:
         with self.sql() as stream:
@@ -153,7 +155,7 @@ class Dump:
             return "", f'CREATE DATABASE "{new_name}" TEMPLATE template0;'.encode()
         with self.sql("--create", "--list") as stream:
             entries = [line for line in stream if re.match(rb"[\d; ]+[A-Z ]+ - DATABASE ", line)]
-        chosen = programs.WORK / "entries"
+        chosen = programs.work(self.host) / "entries"
         chosen.write_bytes(b"".join(entries))
         with self.sql("--create", f"--use-list={chosen}") as stream:
             script = stream.read()

@@ -10,20 +10,16 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
-from typing import Any
+from contextlib import AbstractContextManager, contextmanager, suppress
 
-import create_objects
-import psycopg2
-from psycopg2.extensions import make_dsn
-from psycopg2.sql import SQL, Identifier
+from keel_postgresql import sql
+from keel_postgresql.host import Failure, Host, Session, SqlError
+from keel_postgresql.patroni import PATRONICTL
 
 from . import programs
 from .dump import RESTORE, Contents, Dump
-from .programs import Failure, say
 
 UNFINISHED = "keel: unfinished import"
-SOCKETS = "/run/postgresql"
 NAME_BYTES = 63
 SHOWN_TABLES = 10
 TABLES_PER_QUERY = 100
@@ -44,44 +40,51 @@ TABLES = """
 """
 
 
-def address(database: str, *settings: str) -> str:
-    options = " ".join(f"-c {setting}" for setting in (*SESSION, *settings))
-    return str(make_dsn(host=SOCKETS, dbname=database, options=options))
+def address(host: Host, database: str, *settings: str) -> dict[str, str]:
+    options = sql.options((*SESSION, *settings))
+    return {"host": str(host.layout.sockets), "dbname": database, "options": options}
+
+
+def as_option(host: Host, database: str, *settings: str) -> str:
+    return f"--dbname={programs.connection_string(address(host, database, *settings))}"
+
+
+def session_in(host: Host, database: str) -> AbstractContextManager[Session]:
+    # The load keeps the disk busy, so even a connection may take long.
+    return host.connect(seconds=None, connect_timeout="0", **address(host, database))
 
 
 @contextmanager
-def cursor_in(database: str) -> Iterator[Any]:
-    with closing(psycopg2.connect(address(database), client_encoding="UTF8")) as connection:
-        connection.autocommit = True
-        yield connection.cursor()
+def connect(host: Host) -> Iterator[Session]:
+    """Connect to this host, which must be a primary that can commit. Raises Failure.
+
+    The session is fit for the hashes of passwords.
+    """
+    with host.connect(
+        seconds=None,
+        connect_timeout="20",
+        host=str(host.layout.sockets),
+        user="postgres",
+        options=sql.options(sql.UNLOGGED),
+    ) as session:
+        session.query("set idle_session_timeout = 0; set statement_timeout = 0")
+        if session.query("select where pg_is_in_recovery()"):
+            raise Failure(
+                "This host is not the primary. Hint: run the import on the leader in "
+                f"`{PATRONICTL} list`."
+            )
+        if not can_commit(session):
+            raise Failure("No standby can confirm commits. Hint: run `keel mesh checks`.")
+        yield session
 
 
-def rows(cursor: Any, query: str, *values: object) -> list[Any]:
-    cursor.execute(query, values or None)
-    return list(cursor.fetchall())
-
-
-def connect() -> Any:
-    """Return a cursor on this host, which must be a primary that can commit. Raises Failure."""
-    cursor = create_objects.connect(host=SOCKETS).cursor()
-    cursor.execute("set idle_session_timeout = 0; set statement_timeout = 0")
-    if rows(cursor, "select where pg_is_in_recovery()"):
-        raise Failure(
-            "This host is not the primary. Hint: run the import on the leader in "
-            "`patronictl -c /etc/patroni/config.yml list`."
-        )
-    if not can_commit(cursor):
-        raise Failure("No standby can confirm commits. Hint: run `keel mesh checks`.")
-    return cursor
-
-
-def can_commit(cursor: Any) -> bool:
+def can_commit(session: Session) -> bool:
     query = """select where current_setting('synchronous_standby_names') = ''
         or exists (select from pg_stat_replication where sync_state in ('quorum', 'sync'))"""
-    return bool(rows(cursor, query))
+    return bool(session.query(query))
 
 
-def require_free(cursor: Any, name: str) -> None:
+def require_free(host: Host, session: Session, name: str) -> None:
     if not name:
         raise Failure("A dump in plain SQL names no database. Hint: add `--into NAME`.")
     if len(name.encode()) > NAME_BYTES or name in (
@@ -91,71 +94,76 @@ def require_free(cursor: Any, name: str) -> None:
         "template1",
     ):
         raise Failure(f"The name {name} is reserved or too long. Hint: choose another with --into.")
-    if not rows(cursor, "select from pg_database where datname = %s", name):
+    if not session.query("select from pg_database where datname = %s", name):
         return
     hint = "Hint: choose another name with --into."
-    with cursor_in(name) as inside:
-        if not rows(inside, TABLES):
+    with session_in(host, name) as inside:
+        if not inside.query(TABLES):
             drop = f"runuser -u postgres -- dropdb -- {shlex.quote(name)}"
             hint += f" That database has no tables, so you may prefer to run `{drop}` first."
     raise Failure(f"The database {name} exists, and an import never overwrites one. {hint}")
 
 
-def drop_unfinished() -> None:
-    with cursor_in("postgres") as cursor:
-        cursor.execute("set synchronous_commit = local")
-        if rows(cursor, "select from pg_database where datname = %s and datistemplate", UNFINISHED):
-            cursor.execute(SQL("alter database {} is_template off").format(Identifier(UNFINISHED)))
-        cursor.execute(SQL("drop database if exists {} (force)").format(Identifier(UNFINISHED)))
+def drop_unfinished(host: Host) -> None:
+    with session_in(host, "postgres") as session:
+        session.query("set synchronous_commit = local")
+        if session.query(
+            "select from pg_database where datname = %s and datistemplate", UNFINISHED
+        ):
+            session.query(f"alter database {sql.identifier(UNFINISHED)} is_template off")
+        session.query(f"drop database if exists {sql.identifier(UNFINISHED)} (force)")
 
 
 @contextmanager
-def unfinished(definition: bytes) -> Iterator[None]:
+def unfinished(host: Host, definition: bytes) -> Iterator[None]:
     """Create the database, and drop it after the block unless it has been published."""
-    script = programs.WORK / "definition"
+    script = programs.work(host) / "definition"
     script.write_bytes(definition)
     try:
-        programs.output(*PSQL, f"--file={script}", address("postgres"))
+        programs.output(host, *PSQL, f"--file={script}", as_option(host, "postgres"))
         yield
     finally:
-        with suppress(psycopg2.Error):  # After a failover, the next import drops it.
-            drop_unfinished()
+        with suppress(SqlError):  # After a failover, the next import drops it.
+            drop_unfinished(host)
 
 
-def prepare(contents: Contents) -> None:
-    with cursor_in(UNFINISHED) as cursor:
+def prepare(host: Host, contents: Contents) -> None:
+    with session_in(host, UNFINISHED) as session:
         # The template knows only the locales that the first host had when the cluster was created.
-        cursor.execute("select pg_import_system_collations('pg_catalog')")
+        session.query("select pg_import_system_collations('pg_catalog')")
         if contents.creates_public_schema:  # `pg_dump --schema public` does that.
-            cursor.execute("drop schema public")
+            session.query("drop schema public")
 
 
-def load(cursor: Any, dump: Dump) -> None:
+def load(host: Host, session: Session, dump: Dump) -> None:
     def written() -> int:
-        if not can_commit(cursor):
-            say("  No standby can confirm commits. Hint: run `keel mesh checks`.")
-        return int(rows(cursor, "select pg_database_size(%s)", UNFINISHED)[0][0])
+        if not can_commit(session):
+            host.say("  No standby can confirm commits. Hint: run `keel mesh checks`.")
+        return int(session.query("select pg_database_size(%s)", UNFINISHED)[0][0])
 
     # With one transaction for each statement, each would wait a round trip for a standby.
-    unconfirmed = address(UNFINISHED, "synchronous_commit=off")
+    unconfirmed = as_option(host, UNFINISHED, "synchronous_commit=off")
     if dump.is_archive:
         # These commits wait, so that the standbys keep up.
-        options = ("--exit-on-error", "--transaction-size=100", f"--dbname={address(UNFINISHED)}")
-        programs.run(*RESTORE, *options, *dump.directory, stdin=dump.rewound(), written=written)
+        options = ("--exit-on-error", "--transaction-size=100", as_option(host, UNFINISHED))
+        programs.run(
+            host, *RESTORE, *options, *dump.directory, stdin=dump.rewound(), written=written
+        )
     else:
         with dump.sql() as stream:
-            programs.run(*PSQL, unconfirmed, stdin=stream, written=written)
-    say("Collecting the planner's statistics.")
-    programs.run(*PSQL, "--command=analyze", unconfirmed, written=written)
+            programs.run(host, *PSQL, unconfirmed, stdin=stream, written=written)
+    host.say("Collecting the planner's statistics.")
+    programs.run(host, *PSQL, "--command=analyze", unconfirmed, written=written)
 
 
-def count(cursor: Any, tables: Iterable[str]) -> dict[str, int]:
+def count(session: Session, tables: Iterable[str]) -> dict[str, int]:
     """Count the rows. The names are those of TABLES, which the server has quoted."""
-    names, counts = list(tables), []
+    names = list(tables)
+    counts: list[int] = []
     for first in range(0, len(names), TABLES_PER_QUERY):
         batch = names[first : first + TABLES_PER_QUERY]
         queries = (f"(select count(*) from {one})" for one in batch)  # noqa: S608
-        counts += rows(cursor, f"select {', '.join(queries)}")[0]
+        counts += session.query(f"select {', '.join(queries)}")[0]
     return dict(zip(names, counts, strict=True))
 
 
@@ -173,25 +181,25 @@ def amount(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def compare(contents: Contents, server: Any | None) -> str:
-    """Compare with the dump, and with a server's cursor. Return the result. Raises Failure."""
-    with cursor_in(UNFINISHED) as cursor:
-        tables = dict(rows(cursor, TABLES))
+def compare(host: Host, contents: Contents, server: Session | None) -> str:
+    """Compare with the dump, and with another server. Return the result. Raises Failure."""
+    with session_in(host, UNFINISHED) as session:
+        tables = {oid: name for oid, name in session.query(TABLES)}
         # Dumps before PostgreSQL 10.3 leave out the schema, and their tables are not found.
         query = "select to_regclass(convert_from(%s, %s))::oid"
         dumped = {
             tables[oid]: number
             for name, number in contents.rows.items()
-            if (oid := rows(cursor, query, name, contents.encoding)[0][0]) in tables
+            if (oid := session.query(query, name, contents.encoding)[0][0]) in tables
         }
         ordinary = {name for name in tables.values() if name.startswith("only ")}
-        here = count(cursor, ordinary | dumped.keys())
+        here = count(session, ordinary | dumped.keys())
     require_equal(here, dumped, "in the dump", "Hint: make the dump again.")
     row_count = sum(here[name] for name in ordinary)
     total = f"{amount(len(ordinary), 'table')} and {amount(row_count, 'row')}"
     if server:
         there = count(
-            server, (name for _, name in rows(server, TABLES) if name.startswith("only "))
+            server, (name for _, name in server.query(TABLES) if name.startswith("only "))
         )
         hint = "Hint: stop the applications that write there. For a rehearsal, import a dump."
         require_equal(here, there, "on the other server", hint)
@@ -204,16 +212,15 @@ def compare(contents: Contents, server: Any | None) -> str:
     return f"{total}. Every table has as many rows as in the dump."
 
 
-def publish(cursor: Any, name: str) -> None:
+def publish(session: Session, name: str) -> None:
     # Any session prevents a rename, and a monitor may connect to every database.
     end = "select pg_terminate_backend(pid) from pg_stat_activity where datname = %s"
-    rows(cursor, end, UNFINISHED)
-    rename = SQL("alter database {} rename to {}").format(Identifier(UNFINISHED), Identifier(name))
-    cursor.execute(rename)
+    session.query(end, UNFINISHED)
+    session.query(f"alter database {sql.identifier(UNFINISHED)} rename to {sql.identifier(name)}")
 
 
-def is_read_only(cursor: Any, name: str) -> bool:
+def is_read_only(session: Session, name: str) -> bool:
     query = """select from pg_db_role_setting join pg_database on setdatabase = pg_database.oid
         where datname = %s and setrole = 0
         and setconfig::text ~* 'default_transaction_read_only=(on|true|yes|1)'"""
-    return bool(rows(cursor, query, name))
+    return bool(session.query(query, name))

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from typing import Any
+
+from keel_postgresql.host import MB, Failure, Host, Session
 
 from .dump import NAME, unquoted
-from .programs import Failure, say
 
-MAX_BYTES = 16 * 1024**2
+MAX_BYTES = 16 * MB
 OWN_USERS = ("postgres", "replicator")
 TOKEN = re.compile(r"""(?P<ignored>--.*|\\.*)|'[^']*'|"[^"]*"|[^-\\'";]+|.""")
 ABOUT_ROLE = re.compile(rf"(CREATE|ALTER|COMMENT ON) ROLE ({NAME})")
@@ -54,20 +54,19 @@ def statements_for(script: str, new: Collection[str]) -> Iterator[str]:
                 yield found[1]
 
 
-def create(cursor: Any, script: str) -> None:
+def create(host: Host, session: Session, script: str) -> None:
     wanted = names(script) - set(OWN_USERS)
-    cursor.execute("select rolname from pg_authid")
-    new = wanted - {name for (name,) in cursor.fetchall()}
+    new = wanted - {name for (name,) in session.query("select rolname from pg_authid")}
     if new:
-        cursor.execute(";\n".join(statements_for(script, new)))
-        say(f"New users: {', '.join(sorted(new))}.")
+        session.query(";\n".join(statements_for(script, new)))
+        host.say(f"New users: {', '.join(sorted(new))}.")
     if wanted - new:
-        say(f"These users exist, and stay as they are: {', '.join(sorted(wanted - new))}.")
-    cursor.execute(
+        host.say(f"These users exist, and stay as they are: {', '.join(sorted(wanted - new))}.")
+    without_scram = session.query(
         "select rolname from pg_authid where rolcanlogin and coalesce(rolpassword, '') !~ '^SCRAM'"
     )
-    if locked_out := wanted & {name for (name,) in cursor.fetchall()}:
-        say(
+    if locked_out := wanted & {name for (name,) in without_scram}:
+        host.say(
             "Warning: these users have no password or only an md5 hash, so the default rules "
             f"refuse them: {', '.join(sorted(locked_out))}. Hint: add them to postgresql_users."
         )
