@@ -23,19 +23,18 @@ failed_rewind() {
 }
 
 lost_slot() {
-    render checks/slots.j2 >/tmp/check
-    install -m 644 "$source/ansible/roles/postgresql/files/drop-lost-slots" /tmp
+    render checks/slots.j2 >/tmp/slots
     sql "alter system set max_slot_wal_keep_size = '2MB'"
     sql "select pg_reload_conf(), pg_create_physical_replication_slot('c', true)"
-    while sh /tmp/check; do sql 'select pg_current_xact_id(), pg_switch_wal(); checkpoint'; done
+    while sh /tmp/slots; do sql 'select pg_current_xact_id(), pg_switch_wal(); checkpoint'; done
 
     # A standby that was copied again streams through the useless slot.
     as_postgres pg_basebackup --checkpoint fast --write-recovery-conf -D "$copy"
     as_postgres pg_ctl start -D "$copy" -l /tmp/standby -o '--port=5433 --primary_slot_name=c'
     until [ "$(sql 'select state from pg_stat_replication')" = streaming ]; do sleep 0.2; done
     sql "select pg_create_physical_replication_slot('b', true)"
-    fails_with 'postgresql-slots --drop' sh /tmp/check
-    sh /tmp/check --drop
+    fails_with 'postgresql-slots --drop' sh /tmp/slots
+    sh /tmp/slots --drop
     [ "$(sql 'select slot_name from pg_replication_slots')" = b ]
     [ "$(grep -c 'authentication failed' /tmp/log)" = 0 ]
 }

@@ -67,6 +67,7 @@ class Disk:
 
 @dataclass(frozen=True, kw_only=True)
 class Process:
+    pid: int = 0
     title: str
     seconds: float
     """The time since its start."""

@@ -22,7 +22,7 @@ PROGRAMS = {
     "pending_work.py": "health.pending",
     "extensions.py": "health.extensions",
     "check": "health.server",
-    "repair.py": "repair.timer",
+    "repair.py": "timer",
     "copy": "repair.transfer",
     "failover": "failover.cli",
     "create_objects.py": "setup.objects",

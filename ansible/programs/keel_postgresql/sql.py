@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from .host import Host, Session, SqlError
+from .patroni import Account
 
 UNLOGGED = (
     "log_statement=none",
@@ -20,6 +26,29 @@ UNLOGGED = (
 def options(settings: Iterable[str]) -> str:
     """Return the value of libpq's keyword `options` for these settings."""
     return " ".join(f"-c {setting}" for setting in settings)
+
+
+def connect_here(
+    host: Host, database: str = "postgres", *, sockets: Path | None = None
+) -> AbstractContextManager[Session]:
+    """Connect to this host's server. The process must run as postgres. Raises SqlError."""
+    # A database's owner could otherwise lead the superuser to a view of the same name.
+    settings = options(["search_path=pg_catalog", "role=none"])
+    directory = str(sockets or host.layout.sockets)
+    return host.connect(host=directory, user="postgres", dbname=database, options=settings)
+
+
+def connect_to(
+    host: Host, address: str, account: Account, **keywords: str
+) -> AbstractContextManager[Session]:
+    """Connect to a host of the database through the mesh. Raises SqlError."""
+    login = {"user": account.user, "password": account.password, "dbname": "postgres"}
+    return host.connect(seconds=20, host=address, **login, **keywords)
+
+
+def is_down(error: SqlError) -> bool:
+    """Return whether a connection has failed because the server is stopped, or starts or stops."""
+    return re.search("Is the server running|the database system is", str(error)) is not None
 
 
 def identifier(name: str) -> str:

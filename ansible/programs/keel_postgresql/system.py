@@ -135,7 +135,7 @@ class System:
                 ticks = (directory / "stat").read_text().rpartition(")")[2].split()[19]
                 started = int(ticks) / os.sysconf("SC_CLK_TCK")
                 seconds = time.clock_gettime(time.CLOCK_BOOTTIME) - started
-                found.append(Process(title=title.strip(), seconds=seconds))
+                found.append(Process(pid=int(directory.name), title=title.strip(), seconds=seconds))
         return found
 
     # --- PostgreSQL and Patroni

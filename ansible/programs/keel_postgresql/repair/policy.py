@@ -13,11 +13,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from keel_postgresql.host import MB
+
 ARCHIVE_SECONDS = 30
 COPY_SECONDS = 120
 MAX_COPIES = 5
 KEEP_SECONDS = 7 * 24 * 3600
-MB = 2**20
 
 
 class Refusal(Exception):

@@ -16,39 +16,25 @@ Invariants:
 (H3) For the playbooks, etcd must also list a standby in the quorum. Patroni promotes no other.
 """
 
+from __future__ import annotations
+
 import json
-import subprocess
-import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from http.client import HTTPConnection, HTTPException
-from pathlib import Path
 from typing import Any
 
-OK, WARNING, CRITICAL, UNKNOWN = range(4)
-CONFIG = "/etc/patroni/config.yml"
-PATRONICTL = f"patronictl -c {CONFIG}"
-API_PORT = 8008
-API_SECONDS = 8
+from keel_postgresql import patroni, plugin
+from keel_postgresql.host import MB, Failure, Host
+from keel_postgresql.patroni import PATRONICTL
+from keel_postgresql.plugin import CRITICAL, UNKNOWN, WARNING, Problem
+
 ETCD_SECONDS = 30
-MB = 2**20
 MAX_LAG = 64 * MB
 BROKEN = "does not stream"
 
 Status = Mapping[str, Any]
 """A host's reply to GET /patroni. It is empty if the host does not respond."""
 Cluster = Mapping[str, Status]
-
-
-class Problem(Exception):
-    """What is wrong, and the command that helps."""
-
-    def __init__(self, state: int, text: str, hint: str) -> None:
-        super().__init__(f"{text}. Hint: {hint}")
-        self.state = state
-        self.text = text
-        self.hint = hint
 
 
 def stale_hosts_ahead(cluster: Cluster) -> list[str]:
@@ -188,53 +174,36 @@ def check_successor(cluster: Cluster, quorum: Collection[str], name: str) -> str
     return f"{name} can take over"
 
 
-def ask(address: str, port: int = API_PORT) -> Status:
-    try:
-        with closing(HTTPConnection(address, port, timeout=API_SECONDS)) as connection:
-            connection.request("GET", "/patroni")
-            status = json.loads(connection.getresponse().read(MB))
-    except (OSError, HTTPException, ValueError):
-        return {}
-    return status if isinstance(status, dict) else {}
+def ask_all(host: Host, addresses: Mapping[str, str]) -> Cluster:
+    def ask(address: str) -> Status:
+        return patroni.document(host, patroni.api_of(address), "/patroni")
 
-
-def ask_all(addresses: Mapping[str, str]) -> Cluster:
     with ThreadPoolExecutor(max_workers=16) as pool:
         return dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
 
 
-def listed_members() -> Any:
-    argv = [*PATRONICTL.split(), "list", "--format", "json"]
+def listed_members(host: Host) -> Any:
+    """Unlike the API, patronictl also works while this host's Patroni is stopped."""
+    unreadable = Problem(UNKNOWN, "Patroni cannot read etcd", "run `keel mesh status`")
     try:
-        done = subprocess.run(argv, capture_output=True, check=True, timeout=ETCD_SECONDS)
-    except subprocess.SubprocessError as error:
-        raise Problem(UNKNOWN, "Patroni cannot read etcd", "run `keel mesh status`") from error
-    return json.loads(done.stdout or "[]")
+        done = host.run(*PATRONICTL.split(), "list", "--format", "json", seconds=ETCD_SECONDS)
+    except Failure:
+        raise unreadable from None
+    if done.status != 0:
+        raise unreadable
+    return json.loads(done.output or "[]")
 
 
-def judge(question: str, *names: str) -> str:
+def judge(host: Host, question: str, *names: str) -> str:
     if names:
         check = {"primary": check_primary, "standbys": check_standbys}[question]
-        return check(ask_all({name: f"{name}.keel" for name in names}))  # H1
-    # The checks run every minute, and start faster without this library.
-    import yaml  # type: ignore[import-untyped]
-
-    members = listed_members()
-    cluster = ask_all({one["Member"]: one["Host"] for one in members})
+        return check(ask_all(host, {name: f"{name}.keel" for name in names}))  # H1
+    members = listed_members(host)
+    cluster = ask_all(host, {one["Member"]: one["Host"] for one in members})
     quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]
-    own_name = yaml.safe_load(Path(CONFIG).read_text())["name"]
     questions = {"works": check_works, "spare": check_spare, "successor": check_successor}
-    return questions[question](cluster, quorum, own_name)
+    return questions[question](cluster, quorum, patroni.read_config(host).name)
 
 
-def main() -> int:
-    try:
-        state, text = OK, judge(*sys.argv[1:])
-    except Problem as problem:
-        state, text = problem.state, str(problem)
-    sys.stdout.write(f"{text}\n")
-    return state
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def main(host: Host, arguments: Sequence[str]) -> int:
+    return plugin.report(host, lambda: judge(host, *arguments))

@@ -1,14 +1,12 @@
 """The judgment behind the database's checks, and behind the playbooks that take a host away."""
 
-import runpy
 import socket
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
-PROGRAM = Path(__file__).parents[2] / "ansible/roles/postgresql/files/cluster_health.py"
-health = SimpleNamespace(**runpy.run_path(str(PROGRAM)))
+from keel_postgresql import patroni
+from keel_postgresql.health import cluster as health
+from keel_postgresql.system import System
 
 POSITION = 500 * health.MB
 BROKEN = {"state": "start failed", "role": "replica"}
@@ -108,7 +106,8 @@ def test_a_former_primary_that_blocks_the_election_is_named():
 def test_a_closed_port_is_a_silent_host():
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
-        assert health.ask(*closed.getsockname()) == {}
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+        assert patroni.document(System(), address, "/patroni") == {}
 
 
 def test_the_named_primary_takes_over_only_from_another_host():

@@ -1,14 +1,10 @@
 """When a standby is repaired. The scenario postgresql_healing runs the program."""
 
-import sys
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
-sys.path.append(str(Path(__file__).parents[2] / "ansible/roles/postgresql/files"))
-
-from repair_policy import (
+from keel_postgresql.repair.policy import (
     NoRoom,
     Refusal,
     Room,

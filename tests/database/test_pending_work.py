@@ -1,17 +1,14 @@
 """The search for updates and restarts that wait on a host of the database."""
 
 import os
-import runpy
-import time
-from pathlib import Path
-from types import SimpleNamespace
+import subprocess
 
 import pytest
 
+from keel_postgresql.health import pending
+from keel_postgresql.host import Done, Process
+from tests.database.fakes.host import NOW, FakeHost
 from tests.system import apt_kit
-
-PROGRAM = Path(__file__).parents[2] / "ansible/roles/postgresql/files/pending_work.py"
-pending = SimpleNamespace(**runpy.run_path(str(PROGRAM)))
 
 YEAR = 365 * 86400
 POLICY = """\
@@ -34,16 +31,22 @@ def test_only_installed_packages_are_updated():
 
 
 def test_only_a_package_from_the_life_of_a_process_needs_a_restart(tmp_path):
+    host = FakeHost(tmp_path)
+    host.running = [Process(pid=7, title="patroni", seconds=60)]
+    lists = host.layout.path(pending.PACKAGE_LISTS)
+    lists.mkdir(parents=True)
     ages = {"old": YEAR, "new": 0, "from-a-wrong-clock": -YEAR}
     for name, age in ages.items():
-        (tmp_path / f"{name}.list").touch()
-        os.utime(tmp_path / f"{name}.list", (0, time.time() - age))
-    assert pending.replaced_packages(os.getpid(), [*ages, "absent"], tmp_path) == ["new"]
+        (lists / f"{name}.list").touch()
+        os.utime(lists / f"{name}.list", (0, NOW - age))
+    assert pending.replaced_packages(host, 7, [*ages, "absent"]) == ["new"]
 
 
 def test_a_stopped_server_needs_no_restart(tmp_path):
-    pid = pending.server_pid(tmp_path)
-    assert pending.replaced_files(pid) == pending.replaced_packages(pid, ["patroni"]) == []
+    host = FakeHost(tmp_path)
+    pid = pending.server_pid(host)
+    assert pending.replaced_files(host, pid) == []
+    assert pending.replaced_packages(host, pid, ["patroni"]) == []
 
 
 @pytest.mark.parametrize(
@@ -76,4 +79,8 @@ def test_many_reasons_leave_room_for_the_hint():
 def test_a_server_that_has_left_apts_indexes_is_reported(tmp_path, offered, warning):
     packages = [f"postgresql-{name}=1.0-1" for name in offered.split()]
     variable = apt_kit.set_up(tmp_path, installed=["postgresql-17=17.6-1"], offered=packages)
-    assert pending.unmaintained(17, ("env", variable, "apt-cache")) == warning
+    host = FakeHost(tmp_path / "host")
+    host.programs["apt-cache"] = lambda call: Done(
+        output=subprocess.check_output(["env", variable, *call.argv], text=True)
+    )
+    assert pending.unmaintained(host, 17) == warning

@@ -1,0 +1,1 @@
+"""The checks for keel, and what the playbooks ask about the database. They change nothing."""

@@ -1,0 +1,1 @@
+"""Brings back a standby that is stuck."""

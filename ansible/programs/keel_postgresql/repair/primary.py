@@ -1,0 +1,59 @@
+"""What the repair asks the primary.
+
+Invariant: a primary is healthy if it has Patroni's lock, and accepts this host's replication
+connection.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from keel_postgresql import patroni, sql
+from keel_postgresql.host import Host, Row
+from keel_postgresql.patroni import Config
+
+NAME = {"application_name": "postgresql-repair"}
+REPLAYED = """select application_name, replay_lsn::text from pg_stat_replication
+    where usename = 'replicator' and state = 'streaming' and replay_lsn is not null"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Primary:
+    host: Host
+    """The host that asks."""
+    config: Config
+    name: str
+    address: str
+    run: str
+    """Changes with every start and promotion."""
+
+    def query(self, statement: str) -> list[Row]:
+        """Raises SqlError."""
+        with sql.connect_to(self.host, self.address, self.config.superuser, **NAME) as session:
+            return session.query(statement)
+
+    def current_standbys(self) -> set[str]:
+        """Return the standbys that have replayed all that the primary had at the call."""
+        ((flushed,),) = self.query("select pg_current_wal_flush_lsn()::text")
+        self.host.sleep(3)
+        rows = self.query(REPLAYED)
+        return {name for name, replayed in rows if sql.position(replayed) >= sql.position(flushed)}
+
+    def size(self) -> int:
+        return int(self.query("select pg_tablespace_size('pg_default')")[0][0])
+
+
+def find_healthy(host: Host, config: Config) -> Primary | None:
+    """Return the primary, which may be this host. Raises SqlError."""
+    leader = next((one for one in patroni.members(host, config) if one.role == "leader"), None)
+    if leader is None:
+        return None
+    status = patroni.document(host, patroni.api_of(leader.address), "/primary")
+    if "timeline" not in status:
+        return None
+    with sql.connect_to(
+        host, leader.address, config.replicator, replication="true", **NAME
+    ) as session:
+        session.query("IDENTIFY_SYSTEM")
+    run = f"{status['timeline']} {status['postmaster_start_time']}"
+    return Primary(host=host, config=config, name=leader.name, address=leader.address, run=run)

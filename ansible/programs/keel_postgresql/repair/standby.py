@@ -1,0 +1,113 @@
+"""Takes the next step for this host's standby, if it is stuck.
+
+A stuck standby first reads the backups' archive, and then gets a new copy of the database.
+policy.py has the decisions. Patroni's remove_data_directory_* settings would delete the data before
+a copy exists, and cover only a failed rewind.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import asdict
+
+from keel_postgresql import patroni
+from keel_postgresql.host import MB, Host, Process, SqlError
+from keel_postgresql.patroni import PATRONICTL, Config, Document
+from keel_postgresql.repair import policy, replace, state
+from keel_postgresql.repair.policy import NoRoom, Refusal, Stall, Step
+from keel_postgresql.repair.primary import Primary, find_healthy
+
+# A standby whose log is gone connects again and again, and seems to stream for a moment each time.
+SETTLED_SECONDS = 10
+
+
+def find_process(host: Host, pattern: str) -> Process | None:
+    """Return a process of Patroni's unit whose title matches."""
+    processes = host.processes("patroni.service")
+    return next((one for one in processes if re.search(pattern, one.title)), None)
+
+
+def works(host: Host, status: Document) -> bool:
+    """Return whether this host is the primary, or streams."""
+    if status.get("replication_state") == "streaming":
+        receiver = find_process(host, "^postgres: keel: walreceiver")
+        return receiver is not None and receiver.seconds > SETTLED_SECONDS
+    return (status.get("role"), status.get("state")) == ("primary", "running")
+
+
+def observe_stall(host: Host, primary: Primary, status: Document) -> Stall | None:
+    """Return where the standby stands, or None while it works without showing a position."""
+    is_copying = status["state"] == "creating replica"
+    if is_copying or find_process(host, "/pg_rewind |/postgres --single"):
+        return None
+    startup = find_process(host, "^postgres: keel: startup")
+    position = status.get("xlog", {}).get("replayed_location") or 0
+    if startup and not position:
+        # Until the server accepts connections, only the title shows its segment, which has 1 MB.
+        if segment := re.search(r"[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})", startup.title):
+            position = (int(segment[1], 16) << 32) + int(segment[2], 16) * MB
+        elif startup.seconds > SETTLED_SECONDS:
+            return None  # After a crash, the server first syncs all its files.
+    return Stall(primary=primary.run, position=position, since=host.monotonic())
+
+
+def stalled_seconds(host: Host, now: Stall) -> float:
+    """Store the observation, and return how long the standby has been stuck."""
+    before = state.load(host, state.STALL)
+    stall = policy.current_stall(Stall(**before) if before else None, now)
+    state.store(host, state.STALL, asdict(stall))
+    return now.since - stall.since
+
+
+def end_repair(host: Host) -> None:
+    state.forget(host, state.STALL, state.READ_ARCHIVE)
+
+
+def take_step(host: Host, config: Config) -> None:
+    """Raises Refusal, SqlError and OSError."""
+    status = patroni.document(host, config.api, "/patroni")
+    if works(host, status):
+        end_repair(host)
+        state.forget(host, state.LAST_LINE)
+        replace.delete_old_data(host, config)
+        return
+    is_paused = status.get("pause") or status.get("xlog", {}).get("paused")
+    has_data = any(host.layout.data.glob("*"))  # Patroni fills an empty directory by itself.
+    primary = find_healthy(host, config) if status and has_data and not is_paused else None
+    stall = (
+        observe_stall(host, primary, status) if primary and primary.name != config.name else None
+    )
+    if not primary or not stall:
+        end_repair(host)
+        return
+    if status["state"] == "starting":
+        # After a rewind from an idle primary, the start may wait for that primary's next record.
+        primary.query("set synchronous_commit = local; select pg_current_xact_id()")
+    has_control_file = (host.layout.data / "global/pg_control").exists()
+    step = policy.next_step(stalled_seconds(host, stall), has_control_file=has_control_file)
+    if step is Step.COPY and replace.copy_database(host, primary):
+        end_repair(host)
+    elif step is Step.READ_ARCHIVE and config.has_archive:
+        state.path(host, state.READ_ARCHIVE).touch()
+        line = f"This standby gets no log from {primary.name}. Trying the backups' archive."
+        state.say(host, line)
+
+
+def tend(host: Host, config: Config) -> None:
+    try:
+        take_step(host, config)
+    except NoRoom as refusal:
+        state.say(
+            host,
+            f"The repair refuses, because {refusal}. Hint: make room. The repair then continues.",
+        )
+    except Refusal as refusal:
+        state.say(
+            host,
+            f"The repair refuses, because {refusal}. Hint: read `journalctl -u patroni`,"
+            " and remove the cause. To give up this host's data, run"
+            f" `{PATRONICTL} reinit --force keel {config.name}`.",
+        )
+    except (SqlError, OSError) as error:
+        end_repair(host)
+        state.say(host, f"The repair waits: {' '.join(str(error).split())}")

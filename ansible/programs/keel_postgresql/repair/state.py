@@ -1,0 +1,42 @@
+"""What one pass of the timer leaves for the next. A boot deletes it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from keel_postgresql.host import Host
+
+STALL = "stall.json"
+LAST_LINE = "last-line"
+READ_ARCHIVE = "read-archive"
+"""pgbackrest-fetch asks the repository only while this file exists."""
+
+
+def path(host: Host, name: str) -> Path:
+    return host.layout.path("/run/postgresql-repair") / name
+
+
+def load(host: Host, name: str) -> Any:
+    """Return a record, or None if it is missing or damaged."""
+    try:
+        return json.loads(path(host, name).read_text())
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def store(host: Host, name: str, record: object) -> None:
+    path(host, name).write_text(json.dumps(record))
+
+
+def forget(host: Host, *names: str) -> None:
+    for name in names:
+        path(host, name).unlink(missing_ok=True)
+
+
+def say(host: Host, line: str) -> None:
+    """Log the line, unless the last pass has done so."""
+    if load(host, LAST_LINE) != line:
+        host.say(line)
+        store(host, LAST_LINE, line)
