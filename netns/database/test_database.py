@@ -21,7 +21,7 @@ STORIES = {
         "unusual_databases",
     ),
     "repairs": ("failed_rewind", "lost_slot"),
-    "settings": ("hashed_passwords", "access_rules", "offered_versions"),
+    "settings": ("hashed_passwords", "parameters", "access_rules", "offered_versions"),
 }
 
 

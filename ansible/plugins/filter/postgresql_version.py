@@ -1,4 +1,4 @@
-"""Chooses the major version of PostgreSQL, from what describe_versions.py has found. Pure.
+"""Chooses the major version of PostgreSQL, from what describe-versions has found. Pure.
 
 Invariant: a cluster keeps its version, whatever its hosts' Debian releases offer.
 """

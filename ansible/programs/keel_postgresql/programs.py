@@ -31,6 +31,11 @@ PROGRAMS = {
 PLAYBOOK_PROGRAMS = {
     "install": "setup.install",
     "write-files": "setup.files",
+    "describe-host": "setup.description",
+    "describe-versions": "setup.versions",
+    "check-parameters": "setup.parameters",
+    "check-access-rules": "setup.access_rules",
+    "write-pgpass": "setup.pgpass",
 }
 """The programs that only the action keel.cluster.postgresql_program runs."""
 

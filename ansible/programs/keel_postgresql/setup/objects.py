@@ -66,7 +66,9 @@ def is_hash_of(stored: str | None, password: str) -> bool:
 
 
 def user_changes(session: Session, users: Entries) -> Iterator[Change]:
-    hashes = dict(session.query("select rolname, rolpassword from pg_authid"))
+    hashes: dict[str, str | None] = dict(
+        session.query("select rolname, rolpassword from pg_authid")
+    )
     for user in users:
         name, password = user["name"], user["password"]
         is_hash = HASH.fullmatch(password)
@@ -81,7 +83,8 @@ def user_changes(session: Session, users: Entries) -> Iterator[Change]:
 def database_changes(session: Session, databases: Entries, users: Entries) -> Iterator[Change]:
     roles = {name for (name,) in session.query("select rolname from pg_authid")}
     roles |= {user["name"] for user in users}
-    owners = dict(session.query("select datname, pg_get_userbyid(datdba) from pg_database"))
+    rows = session.query("select datname, pg_get_userbyid(datdba) from pg_database")
+    owners: dict[str, str] = dict(rows)
     for database in databases:
         name, owner = database["name"], database["owner"]
         if owner not in roles:

@@ -7,16 +7,14 @@
   register: _keel_pg_status
 
 - name: Read the host's memory, disk and routes
-  ansible.builtin.script:
-    cmd: describe_host.py {{ _keel_pg_port_config }}
-    executable: python3
+  keel.cluster.postgresql_program:
+    command: [describe-host, "{{ _keel_pg_port_config }}"]
+    read_only: true
   register: _keel_pg_description
-  check_mode: false
-  changed_when: false
 
 - name: Note the host's description
   ansible.builtin.set_fact:
-    _keel_pg_host: "{{ _keel_pg_description.stdout_lines | last | from_json }}"
+    _keel_pg_host: "{{ _keel_pg_description.stdout | from_json }}"
 
 - name: Require valid variables
   vars:

@@ -32,18 +32,12 @@
     names: "{{ _keel_pg_packages + _keel_pg_more_packages }}"
 
 - name: Let PostgreSQL check the inventory's settings
-  ansible.builtin.command:
-    argv:
-      - python3
-      - -Ic
-      - "{{ lookup('file', 'check_parameters.py') }}"
-      - /usr/lib/postgresql/{{ _keel_pg_version }}/bin/postgres
+  keel.cluster.postgresql_program:
+    command: [check-parameters, "/usr/lib/postgresql/{{ _keel_pg_version }}/bin"]
     stdin: "{{ postgresql_parameters | keel.cluster.postgresql_parameter_texts | to_json }}"
-    expand_argument_vars: false
+    read_only: true
   when: postgresql_parameters | length > 0
   register: _keel_pg_checked
-  check_mode: false
-  changed_when: false
   failed_when: false
 
 - name: Require valid settings
@@ -57,18 +51,14 @@
   run_once: true # noqa: run-once[task]
   block:
     - name: Let PostgreSQL read the access rules
-      vars:
-        _keel_pg_script: [runuser, -u, postgres, --, sh, -c, "{{ lookup('file', 'check-access-rules') }}", sh]
-        _keel_pg_arguments:
+      keel.cluster.postgresql_program:
+        command:
+          - check-access-rules
           - /usr/lib/postgresql/{{ _keel_pg_version }}/bin
           - "{{ (postgresql_parameters | keel.cluster.postgresql_parameter_texts).ssl | default('off') }}"
-      ansible.builtin.command:
-        argv: "{{ _keel_pg_script + _keel_pg_arguments }}"
         stdin: "{{ postgresql_access_rules | join('\n') }}"
-        expand_argument_vars: false
+        read_only: true
       register: _keel_pg_objections
-      check_mode: false
-      changed_when: false
 
     - name: Require valid access rules
       ansible.builtin.fail:
@@ -97,15 +87,14 @@
     credentials_run: systemctl try-reload-or-restart patroni
 
 - name: Let the user postgres connect to the other hosts
-  ansible.builtin.command:
-    argv: [runuser, -u, postgres, --, sh, -c, "{{ lookup('file', 'write-pgpass') }}", sh, /var/lib/postgresql/.pgpass]
+  keel.cluster.postgresql_program:
+    command: [write-pgpass]
     stdin: |-
       {% for name in _keel_pg_status.json.overview | map(attribute='name') | sort %}
       {{ name }}.keel:5432:*:postgres:{{ _keel_pg_passwords.superuser }}
       {% endfor %}
       localhost:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
       127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
-    expand_argument_vars: false
   register: _keel_pg_pgpass
   changed_when: _keel_pg_pgpass.stdout == 'changed'
   no_log: true

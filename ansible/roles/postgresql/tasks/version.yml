@@ -1,12 +1,10 @@
 ---
 # Decides the cluster's major version. These tasks change only apt's indexes.
 - name: Look for the versions of PostgreSQL
-  ansible.builtin.command:
-    argv: [python3, -I, "-", "{{ 'keep' if ansible_check_mode else 'refresh' }}"]
-    stdin: "{{ lookup('file', 'describe_versions.py') }}"
+  keel.cluster.postgresql_program:
+    command: [describe-versions, "{{ 'keep' if ansible_check_mode else 'refresh' }}"]
+    read_only: true
   register: _keel_pg_versions
-  check_mode: false
-  changed_when: false
 
 - name: Note the version
   vars:
