@@ -76,8 +76,7 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter \
 		$(addprefix ansible/roles/postgresql/,files files/keel-postgresql-import)
-	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules \
-		$(addprefix ansible/roles/postgresql_backup/files/,pgbackup keel-postgresql-backup)
+	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules
 	$(VENV)/bin/lint-imports --no-cache
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible)
 	$(PY) -m pytest -m tools tests/house

@@ -34,7 +34,14 @@ mkdir -p /etc/keel
 chmod -R a+rx /usr/local/lib
 install /usr/local/lib/keel-postgresql/keel_postgresql/launcher /usr/local/sbin/{PROGRAM}
 install -D /dev/null /srv/patroni/primary
-echo 'connect_address: "127.0.0.1:8008"' | install -m 644 /dev/stdin {CONFIG}
+install -m 644 /dev/stdin {CONFIG} <<YAML
+name: a
+restapi:
+  connect_address: 127.0.0.1:8008
+  authentication: &account {{username: a, password: a}}
+postgresql:
+  authentication: {{superuser: *account, replication: *account}}
+YAML
 systemd-run python3 -m http.server --bind 127.0.0.1 --directory /srv/patroni 8008
 runuser -u postgres -- {BIN}/initdb --data-checksums --wal-segsize 1 {DATA} \\
     -c max_wal_size=256MB -c archive_mode=on -c archive_command=/bin/true

@@ -34,7 +34,10 @@ set_up() {
 
     # This host has Patroni's lock as long as the file `primary` exists.
     install -D /dev/null /tmp/patroni/primary
-    echo 'connect_address: "127.0.0.1:8008"' | install -m 644 /dev/stdin /etc/patroni/config.yml
+    install -m 644 /dev/stdin /etc/patroni/config.yml <<YAML
+{name: a, restapi: {connect_address: "127.0.0.1:8008", authentication: &account {username: a, password: a}},
+ postgresql: {authentication: {superuser: *account, replication: *account}}}
+YAML
     python3 -m http.server --bind 127.0.0.1 --directory /tmp/patroni 8008 &>/dev/null &
     until curl -fs http://127.0.0.1:8008/primary; do sleep 0.2; done
 }

@@ -1,16 +1,16 @@
 ---
-- name: Read the program and its units
+- name: Read the scripts and the units
   vars:
-    _keel_backup_sources: "{{ _keel_backup_paths | map('regex_search', '(pgbackup/)?[^/]+$') }}"
+    _keel_backup_sources: "{{ _keel_backup_paths | map('basename') }}"
   ansible.builtin.set_fact:
     _keel_backup_texts: "{{ query('file', *_keel_backup_sources, rstrip=false) }}"
 
-- name: Install the program and its units
+- name: Install the scripts and the units
   ansible.builtin.include_role:
     name: keel.cluster.postgresql
     tasks_from: write_files
   vars:
-    _keel_pg_subject: the program for backups, and its units
+    _keel_pg_subject: the scripts and the units for backups
     _keel_pg_paths: "{{ _keel_backup_paths }}"
     _keel_pg_texts: "{{ _keel_backup_texts }}"
 

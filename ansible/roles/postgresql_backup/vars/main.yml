@@ -4,25 +4,9 @@ _keel_backup_library: /usr/local/lib/keel-postgresql-backup
 _keel_backup_config: /etc/keel-postgresql-backup/pgbackrest.conf
 _keel_backup_timers: [postgresql-backup.timer, postgresql-restore-test.timer]
 _keel_backup_paths:
-  - "{{ _keel_backup_program }}"
   - "{{ _keel_backup_library }}/pgbackrest-fetch"
   - "{{ _keel_backup_library }}/pgbackrest-push"
   - "{{ _keel_backup_library }}/pgbackrest-replay"
-  - "{{ _keel_backup_library }}/pgbackup/__init__.py"
-  - "{{ _keel_backup_library }}/pgbackup/archive.py"
-  - "{{ _keel_backup_library }}/pgbackup/backups.py"
-  - "{{ _keel_backup_library }}/pgbackup/checks.py"
-  - "{{ _keel_backup_library }}/pgbackup/cli.py"
-  - "{{ _keel_backup_library }}/pgbackup/examinations.py"
-  - "{{ _keel_backup_library }}/pgbackup/host.py"
-  - "{{ _keel_backup_library }}/pgbackup/leadership.py"
-  - "{{ _keel_backup_library }}/pgbackup/pages.py"
-  - "{{ _keel_backup_library }}/pgbackup/policy.py"
-  - "{{ _keel_backup_library }}/pgbackup/restore.py"
-  - "{{ _keel_backup_library }}/pgbackup/settings.py"
-  - "{{ _keel_backup_library }}/pgbackup/times.py"
-  - "{{ _keel_backup_library }}/pgbackup/transfer.py"
-  - "{{ _keel_backup_library }}/pgbackup/verify.py"
   - /etc/systemd/system/postgresql-backup.service
   - /etc/systemd/system/postgresql-backup.timer
   - /etc/systemd/system/postgresql-restore-test.service

@@ -6,7 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from .host import DAY, MB, Backup, Failure, shown
+from keel_postgresql.host import DAY, MB, Failure
+from keel_postgresql.sql import position
+
+from .pgbackrest import Backup
+from .times import shown
 
 SEGMENTS_IN_DIRECTORY = 4096  # The playbook creates the database with segments of 1 MB.
 
@@ -19,11 +23,6 @@ class Fork:
     position: int
     went_back: bool
     """True for a restore to a time, and False for a failover."""
-
-
-def position(text: str) -> int:
-    high, low = text.split("/")
-    return int(high, 16) << 32 | int(low, 16)
 
 
 def parse_history(text: str) -> list[Fork]:

@@ -3,41 +3,52 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
-from . import host, policy
-from .host import ARCHIVE, Backup, Failure
+from keel_postgresql.host import Failure, Host
+
+from . import pgbackrest, policy
+from .pgbackrest import Backup
 
 Histories = Mapping[int, Sequence[policy.Fork]]
 
 
-def read_histories() -> dict[int, list[policy.Fork]]:
+def read_histories(host: Host) -> dict[int, list[policy.Fork]]:
     """Return the timelines that have log. An interrupted restore leaves one without."""
-    names = host.archived()
+    names = pgbackrest.archived(host)
     files = names & {f"{name[:8]}.history" for name in names if "." not in name}
     histories: dict[int, list[policy.Fork]] = {}
     for file in sorted(files, reverse=True):
         if (timeline := int(file[:8], 16)) not in histories:
-            history = policy.parse_history(host.pgbackrest("repo-get", f"{ARCHIVE}/{file}"))
+            text = pgbackrest.run(host, "repo-get", pgbackrest.archive_path(host) / file)
+            history = policy.parse_history(text)
             histories[timeline] = history
             # A history contains those of its ancestors, which saves a download for each.
             histories |= {fork.timeline: history[:place] for place, fork in enumerate(history)}
     return histories
 
 
-@functools.lru_cache(maxsize=2)
-def names_in(directory: str) -> set[str]:
-    """Over SFTP, a listing costs a round trip for each file."""
-    return host.archived(directory)
+def lookup(host: Host) -> Callable[[str], bool]:
+    """Return a function that tells whether the archive has a file. It raises Failure.
+
+    That function keeps its last listings, because over SFTP each file costs a round trip.
+    """
+
+    @functools.lru_cache(maxsize=2)
+    def names_in(directory: str) -> set[str]:
+        return pgbackrest.archived(host, directory)
+
+    return lambda name: name in names_in("" if name.endswith(".history") else name[:16])
 
 
-def connects(older: Backup, newer: Backup, histories: Histories) -> bool:
+def connects(
+    older: Backup, newer: Backup, histories: Histories, is_archived: Callable[[str], bool]
+) -> bool:
     """Return whether the archive has all log between two backups."""
     history = histories.get(newer.timeline, ())
     return policy.descends(newer.timeline, history, older) and all(
-        name in names_in("" if name.endswith(".history") else name[:16])
-        for name in policy.needed_files(older, newer.first_segment, history)
+        is_archived(name) for name in policy.needed_files(older, newer.first_segment, history)
     )
 
 
@@ -56,7 +67,11 @@ def choose(
     return backup, policy.choose_timeline(backup, histories, target)
 
 
-def sound_substitute(damaged: Backup, backups: Sequence[Backup], histories: Histories) -> Backup:
+def sound_substitute(
+    host: Host, damaged: Backup, backups: Sequence[Backup], histories: Histories
+) -> Backup:
     """Return an earlier backup without damaged pages that leads to the same state, if one does."""
     sound = [one for one in backups[: backups.index(damaged)] if not one.has_damaged_pages]
-    return next((one for one in reversed(sound) if connects(one, damaged, histories)), damaged)
+    is_archived = lookup(host)
+    leading = (one for one in reversed(sound) if connects(one, damaged, histories, is_archived))
+    return next(leading, damaged)

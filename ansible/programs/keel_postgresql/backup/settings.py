@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-import socket
 import sys
 import tempfile
 from collections.abc import Mapping
@@ -20,14 +18,15 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from . import host
+from keel_postgresql.host import Failure, Host
+
+from . import commands, paths, pgbackrest
 from .checks import CHECKS
-from .host import CONFIG, DATA, ETC, PROGRAM, STATE, Failure
+from .paths import CONFIG_NAME
 
 Variables = Mapping[str, Any]
 """The inventory's variables, without the prefix `postgresql_backup_`."""
 
-CHECKS_DIRECTORY = Path("/etc/keel/checks.d")
 FORMS = (
     "postgresql_backup_repository must be sftp://USER@HOST[:PORT]/PATH, "
     "s3://HOST[:PORT]/BUCKET/PATH, the absolute path of a mounted directory, or none."
@@ -55,8 +54,6 @@ COMMON = {
     "tcp-keep-alive-count": "9",
     "archive-timeout": "30",
     "log-level-file": "off",
-    "lock-path": f"{STATE}/lock",
-    "spool-path": f"{STATE}/spool",
 }
 
 
@@ -140,10 +137,12 @@ def storage(variables: Variables, directory: Path) -> tuple[dict[str, str], dict
     raise Failure(FORMS)
 
 
-def render(variables: Variables, directory: Path) -> dict[Path, str]:
+def render(host: Host, variables: Variables, directory: Path) -> dict[Path, str]:
     """Return the files of the configuration. Raises Failure."""
     options, files = storage(variables, directory)
     options |= COMMON
+    options["lock-path"] = f"{paths.state(host)}/lock"
+    options["spool-path"] = f"{paths.state(host)}/spool"
     options["repo1-cipher-pass"] = line(variables, "passphrase")
     options["repo1-retention-full"] = number(variables, "keep_days", 1)
     # These two values go into Patroni's configuration.
@@ -160,7 +159,8 @@ def render(variables: Variables, directory: Path) -> dict[Path, str]:
     lines = [f"{name}={spelled(value)}" for name, value in (options | extra).items()]
     for name in ("test_days", "verify_days"):
         files[name] = number(variables, name, 0)
-    files[CONFIG.name] = "\n".join(["[global]", *lines, "", "[keel]", f"pg1-path={DATA}", ""])
+    stanza = ["[keel]", f"pg1-path={host.layout.data}"]
+    files[CONFIG_NAME] = "\n".join(["[global]", *lines, "", *stanza, ""])
     return {directory / name: content for name, content in files.items()}
 
 
@@ -170,51 +170,54 @@ def spelled(value: object) -> str:
 
 def local_path(config: str) -> str:
     """Return the repository's directory in pgBackRest's file, or an empty text for a server."""
-    options = host.options_of(config)
+    options = pgbackrest.options_of(config)
     is_local = options.get("repo1-type", "posix") in ("posix", "cifs")
     return options["repo1-path"] if is_local else ""
 
 
-def require_mounted(location: str) -> None:
+def require_mounted(host: Host, location: str) -> None:
     if not location.startswith("/"):
         return
     try:
-        host.run("test", "-d", location, "-a", "-w", location)
-        mounts = host.run("findmnt", "--noheadings", "--output=TARGET", "--target", location)
+        commands.run(host, "test", "-d", location, "-a", "-w", location)
+        mounts = commands.run(
+            host, "findmnt", "--noheadings", "--output=TARGET", "--target", location
+        )
     except Failure:
         raise Failure(
             f"{location} is not a directory that the user postgres can write. "
             f"Hint: mount the storage, and run `install -d -o postgres {location}`."
         ) from None
-    if DATA.is_relative_to(mounts.splitlines()[0]):
+    if host.layout.data.is_relative_to(mounts.splitlines()[0]):
         raise Failure(
             f"{location} is on this host's own disk. Hint: mount the storage on every host."
         )
 
 
-def require_known_options(config: Path) -> None:
+def require_known_options(host: Host, config: Path) -> None:
     """pgBackRest only warns of an option that it does not know."""
-    for warning in host.warnings(host.pgbackrest("info", config=config)):
+    for warning in pgbackrest.warnings(pgbackrest.run(host, "info", config=config)):
         if "configuration file" in warning:
             raise Failure(f"postgresql_backup_options has a mistake: pgBackRest's {warning}.")
 
 
-def require_s3_server(config: Path) -> None:
+def require_s3_server(host: Host, config: Path) -> None:
     """The name may be that of a bucket, which pgBackRest would try to resolve for minutes."""
-    options = host.options_of(config.read_text())
+    options = pgbackrest.options_of(config.read_text())
     if server := options.get("repo1-storage-host") or options.get("repo1-s3-endpoint"):
         try:
-            socket.getaddrinfo(urlsplit(f"//{server.removeprefix('https://')}").hostname, None)
-        except (OSError, ValueError):
+            name = urlsplit(f"//{server.removeprefix('https://')}").hostname or ""
+            commands.run(host, "getent", "--no-addrconfig", "ahosts", "--", name)
+        except (Failure, ValueError):
             raise Failure(f"The name of the S3 server has no address. {S3_FORM}") from None
 
 
-def read_repository(variables: Variables, config: Path) -> host.Catalog:
+def read_repository(host: Host, variables: Variables, config: Path) -> pgbackrest.Catalog:
     try:
-        require_s3_server(config)
+        require_s3_server(host, config)
         if variables["options"]:
-            require_known_options(config)
-        return host.catalog(config)
+            require_known_options(host, config)
+        return pgbackrest.catalog(host, config)
     except Failure as failure:
         raise Failure(
             f"{failure} Hint: correct the inventory, or repair the repository. To go on "
@@ -222,21 +225,21 @@ def read_repository(variables: Variables, config: Path) -> host.Catalog:
         ) from None
 
 
-def try_out(variables: Variables) -> None:
+def try_out(host: Host, variables: Variables) -> None:
     """Refuse a repository that cannot be read, or that belongs to another database."""
-    require_mounted(line(variables, "repository"))
-    with tempfile.TemporaryDirectory(dir="/run") as scratch:
+    require_mounted(host, line(variables, "repository"))
+    with tempfile.TemporaryDirectory(dir=paths.scratch(host)) as scratch:
         Path(scratch).chmod(0o755)
-        for path, content in render(variables, Path(scratch)).items():
-            write(path, content)
-        found = read_repository(variables, Path(scratch, CONFIG.name))
+        for path, content in render(host, variables, Path(scratch)).items():
+            write(host, path, content)
+        found = read_repository(host, variables, Path(scratch, CONFIG_NAME))
     owner = found.database
     if owner is None:
         return
-    if found.version != host.VERSION:
+    if found.version != host.layout.version:
         raise Failure(
             f"The repository has backups of PostgreSQL {found.version}, and this host has "
-            f"{host.VERSION}. Hint: for a new database, put another path into "
+            f"{host.layout.version}. Hint: for a new database, put another path into "
             "postgresql_backup_repository. To restore those backups, use hosts that can install "
             f"postgresql-{found.version}, and set postgresql_major_version to {found.version}."
         )
@@ -247,7 +250,8 @@ def try_out(variables: Variables) -> None:
             "`-e postgresql_restore_into=cluster`. For a new, empty database, put another path "
             "into postgresql_backup_repository."
         )
-    control = DATA / "global/pg_control"  # This file starts with the system identifier.
+    # This file starts with the system identifier.
+    control = host.layout.data / "global/pg_control"
     if control.exists() and int.from_bytes(control.read_bytes()[:8], sys.byteorder) != owner:
         raise Failure(
             "The repository has the backups of another database. "
@@ -255,45 +259,52 @@ def try_out(variables: Variables) -> None:
         )
 
 
-def write(path: Path, content: str) -> None:
+def write(host: Host, path: Path, content: str) -> None:
     path.parent.mkdir(exist_ok=True)
     with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".", delete=False) as draft:
         draft.write(content)
         draft.flush()
         os.fsync(draft.fileno())
-    if path.parent == CHECKS_DIRECTORY:
+    if path.parent == paths.checks(host):
         os.chmod(draft.name, 0o700)
     else:
-        shutil.chown(draft.name, group="postgres")
+        host.give_to_postgres(Path(draft.name), only_group=True)
         os.chmod(draft.name, 0o640)
     os.replace(draft.name, path)
 
 
-def configure(variables: Variables, *, dry_run: bool) -> bool:
+def configure(host: Host, variables: Variables, *, dry_run: bool) -> bool:
     """Write the configuration and the checks, and return whether they differed. Raises Failure."""
     checks = {
-        CHECKS_DIRECTORY / f"postgresql-{name}": (
-            f"#!/bin/sh\nexec /usr/local/sbin/{PROGRAM} check {name}\n"
+        paths.checks(host) / f"postgresql-{name}": (
+            f"#!/bin/sh\nexec {paths.program(host)} check {name}\n"
         )
         for name in CHECKS
     }
-    wanted = {} if variables["repository"] == "none" else render(variables, ETC) | checks
-    present = {path: path.read_text() for path in [*ETC.glob("*"), *checks] if path.exists()}
+    wanted = (
+        {}
+        if variables["repository"] == "none"
+        else render(host, variables, paths.etc(host)) | checks
+    )
+    present = {
+        path: path.read_text() for path in [*paths.etc(host).glob("*"), *checks] if path.exists()
+    }
     # An unchanged repository is not asked, so that its outage does not block other changes.
     if wanted and (wanted != present or variables["is_new_database"]):
-        try_out(variables)
+        try_out(host, variables)
     if dry_run or wanted == present:
         return wanted != present
-    STATE.mkdir(mode=0o700, exist_ok=True)
-    shutil.chown(STATE, "postgres", "postgres")
+    paths.state(host).mkdir(mode=0o700, exist_ok=True)
+    host.give_to_postgres(paths.state(host))
     for path, content in wanted.items():
-        write(path, content)
+        write(host, path, content)
     for path in present.keys() - wanted.keys():
         path.unlink()
     # These records may describe another repository.
     for name in ("repository.json", "test.json"):
-        (STATE / name).unlink(missing_ok=True)
+        (paths.state(host) / name).unlink(missing_ok=True)
     # A verification takes hours, so its result stays as long as the repository does.
-    if LOCATION.findall(wanted.get(CONFIG, "")) != LOCATION.findall(present.get(CONFIG, "")):
-        (STATE / "verify.json").unlink(missing_ok=True)
+    config = paths.config(host)
+    if LOCATION.findall(wanted.get(config, "")) != LOCATION.findall(present.get(config, "")):
+        (paths.state(host) / "verify.json").unlink(missing_ok=True)
     return True

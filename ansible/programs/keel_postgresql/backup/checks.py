@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from . import host, pages
-from .backups import NEEDS_RESTART, NEEDS_STANDBY, Known, archives, awaits_standby
-from .host import CONFIG, DAY, ETC, GAP, HOUR, PROGRAM, shown
+from keel_postgresql.host import DAY, HOUR, Host
+from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING
 
-OK, WARNING, CRITICAL, UNKNOWN = range(4)
+from . import pages, paths, server, state
+from .paths import PROGRAM
+from .server import NEEDS_RESTART, NEEDS_STANDBY
+from .state import Known
+from .times import shown
+
 Result = tuple[int, str]
 EXAMINATIONS = {"test": "test restore", "verify": "verification of the repository"}
 MAKE_ONE = f"Hint: run `{PROGRAM} backup` on the primary."
@@ -81,15 +85,16 @@ def judge_test(
     return last["state"], f"Test at {shown(last['time'])}: {last['text']}"
 
 
-def archiving(now: float) -> Result:
-    if not host.primary_segment():
+def archiving(host: Host) -> Result:
+    if not server.primary_segment(host):
         return OK, "Only the primary archives its log."
-    if not archives():
+    if not server.archives(host):
         return CRITICAL, NEEDS_RESTART
-    if awaits_standby():
+    if server.awaits_standby(host):
         return WARNING, NEEDS_STANDBY
-    error = host.archive_error()
-    return judge_queue(host.sql("show archive_command"), host.waiting_files(), error, now)
+    error = server.archive_error(host)
+    command = server.sql(host, "show archive_command")
+    return judge_queue(command, server.waiting_files(host), error, host.time())
 
 
 def judge_queue(command: str, waiting: Mapping[str, float], error: str, now: float) -> Result:
@@ -112,26 +117,31 @@ def judge_queue(command: str, waiting: Mapping[str, float], error: str, now: flo
     return (WARNING, f"Archiving is slow. {fact}") if seconds > 60 else (OK, fact)
 
 
-def days_between(command: str) -> int:
-    return int((ETC / f"{command}_days").read_text())
+def days_between(host: Host, command: str) -> int:
+    return int((paths.etc(host) / f"{command}_days").read_text())
 
 
-def examination(command: str, now: float) -> Result:
-    last = host.load(f"{command}.json")
-    return judge_test(last, days_between(command), host.modified(CONFIG), now, command)
+def examination(host: Host, command: str) -> Result:
+    last = state.load(host, f"{command}.json")
+    configured = state.modified(paths.config(host))
+    return judge_test(last, days_between(host, command), configured, host.time(), command)
 
 
-def damaged_pages(_: float) -> Result:
+def damaged_pages(host: Host) -> Result:
     # A standby reads the list of backups only once an hour, and would report a cure too late.
-    is_damaged = Known.load().newest_is_damaged and bool(host.primary_segment())
-    return judge_pages(pages.damaged_files(), newest_is_damaged=is_damaged)
+    is_damaged = Known.load(host).newest_is_damaged and bool(server.primary_segment(host))
+    return judge_pages(pages.damaged_files(host), newest_is_damaged=is_damaged)
 
 
-CHECKS: dict[str, Callable[[float], Result]] = {
-    "backup": lambda now: judge_age(Known.load(), now),
+def gaps(host: Host) -> Result:
+    return judge_gap(Known.load(host), server.primary_segment(host), state.last_gap(host))
+
+
+CHECKS: dict[str, Callable[[Host], Result]] = {
+    "backup": lambda host: judge_age(Known.load(host), host.time()),
     "archive": archiving,
-    "archive-gap": lambda _: judge_gap(Known.load(), host.primary_segment(), host.modified(GAP)),
+    "archive-gap": gaps,
     "pages": damaged_pages,
-    "restore-test": lambda now: examination("test", now),
-    "repository": lambda now: examination("verify", now),
+    "restore-test": lambda host: examination(host, "test"),
+    "repository": lambda host: examination(host, "verify"),
 }

@@ -8,15 +8,13 @@ Invariants:
 from __future__ import annotations
 
 import re
-import sys
-import syslog
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from . import host
-from .host import MB, Failure
+from keel_postgresql.host import MB, Failure, Host
+
+from . import pgbackrest
 
 Result = TypeVar("Result")
 
@@ -32,7 +30,9 @@ DAMAGE = re.compile(
 )
 
 
-def repeat(attempt: Callable[[], Result], progress: Callable[[], int] = lambda: 0) -> Result:
+def repeat(
+    host: Host, attempt: Callable[[], Result], progress: Callable[[], int] = lambda: 0
+) -> Result:
     """Return the first result. `progress` is called after each failure. Raises Failure."""
     reached, failures = 0, 0
     while True:
@@ -44,44 +44,46 @@ def repeat(attempt: Callable[[], Result], progress: Callable[[], int] = lambda: 
             reached = max(reached, amount)
             if failures == ATTEMPTS:
                 raise
-            note(f"The transfer will be repeated. {failure}")
-        wait_for_repository()
+            note(host, f"The transfer will be repeated. {failure}")
+        wait_for_repository(host)
 
 
-def note(text: str) -> None:
+def note(host: Host, text: str) -> None:
     """Without a terminal, the output is the report of a restore."""
-    if sys.stdout.isatty():
+    if host.has_terminal():
         host.say(text)
     else:
-        syslog.syslog(text)
+        host.log(text)
 
 
-def wait_for_repository() -> None:
-    deadline = time.monotonic() + 60 * OUTAGE_MINUTES
+def wait_for_repository(host: Host) -> None:
+    deadline = host.monotonic() + 60 * OUTAGE_MINUTES
     while True:
-        time.sleep(PAUSE_SECONDS)
+        host.sleep(PAUSE_SECONDS)
         try:
-            host.pgbackrest("repo-get", "backup/keel/backup.info")
+            pgbackrest.run(host, "repo-get", "backup/keel/backup.info")
         except Failure as failure:
-            if time.monotonic() > deadline:
+            if host.monotonic() > deadline:
                 raise Failure(
                     f"The repository has been unreadable for {OUTAGE_MINUTES} minutes. "
                     f"Hint: repair it, and try again. {failure}"
                 ) from None
             # A server may lock out a client that connects too often.
-            time.sleep(5 * PAUSE_SECONDS)
+            host.sleep(5 * PAUSE_SECONDS)
         else:
             return
 
 
-def fetch(name: str, destination: Path) -> bool:
+def fetch(host: Host, name: str, destination: Path) -> bool:
     """Download a file of the log, and return whether the archive has it. Raises Failure."""
     options = ("--no-archive-async", f"--pg1-path={destination.parents[1]}")
 
     def attempt() -> bool:
         destination.unlink(missing_ok=True)
         # The status 1 means that the archive lacks the file.
-        host.pgbackrest("archive-get", *options, name, destination, seconds=None, statuses=(0, 1))
+        pgbackrest.run(
+            host, "archive-get", *options, name, destination, seconds=None, statuses=(0, 1)
+        )
         if not destination.exists():
             return False
         size = destination.stat().st_size
@@ -89,4 +91,4 @@ def fetch(name: str, destination: Path) -> bool:
             raise Failure(f"{name} has arrived with an invalid size.")
         return True
 
-    return repeat(attempt)
+    return repeat(host, attempt)

@@ -13,26 +13,25 @@ Invariants:
 from __future__ import annotations
 
 import contextlib
-import json
-import os
 import re
-import shutil
-import subprocess
-import syslog
 import tempfile
-import time
 from collections.abc import Mapping
 from datetime import datetime
 from functools import partial
 from pathlib import Path
 
-from . import archive, host, policy, times, transfer
-from .host import BIN, DATA, GAP, MB, PROGRAM, Backup, Failure
+from keel_postgresql.health import extensions
+from keel_postgresql.host import MB, Failure, Host
+from keel_postgresql.setup import objects
+
+from . import archive, commands, paths, pgbackrest, policy, server, state, times, transfer
+from .paths import PROGRAM
+from .pgbackrest import Backup
+from .times import shown
 
 TEST = "keel-test"
 """The name of the test's copy. The operator may well have a cluster with the name `test`."""
 OWN_FILES = {"data", "tablespaces", "spool", "lock", "log", ".s.PGSQL.5432", ".s.PGSQL.5432.lock"}
-REPLAY = Path(__file__).parent.with_name("pgbackrest-replay")
 NO_ROOM = "The disk has no room"
 ENDS_AT_GAP = "Later commits are missing, because the archive has a gap there."
 ISOLATED = {
@@ -63,15 +62,15 @@ SET_BY_RESTORE = (
 )
 
 
-def start(name: str, target: str) -> str:
+def start(host: Host, name: str, target: str) -> str:
     """Replace the copy of this name, and return the report. Needs root. Raises Failure."""
     # A mistyped time must not cost the previous copy.
-    moment = times.parse_time(target, time.time())
-    policy.choose_backup(host.catalog().backups, moment)
-    directory = DATA.with_name(name)
-    discard(name)
-    host.run("install", "-d", "-m", "700", directory)
-    with tempfile.NamedTemporaryFile("r", dir="/run") as output:
+    moment = times.parse_time(target, host.time())
+    policy.choose_backup(pgbackrest.catalog(host).backups, moment)
+    directory = paths.copy(host, name)
+    discard(host, name)
+    commands.run(host, "install", "-d", "-m", "700", directory)
+    with tempfile.NamedTemporaryFile("r", dir=paths.scratch(host)) as output:
         properties = [
             *("Type=oneshot", "RemainAfterExit=yes", "User=postgres", "Nice=10"),
             *("ProtectSystem=strict", f"ReadWritePaths={directory}", "OOMScoreAdjust=500"),
@@ -82,20 +81,21 @@ def start(name: str, target: str) -> str:
         ]
         argv = ["systemd-run", "--quiet", "--collect", f"--unit=postgresql-{name}"]
         argv += [f"--property={one}" for one in properties]
-        argv += [f"/usr/local/sbin/{PROGRAM}", "recover", name]
+        argv += [str(paths.program(host)), "recover", name]
         argv += [moment.isoformat() if moment else "latest"]
-        done = subprocess.run(argv, capture_output=True, check=False)
+        done = host.run(*argv, seconds=None, as_root=True)
         report = output.read().strip()
-    if done.returncode != 0:
+    if done.status != 0:
         raise Failure(report or "The restore was interrupted. Hint: run it again.")
     return report
 
 
-def discard(name: str) -> None:
-    argv = ["systemctl", "stop", f"postgresql-{name}"]
-    subprocess.run(argv, capture_output=True, check=False)  # The unit may not exist.
-    require_own(DATA.with_name(name))
-    host.run("rm", "-rf", DATA.with_name(name), seconds=None)  # A power cut leaves the files.
+def discard(host: Host, name: str) -> None:
+    # The unit may not exist.
+    host.run("systemctl", "stop", f"postgresql-{name}", seconds=None, as_root=True)
+    require_own(paths.copy(host, name))
+    # A power cut leaves the files.
+    commands.run(host, "rm", "-rf", paths.copy(host, name), seconds=None)
 
 
 def require_own(directory: Path) -> None:
@@ -106,39 +106,43 @@ def require_own(directory: Path) -> None:
         )
 
 
-def recover(name: str, target: datetime | None) -> str:
+def recover(host: Host, name: str, target: datetime | None) -> str:
     """Restore a backup, replay the log, and leave the server running. Raises Failure."""
-    directory = DATA.with_name(name)
-    catalog = transfer.repeat(host.catalog)
-    histories = transfer.repeat(archive.read_histories)
+    directory = paths.copy(host, name)
+    catalog = transfer.repeat(host, lambda: pgbackrest.catalog(host))
+    histories = transfer.repeat(host, lambda: archive.read_histories(host))
     backup, timeline = archive.choose(catalog.backups, histories, target)
     if backup.has_damaged_pages and name != TEST:
-        substitute = partial(archive.sound_substitute, backup, catalog.backups, histories)
-        backup = transfer.repeat(substitute)
-    require_room(directory, backup)
+        substitute = partial(archive.sound_substitute, host, backup, catalog.backups, histories)
+        backup = transfer.repeat(host, substitute)
+    require_room(host, directory, backup)
     try:
-        download(directory, backup, timeline, target)
-        replay(directory)
+        download(host, directory, backup, timeline, target)
+        replay(host, directory)
     except Failure as failure:
-        require_reserve(directory)  # After a short write, pgBackRest names no cause.
+        require_reserve(host, directory)  # After a short write, pgBackRest names no cause.
         raise Failure(with_hint(str(failure), name, backup)) from None
-    commit = last_commit(messages(directory)) or "the end of that backup"
+    commit = last_commit(messages(host, directory)) or "the end of that backup"
     report = [f"Restored the backup {backup.label}, with the commits up to {commit}."]
-    reached = host.sql("select pg_walfile_name(pg_current_wal_insert_lsn())", directory)
+    reached = server.sql(
+        host, "select pg_walfile_name(pg_current_wal_insert_lsn())", sockets=directory
+    )
     if not target and policy.ends_early(timeline, reached, catalog.last_segment):
         report.append(ENDS_AT_GAP)
     if name == TEST:
-        require_readable(directory)
+        require_readable(host, directory)
         return " ".join([*report, "All tables can be read."])
     # After a disaster, a part of the data is better than a refusal.
     if backup.has_damaged_pages:
         report.append("Warning: that backup has damaged pages, and no sound one leads that far.")
-    if problem := missing_extensions(directory):
+    if problem := extensions.problem(host, directory):
         report.append(f"Warning: {problem}.")
     return " ".join(report)
 
 
-def download(directory: Path, backup: Backup, timeline: int, target: datetime | None) -> None:
+def download(
+    host: Host, directory: Path, backup: Backup, timeline: int, target: datetime | None
+) -> None:
     """Restore the backup's files. With --delta, another attempt keeps those that have arrived.
 
     A good link may need several attempts too: pgBackRest leaves a file open on an SFTP server for
@@ -153,29 +157,24 @@ def download(directory: Path, backup: Backup, timeline: int, target: datetime | 
         transfer.NO_OWN_RETRY,
         "--archive-mode=off",
         f"--tablespace-map-all={directory}/tablespaces",
-        f"--recovery-option=restore_command={REPLAY} {directory} %f %p",
+        f"--recovery-option=restore_command={paths.replay_script(host)} {directory} %f %p",
         f"--pg1-path={directory}/data",
         f"--spool-path={directory}/spool",
         f"--lock-path={directory}/lock",
     ]
 
     def arrived() -> int:
-        require_reserve(directory)
-        return int(host.run("du", "--summarize", "--bytes", directory, seconds=None).split()[0])
+        require_reserve(host, directory)
+        usage = commands.run(host, "du", "--summarize", "--bytes", directory, seconds=None)
+        return int(usage.split()[0])
 
-    syslog.syslog(f"Downloading the backup {backup.label}, with {backup.size // MB} MB.")
-    transfer.repeat(lambda: host.pgbackrest("restore", *options, seconds=None), arrived)
-
-
-def missing_extensions(directory: Path) -> str:
-    """Return what the check postgresql-extensions objects to in the copy, or an empty text."""
-    argv = ("python3", "-I", host.LIBRARY / "extensions.py", "--quiet", directory)
-    return host.run(*argv, statuses=(0, 2, 3)).strip()
+    host.log(f"Downloading the backup {backup.label}, with {backup.size // MB} MB.")
+    transfer.repeat(host, lambda: pgbackrest.run(host, "restore", *options, seconds=None), arrived)
 
 
-def require_readable(directory: Path) -> None:
+def require_readable(host: Host, directory: Path) -> None:
     """Read every table and B-tree index. This changes the copy, so it is only for the test."""
-    if problem := missing_extensions(directory):
+    if problem := extensions.problem(host, directory):
         raise Failure(problem)
     # A database may have settings of its own, which override the server's.
     settings = "-c default_transaction_read_only=off -c event_triggers=off"
@@ -183,7 +182,9 @@ def require_readable(directory: Path) -> None:
     options = ("--all", "--install-missing", "--on-error-stop", f"--host={directory}")
     connection = f"--maintenance-db=dbname=postgres options='{settings}'"
     # With the status 2, the output names the damage.
-    found = host.run(BIN / "pg_amcheck", *options, connection, seconds=None, statuses=(0, 2))
+    found = commands.run(
+        host, host.layout.bin / "pg_amcheck", *options, connection, seconds=None, statuses=(0, 2)
+    )
     if found:
         raise Failure(
             'The restored data is damaged. Hint: read "Damaged pages" in '
@@ -212,11 +213,11 @@ def with_hint(error: str, name: str, backup: Backup) -> str:
     )
 
 
-def require_room(directory: Path, backup: Backup) -> None:
+def require_room(host: Host, directory: Path, backup: Backup) -> None:
     # Nobody watches a test, so it leaves more room for the cluster.
     is_test = directory.name == TEST
     needed = backup.size * (2 if is_test else 1) + 1024 * MB
-    free = shutil.disk_usage(directory).free
+    free = host.disk(directory).free
     if free < needed:
         other = (
             "set postgresql_backup_test_days to 0 for this host" if is_test else "use another host"
@@ -227,12 +228,12 @@ def require_room(directory: Path, backup: Backup) -> None:
         )
 
 
-def require_reserve(directory: Path) -> None:
-    if shutil.disk_usage(directory).free < 512 * MB:
+def require_reserve(host: Host, directory: Path) -> None:
+    if host.disk(directory).free < 512 * MB:
         raise Failure(f"{NO_ROOM} for the rest of the copy. Hint: make room.")
 
 
-def replay(directory: Path) -> None:
+def replay(host: Host, directory: Path) -> None:
     """Start the copy's server, and wait until it accepts connections. Raises Failure."""
     data = directory / "data"
     settings = ISOLATED | {
@@ -242,25 +243,26 @@ def replay(directory: Path) -> None:
         "unix_socket_directories": str(directory),
     }
     options = [f"--{name}={value}" for name, value in settings.items()]
-    syslog.syslog("Replaying the log.")
-    with (directory / "log").open("w") as log:
-        server = subprocess.Popen([BIN / "postgres", "-D", data, *options], stdout=log, stderr=log)
-    while server.poll() is None:
+    host.log("Replaying the log.")
+    is_running = host.launch(
+        host.layout.bin / "postgres", "-D", data, *options, log=directory / "log"
+    )
+    while is_running():
         with contextlib.suppress(FileNotFoundError):
             if "ready" in (data / "postmaster.pid").read_text().split():
                 return
-        require_reserve(directory)
-        time.sleep(0.5)
-    raise Failure(explain(messages(directory)))
+        require_reserve(host, directory)
+        host.sleep(0.5)
+    raise Failure(explain(messages(host, directory)))
 
 
-def messages(directory: Path) -> str:
-    return host.run("tail", "--lines=200", directory / "log")
+def messages(host: Host, directory: Path) -> str:
+    return commands.run(host, "tail", "--lines=200", directory / "log")
 
 
 def last_commit(log: str) -> str | None:
     found = re.search(r"last completed transaction was at log time (\S+ \S+)", log)
-    return host.shown(datetime.fromisoformat(found[1]).timestamp()) if found else None
+    return shown(datetime.fromisoformat(found[1]).timestamp()) if found else None
 
 
 def explain(log: str) -> str:
@@ -274,29 +276,39 @@ def explain(log: str) -> str:
     return f"PostgreSQL could not recover the backup: {'; '.join(errors[-3:]) or log[-500:]}"
 
 
-def adopt(passwords: Mapping[str, str]) -> None:
+def adopt(host: Host, passwords: Mapping[str, str]) -> None:
     """Move the copy to where Patroni expects the database. Raises Failure."""
-    directory = DATA.with_name("copy")
+    directory = paths.copy(host, "copy")
     data = directory / "data"
     if any((data / "pg_tblspc").iterdir()):
         raise Failure(
             "The database has tablespaces, which the playbook cannot place on the hosts. Hint: "
             f"save the copy with `runuser -u postgres -- pg_dumpall -h {directory}`."
         )
-    host.sql("\n".join(f"alter system reset {name};" for name in SET_BY_RESTORE), directory)
+    resets = [f"alter system reset {name}" for name in SET_BY_RESTORE]
+    server.sql(host, *resets, sockets=directory)
     # The backup has the passwords of the lost hosts. Every new host must know its passwords.
     users = [
         {"name": "postgres", "password": passwords["superuser"]},
         {"name": "replicator", "password": passwords["replication"]},
     ]
     request = {"sockets": str(directory), "users": users, "databases": [], "dry_run": False}
-    host.run("python3", "-I", host.LIBRARY / "create_objects.py", stdin=json.dumps(request))
-    host.run(BIN / "pg_ctl", "stop", "--mode=fast", "--timeout=3600", "-D", data, seconds=None)
+    objects.apply(host, request)
+    commands.run(
+        host,
+        host.layout.bin / "pg_ctl",
+        "stop",
+        "--mode=fast",
+        "--timeout=3600",
+        "-D",
+        data,
+        seconds=None,
+    )
     # The copy has archived nothing. Without the history of its timeline in the archive, another
     # restore would give the same number to a different timeline.
     history = max(data.glob("pg_wal/*.history"))
-    host.pgbackrest("archive-push", "--no-archive-async", f"--pg1-path={data}", history)
+    pgbackrest.run(host, "archive-push", "--no-archive-async", f"--pg1-path={data}", history)
     (data / "postmaster.opts").unlink()  # Patroni would reuse the copy's options.
-    GAP.touch()
-    data.rename(DATA)
-    os.sync()
+    state.note_gap(host)
+    data.rename(host.layout.data)
+    commands.run(host, "sync", seconds=None)

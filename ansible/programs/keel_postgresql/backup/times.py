@@ -6,7 +6,7 @@ import re
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo, available_timezones
 
-from .host import Failure, shown
+from keel_postgresql.host import Failure
 
 # Python's own parser takes the `-05` of `14-05` for a zone, and the `.05` of `14.05` for a fraction
 # of a second.
@@ -21,6 +21,11 @@ TIME = re.compile(
     """,
     re.VERBOSE | re.ASCII,
 )
+
+
+def shown(moment: float) -> str:
+    """Return a time in the form that a restore accepts."""
+    return datetime.fromtimestamp(moment, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def parse_time(text: str, now: float) -> datetime | None:

@@ -1,0 +1,131 @@
+"""Runs pgBackRest, and reads the repository as pgBackRest shows it."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from keel_postgresql.host import HOUR, Failure, Host
+
+from . import commands, paths
+from .commands import first_error
+
+
+@dataclass(frozen=True, kw_only=True)
+class Backup:
+    label: str
+    start: int
+    stop: int
+    first_segment: str
+    last_position: str
+    size: int
+    has_damaged_pages: bool = False
+
+    @property
+    def timeline(self) -> int:
+        return int(self.first_segment[:8], 16)
+
+    @property
+    def is_full(self) -> bool:
+        return self.label.endswith("F")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Catalog:
+    database: int | None
+    """The system identifier of the repository's database, or None for an unused repository."""
+    version: str | None
+    backups: list[Backup]
+    """The oldest backup is first."""
+    last_segment: str
+
+
+def command(host: Host, config: Path | None = None) -> tuple[str, ...]:
+    return "pgbackrest", f"--config={config or paths.config(host)}", "--stanza=keel"
+
+
+def run(
+    host: Host,
+    *arguments: str | Path,
+    config: Path | None = None,
+    seconds: float | None = 90,
+    watch: Callable[[], None] | None = None,
+    statuses: tuple[int, ...] = (0,),
+) -> str:
+    """Return pgBackRest's output. Raises Failure."""
+    argv = (*command(host, config), *arguments)
+    return commands.run(host, *argv, seconds=seconds, watch=watch, statuses=statuses)
+
+
+def warnings(output: str) -> list[str]:
+    return re.findall(r"\bWARN: (.*)", output)
+
+
+def info(host: Host, *options: str, config: Path | None = None) -> Any:
+    """Return pgBackRest's description of the repository. Raises Failure."""
+    output = run(host, "info", "--output=json", *options, config=config)
+    # Warnings may precede the document.
+    document = output[output.find('[{"') :]
+    try:
+        # After a wrong passphrase, the message quotes random bytes without escaping them.
+        (stanza,) = json.loads(document, strict=False)
+    except ValueError:
+        raise Failure(f"pgbackrest has printed no list of backups: {first_error(output)}") from None
+    return stanza
+
+
+def options_of(config: str) -> dict[str, str]:
+    """Return the options in the text of pgBackRest's file."""
+    return dict(re.findall(r"^([\w-]+)=(.*)", config, re.MULTILINE))
+
+
+def catalog(host: Host, config: Path | None = None) -> Catalog:
+    """Read the list of backups. Raises Failure."""
+    stanza = info(host, config=config)
+    # `info` always succeeds. 1 and 3 mean an unused repository, and 2 means that it has no backup.
+    status = stanza["repo"][0]["status"]
+    if status["code"] not in (0, 1, 2, 3):
+        # A certificate that does not fit causes a CryptoError too.
+        is_undecodable = re.search("CryptoError|FormatError", status["message"])
+        if is_undecodable and not re.search("certificate|TLS", status["message"]):
+            raise Failure(
+                "postgresql_backup_passphrase does not decrypt the repository. "
+                "A repository keeps its first passphrase."
+            )
+        raise Failure(f"The repository cannot be read: {first_error(status['message'])}")
+    backups = [
+        Backup(
+            label=one["label"],
+            start=one["timestamp"]["start"],
+            stop=one["timestamp"]["stop"],
+            first_segment=one["archive"]["start"],
+            last_position=one["lsn"]["stop"],
+            size=one["info"]["size"],
+            has_damaged_pages=bool(one.get("error")),
+        )
+        for one in stanza["backup"]
+    ]
+    database = stanza["db"][-1] if stanza["db"] else {}
+    last = stanza["archive"][-1]["max"] if stanza["archive"] else None
+    return Catalog(
+        database=database.get("system-id"),
+        version=database.get("version"),
+        backups=backups,
+        last_segment=last or "",
+    )
+
+
+def archived(host: Host, directory: str = "") -> set[str]:
+    """Return the names in a directory of the archive, without the checksums."""
+    listing = run(host, "repo-ls", archive_path(host) / directory, seconds=HOUR)
+    # A full repository, or the death of a primary, leaves unfinished uploads.
+    return {name.partition("-")[0] for name in listing.split() if not name.endswith(".tmp")}
+
+
+def archive_path(host: Host) -> Path:
+    """Return where the log is, within the repository."""
+    return Path(f"archive/keel/{host.layout.version}-1")
