@@ -29,6 +29,7 @@ from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import rekey
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.monitoring.alerting.alert_records import Alerts
+from keel.mesh.monitoring.alerting.trial import Trial
 from keel.mesh.monitoring.deciding.liveness import Samples
 from keel.mesh.node import (
     clock_skew,
@@ -86,13 +87,14 @@ RECORDS = {
     "signer-state.json": SignerState,
     "snapshots/TIME.json": snapshots.SnapshotNote,
     "tended.json": last_pass.Stamp,
+    "trial.json": Trial,
     "trust.json": TrustStore,
     "unfinished-restore.json": restore_record.UnfinishedRestore,
     "window.json": pending_change.PendingChange,
 }
 SAMPLES = {
     (commit, name): samples
-    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906")
+    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906", "4ba40e33")
     for name, samples in json.loads((STATE / f"records-{commit}.json").read_text()).items()
 }
 OLD_CLAIMS = (FIRST_RELEASE, "doubted.json")

@@ -42,6 +42,7 @@ SAVED = {
     "3da32d68": datetime(2026, 12, 26, 18, 50, tzinfo=UTC),
     "496b4358": datetime(2026, 12, 28, 9, 45, tzinfo=UTC),
     "55b13906": datetime(2026, 12, 29, 0, 50, tzinfo=UTC),
+    "4ba40e33": datetime(2026, 12, 30, 4, 14, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -50,12 +51,15 @@ UNUSED = {
     "3da32d68": r"/(pinned|copies/lived)$",
     "496b4358": r"/(pinned|roots/g1/copied|copies/lived)$",
     "55b13906": r"/((pinned|copied|copies/lived)$|(intermediate|leaf|server)/1/|roots/g1/)",
+    "4ba40e33": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
 VOTERS = "abc"
-MEMBERS = dict.fromkeys(SAVED, VOTERS) | {"55b13906": "abcd"}
-SIGNER = {"d75afd2": "a", "324e4f8": "a", "3da32d68": "b", "496b4358": "a", "55b13906": "b"}
+MEMBERS = dict.fromkeys(SAVED, VOTERS) | {"55b13906": "abcd", "4ba40e33": "abcd"}
+SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b"}
+WITHOUT_CERTIFICATES = ("4ba40e33", "d")
+"""This member has no etcd, and has never been its client."""
 
 
 def warned(found):
@@ -180,6 +184,8 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER[release])
     write_again(node.host)
+    if (release, name) != WITHOUT_CERTIFICATES:
+        write_certificates_again(node.host)
     store.load_anyway(node.host, alert_records.Alerts, node.paths.alerts)
     store.load_anyway(node.host, clock_skew.HighestTime, node.paths.mesh / "clock.json")
     for program in files.load_credentials(node.host):
@@ -217,6 +223,9 @@ def write_again(host):
     host.files.remove(host.paths.ledger)
     for line in ledger.lines:
         files.append_grant(host, line)
+
+
+def write_certificates_again(host):
     host.files.write(host.paths.etcd_trust, bundle.encode_bundle(files.load_roots(host)))
     number, authority = files.load_intermediate(host) or pytest.fail("no intermediate")
     host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(authority.certificate))
