@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.5.0", commit="55b139062904142a55fcbfd3418a61a20d32c916", image="released"
+    version="0.6.0", commit="4ba40e33edc2dafc2ad54522e73c87715bc151eb", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(

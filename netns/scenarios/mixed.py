@@ -1,15 +1,17 @@
 """A mesh of the previous release is upgraded member by member while a client writes. During the
 upgrade, members of both releases exchange rosters and maintain the cluster. A new node of each
-release joins through a member of the other release, and the two meet through a relay. No
-acknowledged write is lost. Afterwards the old recovery key is still valid, and opens a copy that
-the previous release encrypted."""
+release joins through a member of the other release and copies its settings, and the two meet
+through a relay. No acknowledged write is lost. Afterwards the old recovery key is still valid, and
+opens a copy that the previous release encrypted."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 
+from netns import inside
 from netns.images.image import say
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -23,25 +25,29 @@ from netns.steps.writer import Writer
 NAME = "mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
-MEMBERS = 6
+MEMBERS = 7
 
-A, B, C, D, E, F = EVERYONE = names(6)
-"""The first four are in the mesh. b is its signer, and d has no etcd."""
-VOTERS = (A, B, C, E, F)
-NAT = {E: Nat.RANDOM, F: Nat.RANDOM}
+A, B, C, D, RECEIVER, F, G = names(7)
+"""The first four are in the mesh. a is its signer, and d has no etcd. e never joins."""
+EVERYONE = (A, B, C, D, F, G)
+VOTERS = (A, B, C, F, G)
+NAT = {F: Nat.RANDOM, G: Nat.RANDOM}
+WEBHOOK_PORT = 8099
+COPIES = "/srv/copies"
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
+    receive_alerts(lab)
     keptstate.PREVIOUS.restore(lab, report)
-    writer = Writer(lab, A)
-    upgrade(lab, report, C, E)
-    join_through(lab, report, E, A)
-    join_through(lab, report, F, C)
-    Tunnels(lab, EVERYONE).expect_all_pairs(report, (E, F))
+    writer = Writer(lab, B)
+    upgrade(lab, report, C, F)
+    join_through(lab, report, F, B)
+    join_through(lab, report, G, C)
+    Tunnels(lab, EVERYONE).expect_all_pairs(report, (F, G))
     expect_healthy(lab, report)
-    upgrade(lab, report, B)
-    upgrade(lab, report, A, D, F)
+    upgrade(lab, report, A)
+    upgrade(lab, report, B, D, G)
     expect_healthy(lab, report)
     for name in VOTERS:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
@@ -49,8 +55,19 @@ def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore_copy(lab, report, C)
 
 
+def receive_alerts(lab: Lab) -> None:
+    """Serve the webhook of the saved specs. A channel that fails would cause a warning."""
+    lab.put(RECEIVER, "/root/webhook.py", (Path(inside.__file__).parent / "webhook.py").read_text())
+    server = ["python3", "/root/webhook.py", str(WEBHOOK_PORT), "/root/alerts"]
+    lab.exec(RECEIVER, ["systemd-run", "--quiet", *server])
+
+
 def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:
-    mesh.join(lab, name, mesh.invite(lab, through))
+    lab.exec(name, ["mkdir", COPIES])
+    token = mesh.invite(lab, through)
+    lab.exec(name, [*mesh.JOIN, "--copy-settings"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
+    spec = lab.exec(name, ["cat", "/etc/keel/spec.yaml"]).stdout
+    report.expect(COPIES in spec, f"{name} has copied the settings of {through}")
     etcdcluster.wait_for_voters(lab, (name,))
     report.note(f"{name} joined through {through}, of the other release, and is a voter")
 

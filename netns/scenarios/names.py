@@ -12,7 +12,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.packages import apt
-from netns.steps import etcdcluster, mesh
+from netns.steps import bridges, etcdcluster, mesh
 
 NAME = "names"
 LINK = "5ms,0ms,0%"
@@ -66,8 +66,11 @@ def sync_until(lab: Lab, name: Name, holds: Callable[[], bool], what: str) -> No
 
 
 def expect_names(lab: Lab, report: Report, machines: Mapping[Name, Name]) -> None:
-    """`machines` maps each member's name to its appliance."""
-    addresses = {name: {etcdcluster.address(lab, on)} for name, on in machines.items()}
+    """`machines` maps each member's name to its appliance. A member may also have IPv4."""
+    addresses = {
+        name: {etcdcluster.address(lab, on), bridges.address(lab, on)} - {""}
+        for name, on in machines.items()
+    }
 
     def knows_all(on: Name) -> bool:
         wanted = {f"{name}.keel": address for name, address in addresses.items()}

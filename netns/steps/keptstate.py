@@ -23,6 +23,9 @@ if [ -d /var/lib/keel-etcd/data ]; then
     chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
     chown etcd:etcd /var/lib/keel-etcd
 fi
+if [ -f /etc/wireguard/guest0.conf ]; then
+    systemctl start wg-quick@guest0
+fi
 keel mesh up
 keel spec apply
 """
@@ -97,12 +100,19 @@ OLDER = (
         copy="b-8f266f6d-16556bb1-20261228T093649Z.age",
         nat={Name("b"): Nat.MASQUERADE, Name("c"): Nat.RANDOM},
     ),
+    # b is the signer, and d has no etcd. The first a was stolen, and has been replaced.
+    KeptState(
+        "55b13906",
+        datetime(2027, 12, 28, tzinfo=UTC),
+        copy="b-84766de0-b3c1c2e6-20261229T004040Z.age",
+        members=names(4),
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "55b13906",
-    datetime(2027, 12, 28, tzinfo=UTC),
-    copy="b-84766de0-b3c1c2e6-20261229T004040Z.age",
+    "4ba40e33",
+    datetime(2027, 12, 29, tzinfo=UTC),
+    copy="b-070d14b3-7c617d42-20261230T041015Z.age",
     members=names(4),
 )
-"""b is the signer, and d has no etcd. The first a was stolen, and has been replaced."""
+"""a is the signer, and d has no etcd. The voters send their alerts to a webhook on e."""
