@@ -1,11 +1,10 @@
-"""When a standby is repaired. The scenario postgresql_healing runs the program."""
+"""When a standby is repaired. test_repair.py runs whole repairs."""
 
 from dataclasses import replace
 
 import pytest
 
 from keel_postgresql.repair.policy import (
-    NoRoom,
     Refusal,
     Room,
     Stall,
@@ -45,9 +44,9 @@ def decide(*, free=500, old_data=300, copies=0, can_link=True, is_redundant=Fals
     return keeps_old_data(room, copies=copies, can_link=can_link, is_redundant=is_redundant)
 
 
-def test_the_old_data_stays_whenever_it_can():
+def test_the_old_data_stays_only_if_commits_may_depend_on_it():
     assert decide()
-    assert decide(is_redundant=True)
+    assert not decide(is_redundant=True)
 
 
 @pytest.mark.parametrize("obstacle", [{"free": 310}, {"can_link": False}])
@@ -58,7 +57,7 @@ def test_the_old_data_is_given_up_only_beside_another_standby(obstacle):
 
 
 def test_no_copy_begins_that_would_fill_the_disk():
-    with pytest.raises(NoRoom, match="no room"):
+    with pytest.raises(Refusal, match="no room"):
         decide(free=100, old_data=100, is_redundant=True)
 
 

@@ -45,5 +45,10 @@ class Layout:
         return self.data / "pg_wal"
 
     @property
+    def old_data(self) -> Path:
+        """Has a directory for each copy by the repair, with the data that the repair has kept."""
+        return self.data.with_suffix(".old")
+
+    @property
     def sockets(self) -> Path:
         return self.path("/run/postgresql")

@@ -2,10 +2,10 @@
 
 Invariants:
 (R1) A standby counts as stuck only while it has made no progress under one healthy primary.
-(R2) The old data stays until the new copy streams. Without room for both, the old data is given up
-     only if another standby has all that the primary has, or if that data is an unfinished copy.
+(R2) The old data is given up only if another standby has all that the primary has, or if that data
+     is an unfinished copy. Otherwise it stays beside the new copy.
 (R3) A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
-     Patroni itself repeats a transfer that fails.
+     Patroni itself repeats a transfer that fails, at the pace of transfer.py.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ KEEP_SECONDS = 7 * 24 * 3600
 
 
 class Refusal(Exception):
-    """Why a person must decide."""
+    """Why a person must act. Without a hint, that person must find the cause, or force a copy."""
 
-
-class NoRoom(Refusal):
-    """A copy does not fit even without the old data, so a forced copy would fail too."""
+    def __init__(self, text: str, hint: str = "") -> None:
+        super().__init__(text)
+        self.text = text
+        self.hint = hint
 
 
 class Step(Enum):
@@ -78,10 +79,11 @@ def keeps_old_data(room: Room, *, copies: int, can_link: bool, is_redundant: boo
     if copies >= MAX_COPIES:  # (R3)
         raise Refusal(f"this host has already needed {copies} copies")
     needed = room.new_data + room.total // 20  # etcd may share the disk.
-    if can_link and room.free >= needed:
-        return True
     if room.free + room.old_data < needed:
-        raise NoRoom(f"a copy needs {needed // MB} MB, and the disk has no room for that")
-    if not is_redundant:  # (R2)
+        text = f"a copy needs {needed // MB} MB, and the disk has no room for that"
+        raise Refusal(text, "make room")
+    if is_redundant:  # (R2)
+        return False
+    if not can_link or room.free < needed:
         raise Refusal("no other standby streams, and the old data cannot stay beside a copy")
-    return False
+    return True

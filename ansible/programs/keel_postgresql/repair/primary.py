@@ -1,18 +1,22 @@
 """What the repair asks the primary.
 
-Invariant: a primary is healthy if it has Patroni's lock, and accepts this host's replication
-connection.
+Invariant: a primary is healthy if it has Patroni's lock, has been promoted, and accepts this
+host's replication connection. A host that still waits for its promotion may lack commits.
 """
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 
 from keel_postgresql import patroni, sql
 from keel_postgresql.host import Host, Row
 from keel_postgresql.patroni import Config
+from keel_postgresql.repair.policy import Refusal
 
 NAME = {"application_name": "postgresql-repair"}
+TABLESPACES = """select place from pg_tablespace, pg_tablespace_location(oid) as place
+    where starts_with(place, '/')"""
 REPLAYED = """select application_name, replay_lsn::text from pg_stat_replication
     where usename = 'replicator' and state = 'streaming' and replay_lsn is not null"""
 
@@ -42,6 +46,18 @@ class Primary:
     def size(self) -> int:
         return int(self.query("select pg_tablespace_size('pg_default')")[0][0])
 
+    def missing_directories(self) -> Refusal | None:
+        """Return why this host cannot have the primary's tablespaces, if that is so."""
+        places = [place for (place,) in self.query(TABLESPACES)]
+        missing = [place for place in places if not self.host.layout.path(place).is_dir()]
+        if not missing:
+            return None
+        paths = shlex.join(missing)
+        return Refusal(
+            f"this host lacks the directory of a tablespace: {paths}",
+            f"run `install -d -o postgres -g postgres -m 700 {paths}`",
+        )
+
 
 def find_healthy(host: Host, config: Config) -> Primary | None:
     """Return the primary, which may be this host. Raises SqlError."""
@@ -49,7 +65,7 @@ def find_healthy(host: Host, config: Config) -> Primary | None:
     if leader is None:
         return None
     status = patroni.document(host, patroni.api_of(leader.address), "/primary")
-    if "timeline" not in status:
+    if status.get("role") != "primary" or "timeline" not in status:
         return None
     with sql.connect_to(
         host, leader.address, config.replicator, replication="true", **NAME

@@ -2,7 +2,7 @@
 
 Invariants:
 * Patroni replaces the data. It refuses that on the leader, and during a rewind or another copy.
-* Old data is deleted only while this host and another have all commits.
+* Old data is deleted only while the primary and a standby have all commits.
 """
 
 from __future__ import annotations
@@ -12,20 +12,16 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from keel_postgresql import patroni
+from keel_postgresql import patroni, timer_state as state
 from keel_postgresql.host import Host
 from keel_postgresql.patroni import Config
-from keel_postgresql.repair import policy, state
+from keel_postgresql.repair import policy
 from keel_postgresql.repair.policy import Refusal, Room
 from keel_postgresql.repair.primary import Primary, find_healthy
 
+TOPIC = "repair"
 REINIT_ATTEMPTS = 20
 """Patroni objects during each of its attempts to start the server."""
-
-
-def old_directory(host: Host) -> Path:
-    """Return the directory with a directory for each copy, and the data that it has replaced."""
-    return host.layout.data.with_suffix(".old")
 
 
 def measure_room(host: Host, primary: Primary) -> Room:
@@ -56,7 +52,8 @@ def is_unfinished_copy(data: Path) -> bool:
 def link_files(host: Host, target: Path) -> str:
     """Give each file a second name, which needs no room. Return the error, or an empty text."""
     done = host.run("cp", "--archive", "--link", host.layout.data, target, seconds=None)
-    host.run("sync", seconds=None)
+    # A sync of all file systems would also wait for a repository that hangs.
+    host.run("sync", "--file-system", host.layout.data, seconds=None)
     return f"cp failed: {done.errors[:200]}" if done.status else ""
 
 
@@ -75,40 +72,47 @@ def copy_database(host: Host, primary: Primary) -> bool:
     data, log = host.layout.data, host.layout.wal
     if data.is_symlink() or log.is_symlink() or is_mounted(host, log):
         raise Refusal("a copy would move the data or pg_wal to another place")
+    if refusal := primary.missing_directories():
+        raise refusal
     standbys = primary.current_standbys()
     if primary.config.name in standbys:
         return False
     keeps = policy.keeps_old_data(
         measure_room(host, primary),
-        copies=len(list(old_directory(host).glob("*"))),
+        copies=len(list(host.layout.old_data.glob("*"))),
         can_link=can_link(host),
         is_redundant=bool(standbys) or is_unfinished_copy(data),
     )
-    record = old_directory(host) / f"{datetime.fromtimestamp(host.time(), UTC):%Y-%m-%dT%H%M%SZ}"
+    record = host.layout.old_data / f"{datetime.fromtimestamp(host.time(), UTC):%Y-%m-%dT%H%M%SZ}"
     record.mkdir(mode=0o700, parents=True)
     objection = link_files(host, record / "data") if keeps else ""
     if objection := objection or reinitialize(host, primary.config):
         shutil.rmtree(record)
-        state.say(host, f"The copy is postponed: {objection}")
+        state.say(host, TOPIC, f"The copy is postponed: {objection}")
         return False
     fate = f"stays in {record}" if keeps else "is deleted, because no commit depends on it"
     state.say(
         host,
+        TOPIC,
         f"This standby is broken. Copying the database from {primary.name}. The old data {fate}.",
     )
     return True
 
 
 def delete_old_data(host: Host, config: Config) -> None:
-    """Delete what is a week old, or what would make the check postgresql-disk warn."""
-    old, now = old_directory(host), host.time()
-    due = [one for one in old.glob("*") if now - one.stat().st_mtime > policy.KEEP_SECONDS]
-    disk = host.disk(host.layout.data)
-    if not due and disk.free < disk.total // 4:
-        due = list(old.glob("*/data"))  # The empty directories still count as copies.
-    primary = find_healthy(host, config) if due else None
-    standbys = primary.current_standbys() if primary else set()
-    if primary and standbys and config.name in {primary.name, *standbys}:
-        for path in due:
-            shutil.rmtree(path)
-            state.say(host, f"Deleted {path}, because the new copy works.")
+    """Delete the data that a copy has replaced, once no commit depends on it. Raises SqlError."""
+    kept = sorted(host.layout.old_data.glob("*/data"))
+    primary = find_healthy(host, config) if kept else None
+    if primary and (standbys := primary.current_standbys()):
+        for path in kept:
+            shutil.rmtree(path)  # The empty directory still counts as a copy.
+            host.say(
+                f"Deleted {path}, because {primary.name} and {min(standbys)} have all commits."
+            )
+
+
+def forget_old_copies(host: Host) -> None:
+    """Let the copies of more than a week ago stop counting. This host works."""
+    for record in host.layout.old_data.glob("*"):
+        if host.time() - record.stat().st_mtime > policy.KEEP_SECONDS and not any(record.iterdir()):
+            record.rmdir()

@@ -10,12 +10,13 @@ from __future__ import annotations
 import re
 from dataclasses import asdict
 
-from keel_postgresql import patroni
+from keel_postgresql import patroni, timer_state as state
 from keel_postgresql.host import MB, Host, Process, SqlError
 from keel_postgresql.patroni import PATRONICTL, Config, Document
-from keel_postgresql.repair import policy, replace, state
-from keel_postgresql.repair.policy import NoRoom, Refusal, Stall, Step
+from keel_postgresql.repair import policy, replace
+from keel_postgresql.repair.policy import Refusal, Stall, Step
 from keel_postgresql.repair.primary import Primary, find_healthy
+from keel_postgresql.repair.replace import TOPIC
 
 # A standby whose log is gone connects again and again, and seems to stream for a moment each time.
 SETTLED_SECONDS = 10
@@ -41,6 +42,11 @@ def observe_stall(host: Host, primary: Primary, status: Document) -> Stall | Non
     if is_copying or find_process(host, "/pg_rewind |/postgres --single"):
         return None
     startup = find_process(host, "^postgres: keel: startup")
+    if startup and startup.title.endswith(" waiting"):
+        # The server connects to the primary again only when the replay needs more log.
+        line = "This standby's replay waits for a query, as max_standby_streaming_delay allows."
+        state.say(host, TOPIC, line)
+        return None
     position = status.get("xlog", {}).get("replayed_location") or 0
     if startup and not position:
         # Until the server accepts connections, only the title shows its segment, which has 1 MB.
@@ -65,11 +71,12 @@ def end_repair(host: Host) -> None:
 
 def take_step(host: Host, config: Config) -> None:
     """Raises Refusal, SqlError and OSError."""
+    replace.delete_old_data(host, config)
     status = patroni.document(host, config.api, "/patroni")
     if works(host, status):
         end_repair(host)
-        state.forget(host, state.LAST_LINE)
-        replace.delete_old_data(host, config)
+        state.forget(host, TOPIC)
+        replace.forget_old_copies(host)
         return
     is_paused = status.get("pause") or status.get("xlog", {}).get("paused")
     has_data = any(host.layout.data.glob("*"))  # Patroni fills an empty directory by itself.
@@ -90,24 +97,20 @@ def take_step(host: Host, config: Config) -> None:
     elif step is Step.READ_ARCHIVE and config.has_archive:
         state.path(host, state.READ_ARCHIVE).touch()
         line = f"This standby gets no log from {primary.name}. Trying the backups' archive."
-        state.say(host, line)
+        state.say(host, TOPIC, line)
 
 
 def tend(host: Host, config: Config) -> None:
     try:
         take_step(host, config)
-    except NoRoom as refusal:
-        state.say(
-            host,
-            f"The repair refuses, because {refusal}. Hint: make room. The repair then continues.",
-        )
     except Refusal as refusal:
-        state.say(
-            host,
-            f"The repair refuses, because {refusal}. Hint: read `journalctl -u patroni`,"
-            " and remove the cause. To give up this host's data, run"
-            f" `{PATRONICTL} reinit --force keel {config.name}`.",
-        )
+        hint = f"{refusal.hint}. The repair then continues"
+        if not refusal.hint:
+            hint = (
+                "read `journalctl -u patroni`, and remove the cause. To give up this host's data,"
+                f" run `{PATRONICTL} reinit --force keel {config.name}`"
+            )
+        state.say(host, TOPIC, f"The repair refuses, because {refusal}. Hint: {hint}.")
     except (SqlError, OSError) as error:
         end_repair(host)
-        state.say(host, f"The repair waits: {' '.join(str(error).split())}")
+        state.say(host, TOPIC, f"The repair waits: {' '.join(str(error).split())}")

@@ -9,7 +9,7 @@ from typing import Any
 from keel_postgresql.host import Host
 
 STALL = "stall.json"
-LAST_LINE = "last-line"
+HANDED_OVER = "handed-over.json"
 READ_ARCHIVE = "read-archive"
 """pgbackrest-fetch asks the repository only while this file exists."""
 
@@ -35,8 +35,8 @@ def forget(host: Host, *names: str) -> None:
         path(host, name).unlink(missing_ok=True)
 
 
-def say(host: Host, line: str) -> None:
-    """Log the line, unless the last pass has done so."""
-    if load(host, LAST_LINE) != line:
+def say(host: Host, topic: str, line: str) -> None:
+    """Log the line, unless it is the last line about this topic. `forget` takes a topic too."""
+    if load(host, topic) != line:
         host.say(line)
-        store(host, LAST_LINE, line)
+        store(host, topic, line)
