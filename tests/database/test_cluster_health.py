@@ -8,7 +8,7 @@ from keel_postgresql import patroni
 from keel_postgresql.health import cluster as health
 from keel_postgresql.system import System
 
-POSITION = 500 * health.MB
+POSITION = 5000 * health.MB
 BROKEN = {"state": "start failed", "role": "replica"}
 
 
@@ -18,18 +18,22 @@ def primary(*standbys, state="streaming", sync_state="quorum"):
     return status | ({"replication": rows} if rows else {})
 
 
-def standby(*, lag=0, paused=False):
-    xlog = {"replayed_location": POSITION - lag, "paused": paused}
+def standby(*, lag=0, paused=False, **more):
+    xlog = {"replayed_location": POSITION - lag, "paused": paused, **more}
     return {"state": "running", "role": "replica", "replication_state": "streaming", "xlog": xlog}
 
 
 WHOLE = {"a": primary("b", "c"), "b": standby(), "c": standby()}
 QUORUM = ["b", "c"]
+SENDING_COPY = primary("b")
+SENDING_COPY["replication"] += primary("pg_basebackup", state="backup")["replication"]
 FAULTS_OF_C = {
     "does not respond on c": {"c": {}},
     "c does not stream": {"a": primary("b")},
     "reinit --force keel c": {"c": BROKEN},
-    "c is catching up": {"c": {"state": "creating replica"}},
+    "c is catching up": {"a": SENDING_COPY, "c": {"state": "creating replica"}},
+    "c needs a copy, but receives none": {"c": {"state": "creating replica"}},
+    "c is 2000 MB behind": {"c": standby(lag=2000 * health.MB, received_location=POSITION)},
     "c has paused": {"c": standby(paused=True)},
     "c is 65 MB behind": {"c": standby(lag=65 * health.MB)},
 }
@@ -97,10 +101,15 @@ def test_one_line_names_every_faulty_standby_and_one_command_covers_the_broken_o
     assert shown.endswith("reinit --force keel frankfurt helsinki`")
 
 
-def test_a_former_primary_that_blocks_the_election_is_named():
-    cluster = {"a": standby() | {"timeline": 1}, "b": standby(lag=1) | {"timeline": 2}}
-    with pytest.raises(health.Problem, match="`systemctl stop patroni` on a,"):
+def test_a_primary_that_refuses_connections_is_named():
+    cluster = WHOLE | {"a": {"role": "primary", "state": "unknown"}}
+    with pytest.raises(health.Problem, match="primary a accepts no connection.*postgresql-disk"):
         health.check_primary(cluster)
+
+
+def test_a_long_report_on_a_standby_is_no_problem():
+    reporting = standby(lag=200 * health.MB, received_location=POSITION)
+    assert health.check_standbys(WHOLE | {"c": reporting})
 
 
 def test_a_closed_port_is_a_silent_host():

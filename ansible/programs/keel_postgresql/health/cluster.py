@@ -23,29 +23,20 @@ from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from keel_postgresql import patroni, plugin
+from keel_postgresql import patroni, plugin, room
 from keel_postgresql.host import MB, Failure, Host
 from keel_postgresql.patroni import PATRONICTL
 from keel_postgresql.plugin import CRITICAL, UNKNOWN, WARNING, Problem
 
 ETCD_SECONDS = 30
 MAX_LAG = 64 * MB
+MAX_REPLAY_LAG = 1024 * MB
+"""A long query on a standby delays the replay, but that standby still confirms commits."""
 BROKEN = "does not stream"
 
 Status = Mapping[str, Any]
 """A host's reply to GET /patroni. It is empty if the host does not respond."""
 Cluster = Mapping[str, Status]
-
-
-def stale_hosts_ahead(cluster: Cluster) -> list[str]:
-    """Return the hosts that Patroni will not promote, and that keep it from promoting another."""
-    places = {
-        name: (status["timeline"], max(log["replayed_location"], log.get("received_location", 0)))
-        for name, status in cluster.items()
-        if status.get("timeline") and (log := status.get("xlog", {})).get("replayed_location")
-    }
-    _, newest = max(places.values(), default=(0, 0))
-    return [name for name, (_, position) in places.items() if position > newest]
 
 
 def find_primary(cluster: Cluster) -> str:
@@ -64,12 +55,14 @@ def find_primary(cluster: Cluster) -> str:
             f"No primary responds, and Patroni is silent on {silent}",
             "run `systemctl start patroni` and `journalctl -u patroni` there",
         )
-    if not found and (stale := ", ".join(stale_hosts_ahead(cluster))):
-        raise Problem(
-            CRITICAL,
-            f"There is no primary, because {stale} has more log, but of an older timeline",
-            f"run `systemctl stop patroni` on {stale}, and start it again when there is a primary",
-        )
+    # Patroni reports the state `unknown` if it cannot connect to its own server.
+    for name, status in cluster.items():
+        if not found and (status.get("role"), status.get("state")) == ("primary", "unknown"):
+            raise Problem(
+                CRITICAL,
+                f"The primary {name} accepts no connection, as with a full disk",
+                f"run `keel mesh checks postgresql-disk` and `journalctl -u patroni` on {name}",
+            )
     text = f"{' and '.join(found)} each run as a primary" if found else "There is no primary"
     raise Problem(CRITICAL, text, f"run `{PATRONICTL} list` and `journalctl -u patroni`")
 
@@ -92,7 +85,10 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
         return Problem(WARNING, f"Patroni does not respond on {name}", hint)
     states = {row["application_name"]: row["state"] for row in primary.get("replication", [])}
     journal = f"run `journalctl -u patroni` on {name}"
-    if status.get("state") == "creating replica" or states.get(name) == "catchup":
+    is_copying = status.get("state") == "creating replica"
+    if is_copying and not any(row["state"] == "backup" for row in primary.get("replication", [])):
+        return Problem(WARNING, f"{name} needs a copy, but receives none", journal)
+    if is_copying or states.get(name) == "catchup":
         return Problem(WARNING, f"{name} is catching up", f"wait, or {journal}")
     if states.get(name) != "streaming" or status.get("replication_state") != "streaming":
         return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))
@@ -100,8 +96,10 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
         # Unless Patroni is paused too, it resumes the replay within seconds.
         hint = f"run `{PATRONICTL} resume`"
         return Problem(WARNING, f"{name} has paused the replay of the log", hint)
-    lag = primary["xlog"]["location"] - status["xlog"]["replayed_location"]
-    if lag > MAX_LAG:
+    log, end = status["xlog"], primary["xlog"]["location"]
+    lag = end - log["replayed_location"]
+    # After a restart, the received position starts again at the beginning of a segment.
+    if min(lag, end - log.get("received_location", 0)) > MAX_LAG or lag > MAX_REPLAY_LAG:
         return Problem(WARNING, f"{name} is {lag // MB} MB behind", f"wait, or {journal}")
     return None
 
@@ -194,10 +192,20 @@ def listed_members(host: Host) -> Any:
     return json.loads(done.output or "[]")
 
 
+def run_check(host: Host, question: str, names: Sequence[str]) -> str:
+    check = {"primary": check_primary, "standbys": check_standbys}[question]
+    try:
+        return check(ask_all(host, {name: f"{name}.keel" for name in names}))  # H1
+    except Problem as problem:
+        if not room.is_full(host):
+            raise
+        hint = "make room, as `keel mesh checks postgresql-disk` says"
+        raise Problem(problem.state, f"This host's disk is full. {problem.text}", hint) from None
+
+
 def judge(host: Host, question: str, *names: str) -> str:
     if names:
-        check = {"primary": check_primary, "standbys": check_standbys}[question]
-        return check(ask_all(host, {name: f"{name}.keel" for name in names}))  # H1
+        return run_check(host, question, names)
     members = listed_members(host)
     cluster = ask_all(host, {one["Member"]: one["Host"] for one in members})
     quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]

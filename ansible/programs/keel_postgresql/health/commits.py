@@ -8,15 +8,20 @@ from __future__ import annotations
 
 from keel_postgresql.host import Host, Session, SqlError
 from keel_postgresql.patroni import PATRONICTL
-from keel_postgresql.plugin import CRITICAL, Problem
+from keel_postgresql.plugin import CRITICAL, WARNING, Problem
 
 SETTINGS = (
     "select current_setting('synchronous_standby_names'), current_setting('synchronous_commit')"
 )
-CONFIRMED = """select flush_lsn from pg_stat_replication
+CONFIRMED = """select application_name, flush_lsn from pg_stat_replication
     where sync_state in ('quorum', 'sync') and state = 'streaming'"""
-WAITING = """select pid, query_start from pg_stat_activity
-    where wait_event = 'SyncRep' and query_start < now() - interval '10 s'"""
+WAITING = "select pid, query_start from pg_stat_activity where wait_event = 'SyncRep'"
+DATABASE_LEVELS = """select quote_ident(datname), lower(split_part(setting, '=', 2))
+    from pg_db_role_setting join pg_database on setdatabase = pg_database.oid,
+        unnest(setconfig) as setting
+    where setrole = 0 and starts_with(setting, 'synchronous_commit=') order by 1"""
+SAFE_LEVELS = ("on", "true", "yes", "1", "remote_apply")
+WAIT_SECONDS = 10
 FREE_CONNECTIONS = """
     select current_setting('max_connections')::int
         - current_setting('superuser_reserved_connections')::int - (count(*) - 1)
@@ -32,7 +37,7 @@ def require_safe_settings(session: Session) -> None:
             "undo any ALTER SYSTEM for synchronous_standby_names, and run the playbook"
             " `postgresql`",
         )
-    if level not in ("on", "remote_apply"):
+    if level not in SAFE_LEVELS:
         raise Problem(
             CRITICAL,
             "Commits do not wait for the disk of a standby, so a failure can lose them",
@@ -41,18 +46,39 @@ def require_safe_settings(session: Session) -> None:
         )
 
 
-def require_confirmations(session: Session) -> None:
-    if not session.query(CONFIRMED):
+def require_confirmations(host: Host, session: Session) -> None:
+    """The server does not say since when a commit waits, and its statement may have run for hours.
+
+    So the check watches the commits that wait now.
+    """
+    confirmed = set(session.query(CONFIRMED))
+    if not confirmed:
         raise Problem(
             CRITICAL,
             "Commits wait, because no standby can confirm them",
             "run `keel mesh checks postgresql-standbys`",
         )
-    if session.query(WAITING):
+    deadline = host.monotonic() + WAIT_SECONDS
+    waiting = set(session.query(WAITING))
+    while waiting and host.monotonic() < deadline:
+        host.sleep(1)
+        waiting &= set(session.query(WAITING))
+    if not waiting:
+        return
+    text = f"A commit has waited over {WAIT_SECONDS} s for a standby"
+    if set(session.query(CONFIRMED)) - confirmed:
+        hint = "wait for the end of a large write, or give the standbys a faster link"
+        raise Problem(WARNING, f"{text}, which still receives earlier log", hint)
+    raise Problem(CRITICAL, text, "run `journalctl -u patroni` on the standbys")
+
+
+def require_safe_databases(session: Session) -> None:
+    unsafe = (name for name, level in session.query(DATABASE_LEVELS) if level not in SAFE_LEVELS)
+    if name := next(unsafe, None):
         raise Problem(
-            CRITICAL,
-            "A commit has waited over 10 s for a standby",
-            "run `journalctl -u patroni` on the standbys",
+            WARNING,
+            f"Commits in the database {name} do not wait for a standby, so a failure can lose them",
+            f"in psql, run `alter database {name} reset synchronous_commit;`",
         )
 
 
@@ -68,10 +94,13 @@ def check(host: Host, port: str) -> str:
     try:
         with host.connect(seconds=10, user="postgres", **address) as session:
             require_safe_settings(session)
-            require_confirmations(session)
+            require_confirmations(host, session)
             if session.query(FREE_CONNECTIONS)[0][0] <= 0:
                 raise all_in_use()
-    except SqlError:
+            require_safe_databases(session)
+    except SqlError as error:
+        if "too many clients" in str(error):
+            raise all_in_use() from None
         raise Problem(
             CRITICAL,
             "The local port leads to no primary that accepts a connection",

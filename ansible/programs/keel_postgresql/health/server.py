@@ -1,6 +1,7 @@
 """The checks that look at one server.
 
 commits PORT      a commit through the local port could complete
+passwords         the server accepts the passwords in Patroni's configuration
 slots [--drop]    no replication slot on this host has exceeded its limit
 disk              the data's file system has room
 """
@@ -10,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from keel_postgresql import plugin, sql
-from keel_postgresql.health import commits
+from keel_postgresql.health import commits, passwords
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.plugin import OK, WARNING, Problem
 from keel_postgresql.repair import slots
@@ -53,6 +54,7 @@ def check_disk(host: Host) -> str:
 
 CHECKS: dict[str, Callable[..., str]] = {
     "commits": commits.check,
+    "passwords": passwords.check,
     "slots": check_slots,
     "disk": check_disk,
 }

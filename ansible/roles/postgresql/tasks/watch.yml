@@ -21,6 +21,6 @@
   ansible.builtin.import_tasks: write_files.yml
   vars:
     _keel_pg_subject: the checks
-    _keel_pg_checks: [primary, commits, standbys, slots, disk, update, extensions]
+    _keel_pg_checks: [primary, commits, standbys, passwords, slots, disk, update, extensions]
     _keel_pg_paths: "{{ ['/etc/keel/checks.d/postgresql-'] | product(_keel_pg_checks) | map('join') }}"
     _keel_pg_texts: "{{ query('template', *(['checks/'] | product(_keel_pg_checks, ['.j2']) | map('join'))) }}"
