@@ -13,6 +13,8 @@ STATUS = {
     "members": [{"name": name, "address": f"fd00::{name}"} for name in "acd"],
 }
 SYNC = json.dumps({"leader": "a", "sync_standby": "b,c", "quorum": 1})
+LAST_C = json.dumps({"leader": "a", "sync_standby": "c"})
+PROMOTED = json.dumps({"keel_promotion": {"name": "a", "timeline": 2}})
 ONLY_C = {"a": False, "b": False, "c": True}
 
 
@@ -59,27 +61,40 @@ def test_only_hosts_of_the_database_count_for_a_shared_site():
         pytest.param({"sync": SYNC, "members/a": "{}"}, ONLY_C, ["c"], id="an empty host runs"),
         pytest.param({"sync": SYNC, "members/a": "{}"}, {"c": True}, [], id="a limited run"),
         pytest.param({"sync": SYNC, "leader": "c"}, ONLY_C, [], id="just promoted"),
-        pytest.param({"sync": SYNC}, {"a": True}, [], id="the primary survives"),
+        pytest.param({"sync": SYNC}, {"a": True, "b": False}, [], id="the primary survives"),
+        pytest.param({"sync": SYNC, "config": PROMOTED}, {"a": True}, [], id="it survives alone"),
+        pytest.param({"sync": SYNC}, {"a": True}, ["a"], id="no record says that it was the last"),
+        pytest.param({"sync": LAST_C}, {"c": True}, ["c"], id="c may be a slow standby"),
+        pytest.param(
+            {"sync": LAST_C, "leader": "c", "members/c": '{"role": "replica"}'},
+            {"c": True},
+            ["c"],
+            id="c waits in the guard",
+        ),
+        pytest.param({"sync": '{"leader":"a"}'}, {"b": True, "c": True}, [], id="a was alone"),
         pytest.param({"sync": SYNC}, {"b": True, "c": True}, [], id="both standbys survive"),
-        pytest.param({"sync": '{"leader":"a","sync_standby":"c"}'}, ONLY_C, [], id="b died first"),
+        pytest.param({"sync": LAST_C}, ONLY_C, [], id="b died first"),
         pytest.param({"sync": '{"leader":"a","sync_standby":"b"}'}, ONLY_C, ["c"], id="c was away"),
         pytest.param({}, ONLY_C, [], id="etcd has no keys"),
     ],
 )
 def test_a_standby_is_stranded_only_if_it_may_lack_commits(keys, has_data, stranded):
-    assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data) == stranded
+    assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data, 3) == stranded
 
 
 @pytest.mark.parametrize(("timeline", "stranded"), [(1, ["b", "c"]), (2, []), (None, [])])
-def test_standbys_are_stranded_if_none_has_followed_the_last_primary(timeline, stranded):
+@pytest.mark.parametrize(
+    "trace", [{"history": '[[1, 4096, "no recovery target specified"]]'}, {"config": PROMOTED}]
+)
+def test_standbys_are_stranded_if_none_has_followed_the_last_primary(trace, timeline, stranded):
     keys = {
         "sync": SYNC,
-        "history": '[[1, 4096, "no recovery target specified"]]',
+        **trace,
         "members/b": json.dumps({"timeline": 1}),
         "members/c": json.dumps({"timeline": timeline}),
     }
     has_data = {"b": True, "c": True}
-    assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data) == stranded
+    assert FILTERS["postgresql_stranded_standbys"](listing(keys), has_data, 3) == stranded
 
 
 @pytest.mark.parametrize(

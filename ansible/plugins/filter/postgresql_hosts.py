@@ -2,7 +2,7 @@
 
 Invariants:
 (H1) The local port accepts a bridge's network only if no other interface has a part of it.
-(H2) A standby is offered for promotion only if Patroni cannot choose a primary without a loss.
+(H2) A standby is offered for promotion only if the database cannot get a primary by itself.
 """
 
 import json
@@ -57,11 +57,12 @@ def shared_sites(status: Document, names: Sequence[str]) -> list[list[str]]:
     return [group for group in groups if len(group) > 1]
 
 
-def stranded_standbys(listing: str, has_data: Mapping[str, bool]) -> list[str]:
-    """Return the hosts of this run that have the database, if Patroni will promote none of them.
+def stranded_standbys(listing: str, has_data: Mapping[str, bool], hosts: int) -> list[str]:
+    """Return the hosts of this run that have the database, if none of them will be promoted.
 
     `listing` is etcdctl's JSON with Patroni's keys, or is empty if they are unknown. `has_data`
     covers the hosts of this run. Another host counts if its Patroni is registered in etcd.
+    `hosts` is the number of all hosts.
     """
     keys = {
         b64decode(pair["key"]).decode().removeprefix(PATRONI_PREFIX): b64decode(
@@ -69,28 +70,42 @@ def stranded_standbys(listing: str, has_data: Mapping[str, bool]) -> list[str]:
         ).decode()
         for pair in json.loads(listing or "{}").get("kvs", ())
     }
-    sync = json.loads(keys.get("sync") or "{}")
+    sync = _document(keys, "sync")
     registered = {key.removeprefix("members/") for key in keys if key.startswith("members/")}
     survivors = {name for name, found in has_data.items() if found}
     available = survivors | (registered - set(has_data))
-    if not sync.get("leader") or keys.get("leader") in available:
+    # A host that has the lock may still wait for its promotion.
+    is_promoted = _document(keys, f"members/{keys.get('leader')}").get("role") != "replica"
+    if not sync.get("leader") or (keys.get("leader") in available and is_promoted):
         return []
-    if _last_timeline_is_lost(keys, available):
+    promotion = _document(keys, "config").get("keel_promotion", {})
+    if _last_timeline_is_lost(keys, promotion, available):
         return sorted(survivors)
-    if sync["leader"] in available:
+    # The guard needs all hosts but one. A new host reports once it has copied the candidate.
+    if len(registered | set(has_data)) < hosts - 1 and promotion.get("name") not in available:
+        return sorted(survivors)
+    if sync["leader"] in available or len(available) >= hosts - 1:
         return []
-    # (H2) Any `quorum` + 1 of the listed standbys include one that has every commit.
+    # (H2) Patroni gives the lock to one of any `quorum` + 1 of the listed standbys.
     standbys = set((sync.get("sync_standby") or "").split(","))
     return [] if len(standbys & available) > (sync.get("quorum") or 0) else sorted(survivors)
 
 
-def _last_timeline_is_lost(keys: Mapping[str, str], available: set[str]) -> bool:
+def _document(keys: Mapping[str, str], key: str) -> Document:
+    return dict(json.loads(keys.get(key) or "{}"))
+
+
+def _last_timeline_is_lost(
+    keys: Mapping[str, str], promotion: Document, available: set[str]
+) -> bool:
     """Return whether the last primary has died before any of these hosts could follow it."""
     history = json.loads(keys.get("history") or "[]")
-    members = [json.loads(keys.get(f"members/{name}") or "{}") for name in available]
-    timelines = [member.get("timeline") for member in members]
     # The history's last row begins with the timeline that has ended.
-    return bool(history) and all(one and one <= history[-1][0] for one in timelines)
+    last = history[-1][0] + 1 if history else 0
+    if promotion.get("name") not in available:
+        last = max(last, promotion.get("timeline", 0))
+    timelines = [_document(keys, f"members/{name}").get("timeline") for name in available]
+    return bool(last) and all(one and one < last for one in timelines)
 
 
 class FilterModule:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -96,6 +97,10 @@ def members(host: Host, config: Config) -> list[Member]:
         Member(name=one["name"], address=one.get("host", ""), role=one["role"], state=one["state"])
         for one in document(host, config.api, "/cluster").get("members", [])
     ]
+
+
+def leader_among(members: Iterable[Member]) -> str | None:
+    return next((one.name for one in members if one.role == "leader"), None)
 
 
 def order(host: Host, config: Config, method: str, path: str, body: Document | None = None) -> str:

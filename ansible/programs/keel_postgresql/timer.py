@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from keel_postgresql import patroni, sql
-from keel_postgresql.host import Failure, Host, SqlError
+from keel_postgresql.failover import election
+from keel_postgresql.host import Host, SqlError
 from keel_postgresql.repair import slots, standby
 
 
 def drop_lost_slots(host: Host) -> None:
-    try:
-        with sql.connect_here(host) as session:
-            for name in slots.drop_lost(session):
-                host.say(f"Dropped the slot for {name}, which kept no log any more.")
-    except SqlError as error:
-        if not sql.is_down(error):
-            raise Failure(f"The slots cannot be examined: {error}") from None
+    # The check postgresql-slots reports a slot that stays, and a server that cannot be asked.
+    with suppress(SqlError), sql.connect_here(host) as session:
+        for name in slots.drop_lost(session):
+            host.say(f"Dropped the slot for {name}, which kept no log any more.")
 
 
 def main(host: Host, _: Sequence[str]) -> int:
-    standby.tend(host, patroni.read_config(host))
+    config = patroni.read_config(host)
+    election.tend(host, config)
+    standby.tend(host, config)
     drop_lost_slots(host)
     return 0

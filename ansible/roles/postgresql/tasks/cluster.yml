@@ -3,6 +3,11 @@
   ansible.builtin.meta: end_role
   when: ansible_check_mode and _keel_pg_service is changed
 
+- name: Let the survivor be promoted without the other hosts
+  keel.cluster.postgresql_program:
+    command: [failover, consent]
+  when: _keel_pg_stranded | length > 0 and postgresql_promote == _keel_pg_self.name
+
 - name: Wait for the database
   run_once: true # noqa: run-once[task]
   block:

@@ -24,7 +24,8 @@
                   | zip(_keel_pg_surveys | map(attribute='_keel_pg_host.has_data'))) }}
       ansible.builtin.set_fact:
         _keel_pg_stranded: >-
-          {{ _keel_pg_keys.stdout | default('') | keel.cluster.postgresql_stranded_standbys(_keel_pg_has_data) }}
+          {{ _keel_pg_keys.stdout | default('') | keel.cluster.postgresql_stranded_standbys(
+               _keel_pg_has_data, _keel_pg_all_names | length) }}
 
     - name: Require consent to a loss of commits
       ansible.builtin.fail:

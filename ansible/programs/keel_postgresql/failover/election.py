@@ -1,0 +1,77 @@
+"""What the timer does about the role of the primary.
+
+Patroni elects nobody if the standbys had left its quorum before the primary died, or if a former
+primary has more log of an earlier timeline. The timer then asks for the promotion of a host that
+the rule allows. The guard still decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from keel_postgresql import patroni, timer_state as state
+from keel_postgresql.failover import guard, handover, record, survey
+from keel_postgresql.failover.rule import Answer, Promotion
+from keel_postgresql.host import Failure, Host, SqlError
+from keel_postgresql.patroni import Config, Document, Member
+
+ELECTION_SECONDS = 10
+"""Patroni's own election ends within this time."""
+TOPIC = "election"
+
+
+def is_vacant(members: Sequence[Member]) -> bool:
+    """Without members, etcd cannot be read."""
+    return bool(members) and patroni.leader_among(members) is None
+
+
+def stand_for_election(host: Host, config: Config) -> None:
+    host.sleep(ELECTION_SECONDS)
+    members = patroni.members(host, config)
+    if not is_vacant(members):
+        return
+    found, _ = survey.take(host, config, members)
+    verdict = guard.judge(host, found)
+    if verdict.answer is not Answer.YES:
+        state.say(host, TOPIC, f"There is no primary. This host waits, because {verdict.reason}.")
+    # The order would depose a host that has got the lock during the survey.
+    elif is_vacant(patroni.members(host, config)):
+        line = f"There is no primary. This host asks for its promotion, because {verdict.reason}."
+        state.say(host, TOPIC, line)
+        patroni.order(host, config, "POST", "/failover", {"candidate": config.name})
+
+
+def complete_record(host: Host, config: Config, timeline: int) -> None:
+    """Record a primary that the guard has not promoted, such as the first one."""
+    last, own = record.read(host, config), Promotion(name=config.name, timeline=timeline)
+    if last is None or (last != own and last.timeline <= timeline):
+        record.write(host, config, own)
+
+
+def take_step(host: Host, config: Config, status: Document) -> None:
+    """Raises Failure and SqlError."""
+    is_primary = (status.get("role"), status.get("state")) == ("primary", "running")
+    if status.get("cluster_unlocked"):
+        if (status.get("role"), status.get("state")) == ("replica", "running"):
+            stand_for_election(host, config)
+        return
+    state.forget(host, TOPIC)
+    if status.get("role") == "primary":
+        members = patroni.members(host, config)
+        if patroni.leader_among(members) != config.name:
+            return
+        handover.hand_over_if_full(host, config, members)
+    if is_primary and patroni.has_lock(host, config.api):
+        complete_record(host, config, status["timeline"])
+    if is_primary or status.get("replication_state") == "streaming":
+        record.consent(host).unlink(missing_ok=True)
+
+
+def tend(host: Host, config: Config) -> None:
+    status = patroni.document(host, config.api, "/patroni")
+    if not status or status.get("pause"):
+        return
+    try:
+        take_step(host, config, status)
+    except (Failure, SqlError, OSError) as error:
+        state.say(host, TOPIC, f"The failover's next step waits: {' '.join(str(error).split())}")

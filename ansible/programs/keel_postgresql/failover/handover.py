@@ -1,0 +1,68 @@
+"""Moves the role of the primary away from a full disk.
+
+Such a server may refuse every connection, and still answer `pg_isready`, which is all that Patroni
+asks. Patroni would renew the lock for ever.
+
+Invariants:
+* The role moves only to a standby that has room. If no standby has room, the role stays.
+* A host hands over at most once an hour, so a workload that fills every disk cannot make the roles
+  circle.
+* The successor passes the same guard as after any failover.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from keel_postgresql import patroni, room, timer_state as state
+from keel_postgresql.failover import survey
+from keel_postgresql.failover.rule import Position
+from keel_postgresql.host import HOUR, Host, SqlError
+from keel_postgresql.layout import LIBRARY
+from keel_postgresql.patroni import Config, Member
+
+LASTING_SECONDS = 10
+"""A query's temporary files may fill the disk for a moment."""
+# SQL has no function for the free space, so the standby's server runs a program.
+REQUIRE_ROOM = f"copy (select where false) to program '{LIBRARY}/failover has-room'"
+TOPIC = "handover"
+
+
+def standbys_with_room(
+    host: Host, config: Config, members: Sequence[Member]
+) -> dict[str, Position]:
+    found = {}
+    for peer in survey.running_peers(config, members):
+        try:
+            with survey.connect_to_peer(host, config, peer) as session:
+                session.query(REQUIRE_ROOM)
+                report = survey.read_report(host, session, peer.name, config.address)
+        except SqlError:
+            continue
+        found[peer.name] = report.position
+    return found
+
+
+def hand_over_if_full(host: Host, config: Config, members: Sequence[Member]) -> None:
+    """This host has the lock."""
+    if room.is_full(host):
+        host.sleep(LASTING_SECONDS)
+    if not room.is_full(host):
+        state.forget(host, TOPIC)
+        return
+    stays = "This primary's disk is full, but {}. Hint: make room on this host."
+    last = state.load(host, state.HANDED_OVER)
+    if last is not None and host.monotonic() - last < HOUR:
+        state.say(host, TOPIC, stays.format("it has already handed over within the last hour"))
+        return
+    positions = standbys_with_room(host, config, members)
+    if not positions:
+        state.say(host, TOPIC, stays.format("no standby that responds has room"))
+        return
+    successor = max(positions, key=lambda name: positions[name])
+    state.say(host, TOPIC, f"This primary's disk is full. Handing over to {successor}.")
+    # A switchover would require a standby of the quorum, which the standbys may have left.
+    if objection := patroni.order(host, config, "POST", "/failover", {"candidate": successor}):
+        state.say(host, TOPIC, f"The handover has failed, and will be repeated: {objection}")
+    else:
+        state.store(host, state.HANDED_OVER, host.monotonic())

@@ -1,0 +1,92 @@
+"""Asks every host's server for the end of its log.
+
+Patroni's API is not enough: it does not say whether a restarted standby still replays the log on
+its disk, or where a standby takes its log from.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
+
+from keel_postgresql import patroni, sql
+from keel_postgresql.failover import record
+from keel_postgresql.failover.rule import Position, Report, Survey
+from keel_postgresql.host import Host, Session, SqlError
+from keel_postgresql.patroni import Config, Member
+
+# Such a connection takes SQL and IDENTIFY_SYSTEM, and does not compete with the applications for
+# max_connections.
+KEYWORDS = {
+    "replication": "database",
+    "application_name": "postgresql-failover",
+    "connect_timeout": "6",
+}
+RUNNING = ("running", "streaming", "in archive recovery")
+STATE = """
+    select pg_is_in_recovery(),
+        current_setting('primary_conninfo'),
+        (select sender_host from pg_stat_wal_receiver),
+        (select wait_event from pg_stat_activity where backend_type = 'startup'),
+        exists (select from pg_ls_dir(%s, true, false) as copy
+                where (pg_stat_file(%s || '/' || copy || '/data', true)).isdir)
+"""
+WAITS_FOR_LOG = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
+
+
+def running_peers(config: Config, members: Sequence[Member]) -> list[Member]:
+    """A stopped host may be off already, and a connection would wait for its timeout."""
+    return [one for one in members if one.name != config.name and one.state in RUNNING]
+
+
+def connect_to_peer(host: Host, config: Config, peer: Member) -> AbstractContextManager[Session]:
+    return sql.connect_to(host, peer.address, config.superuser, **KEYWORDS)
+
+
+def read_report(host: Host, session: Session, name: str, candidate: str) -> Report:
+    """`candidate` is an address. The position is read last, so a final position cannot grow."""
+    old = str(host.layout.old_data)
+    ((is_standby, setting, sender, wait_event, has_old_data),) = session.query(STATE, old, old)
+    ((_, timeline, offset, _),) = session.query("IDENTIFY_SYSTEM")
+    sources = {*re.findall(r"\bhost='?([^\s']+)", setting), sender}
+    return Report(
+        name=name,
+        position=Position(int(timeline), sql.position(offset)),
+        is_replaying=is_standby and wait_event not in WAITS_FOR_LOG,
+        has_other_source=not is_standby or bool(sources - {candidate, None}),
+        has_old_data=has_old_data,
+    )
+
+
+def count_hosts(host: Host, config: Config, members: Sequence[Member]) -> int:
+    """The inventory's list is too short on a host that the last run has left out."""
+    listed = (host.layout.library / "hosts").read_text().split()
+    known_to_last_primary = patroni.document(host, config.api, "/failsafe")
+    return max(len(listed), len({*known_to_last_primary, *(one.name for one in members)}))
+
+
+def take(host: Host, config: Config, members: Sequence[Member]) -> tuple[Survey, list[str]]:
+    """Return the survey, and why hosts have not reported. Raises SqlError and Failure."""
+
+    def ask(peer: Member) -> Report | str:
+        try:
+            with connect_to_peer(host, config, peer) as session:
+                return read_report(host, session, peer.name, config.address)
+        except SqlError as error:
+            return f"{peer.name}: {' '.join(str(error).split())}"
+
+    last = record.read(host, config)
+    with ThreadPoolExecutor(max_workers=16) as pool:
+        replies = list(pool.map(ask, running_peers(config, members)))
+    # This host is asked last, because it may still receive the log that the others have reported.
+    with host.connect(seconds=20, host=str(host.layout.sockets), **KEYWORDS) as session:
+        own = read_report(host, session, config.name, config.address)
+    survey = Survey(
+        own=own,
+        others=[one for one in replies if isinstance(one, Report)],
+        hosts=count_hosts(host, config, members),
+        last=last,
+    )
+    return survey, [one for one in replies if isinstance(one, str)]

@@ -1,0 +1,313 @@
+"""A database of several fake hosts: their servers, their Patroni, and the log between them.
+
+Patroni's election is left to the test, which may give the lock to any host. That is worse than
+any real election, so what holds here does not depend on Patroni's choice.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from keel_postgresql import timer
+from keel_postgresql.failover import cli as failover
+from keel_postgresql.host import MB, Done, Process, Reply, Row, SqlError
+from tests.database.fakes.host import Call, Clock, FakeHost, Query, no_server
+
+RECORD_BYTES = 256
+STARTED = "2027-01-15 07:00:00.123456+00:00"
+PASS_SECONDS = 20
+
+
+@dataclass(frozen=True)
+class Record:
+    """One record of the log: a commit, or the beginning of a timeline."""
+
+    timeline: int
+    label: str
+
+
+class Node:
+    """One host, with its server and its Patroni."""
+
+    def __init__(self, cluster: Cluster, host: FakeHost) -> None:
+        self.cluster, self.host, self.name = cluster, host, host.name
+        self.log = [Record(1, "initdb")]
+        self.unreplayed = 0
+        """The records at the log's end that the server has on its disk, and has not replayed."""
+        self.is_on = True
+        self.state = "running"
+        """Patroni's word for the server's state."""
+        self.is_primary = False
+        self.source: Node | None = None
+        self.is_connected = True
+        self.hangs = False
+        """Whether Patroni hangs. The server then keeps its role and its source."""
+        self.passwords = {user: f"password of {user}" for user in ("postgres", "replicator")}
+        self.startup = "recovering 000000010000000000000001"
+        self.write_files()
+        host.layout.path("/run/postgresql-repair").mkdir()
+        host.server = partial(cluster.connect, self)
+        host.api = partial(cluster.request, self)
+        host.programs |= {"mountpoint": lambda _: Done(status=32), "sync": lambda _: Done()}
+        host.programs["cp"] = _link_tree
+
+    def write_files(self) -> None:
+        data = self.host.layout.data
+        for name in ("global", "pg_wal", "pg_tblspc"):
+            (data / name).mkdir(parents=True, exist_ok=True)
+        (data / "global/pg_control").touch()
+        (data / "commits").write_text(" ".join(self.commits))
+
+    @property
+    def commits(self) -> list[str]:
+        return [record.label for record in self.log if record.label.startswith("commit")]
+
+    @property
+    def timeline(self) -> int:
+        return self.log[-1 - self.unreplayed].timeline
+
+    @property
+    def offset(self) -> int:
+        return (len(self.log) - self.unreplayed) * RECORD_BYTES
+
+    @property
+    def serves(self) -> bool:
+        return self.is_on and self.state == "running"
+
+    @property
+    def streams(self) -> bool:
+        source = self.source
+        if not (self.serves and self.is_connected and source and source.serves):
+            return False
+        return source.log[: len(self.log)] == self.log
+
+    def receive(self) -> None:
+        if self.source and self.streams:
+            self.log = list(self.source.log)
+
+    def set_free(self, megabytes: int) -> None:
+        self.host.space = replace(self.host.space, free=megabytes * MB)
+
+    def power_off(self) -> None:
+        self.is_on, self.is_primary, self.source, self.hangs = False, False, None, False
+        if self.cluster.leader is self:
+            self.cluster.leader = None
+
+    def power_on(self) -> None:
+        self.is_on = True
+        self.cluster.follow()
+
+    def damage(self) -> None:
+        """Let the server fail at every start."""
+        self.write_files()
+        self.state = "start failed"
+
+    def finish_copy(self) -> None:
+        assert self.state == "creating replica"
+        assert self.cluster.leader
+        self.log, self.state = list(self.cluster.leader.log), "running"
+        self.write_files()
+        self.cluster.follow()
+
+    def run_timer(self, passes: int = 1) -> None:
+        for _ in range(passes):
+            self.host.clock.now += PASS_SECONDS
+            titles = [f"startup {self.startup}"] if self.serves and not self.is_primary else []
+            titles += ["walreceiver streaming 0/100"] if self.streams else []
+            self.host.running = [
+                Process(title=f"postgres: keel: {title}", seconds=60) for title in titles
+            ]
+            assert timer.main(self.host, []) == 0
+
+    def status(self) -> dict[str, Any]:
+        """Return the reply to GET /patroni."""
+        found: dict[str, Any] = {"state": self.state}
+        found["role"] = "primary" if self.is_primary else "replica"
+        if self.cluster.leader is None:
+            found["cluster_unlocked"] = True
+        if self.cluster.is_paused:
+            found["pause"] = True
+        if self.state != "running":
+            return found
+        found |= {"timeline": self.timeline, "postmaster_start_time": STARTED}
+        if self.is_primary:
+            rows = [
+                {"application_name": one.name, "state": "streaming", "sync_state": "quorum"}
+                for one in self.standbys()
+            ]
+            return found | {"xlog": {"location": self.offset}, "replication": rows}
+        found["xlog"] = {"replayed_location": self.offset, "paused": False}
+        return found | ({"replication_state": "streaming"} if self.streams else {})
+
+    def standbys(self) -> list[Node]:
+        return [one for one in self.cluster.nodes if one.source is self and one.streams]
+
+    def query(self, statement: str, *values: object) -> list[Row]:
+        if statement == "IDENTIFY_SYSTEM":
+            return [("7589", self.timeline, _text(self.offset), None)]
+        if "primary_conninfo" in statement:
+            return [self._state(Path(str(values[0])))]
+        if "has-room" in statement:
+            if failover.main(self.host, ["has-room"]) != 0:
+                raise SqlError('program "failover has-room" failed', "38000")
+            return []
+        if "replay_lsn" in statement:
+            return [(one.name, _text(one.offset)) for one in self.standbys()]
+        answers: dict[str, list[Row]] = {
+            "pg_current_wal_flush_lsn": [(_text(self.offset),)],
+            "pg_tablespace_size": [(self.cluster.megabytes * MB,)],
+            "pg_tablespace_location": [(place,) for place in self.cluster.tablespaces],
+            "pg_replication_slots": [],
+        }
+        return next(rows for word, rows in answers.items() if word in statement)
+
+    def _state(self, old_data: Path) -> Row:
+        assert old_data.name == self.host.layout.old_data.name
+        has_old_data = any(self.host.layout.old_data.glob("*/data"))
+        if self.is_primary:
+            return (False, "", None, None, has_old_data)
+        address = self.source.host.address if self.source else None
+        setting = f"user=replicator passfile=/run/pgpass host={address} port=5432"
+        waits = "RecoveryWalStream" if self.streams else "RecoveryRetrieveRetryInterval"
+        return (
+            True,
+            setting if address else "",
+            address if self.streams else None,
+            "WalRead" if self.unreplayed else waits,
+            has_old_data,
+        )
+
+
+class Cluster:
+    """The first host is the primary, and the others stream from it."""
+
+    def __init__(self, root: Path, names: str = "abc") -> None:
+        self.clock = Clock()
+        self.nodes = [Node(self, FakeHost(root / one, name=one, clock=self.clock)) for one in names]
+        for node in self.nodes:
+            (node.host.layout.library / "hosts").write_text("\n".join(names))
+        self.leader: Node | None = self.nodes[0]
+        """The host with the lock."""
+        self.nodes[0].is_primary = True
+        self.settings: dict[str, Any] = {"ttl": 42}
+        self.is_paused = False
+        self.takes_settings = True
+        self.megabytes = 1000
+        self.tablespaces: list[str] = []
+        self.acknowledged: list[str] = []
+        self.promotions: list[str] = []
+        self._written = 0
+        self.follow()
+
+    def follow(self) -> None:
+        """Let every Patroni follow the host with the lock."""
+        for node in self.nodes:
+            if node.is_on and not node.hangs and node is not self.leader:
+                node.is_primary, node.source = False, self.leader
+
+    def commit(self, primary: Node, *receivers: Node) -> None:
+        """Write a commit, which only these standbys receive in time."""
+        assert primary.is_primary
+        self._written += 1
+        record = Record(primary.timeline, f"commit{self._written}")
+        primary.log.append(record)
+        for node in receivers:
+            if node.source is primary:
+                node.receive()
+        if any(record in node.log for node in receivers):
+            self.acknowledged.append(record.label)
+
+    def elect(self, node: Node) -> bool:
+        """Give a host the lock, run the guard as Patroni does, and return whether it promotes."""
+        self.leader, node.source, node.is_primary = node, None, False
+        self.follow()
+        if failover.main(node.host, ["guard"]) != 0:
+            self.leader = None
+            self.follow()
+            return False
+        node.log.append(Record(node.timeline + 1, f"promotion of {node.name}"))
+        node.is_primary = True
+        self.promotions.append(node.name)
+        return True
+
+    def lost(self) -> list[str]:
+        """Return the acknowledged commits that the primary lacks."""
+        assert self.leader
+        return [label for label in self.acknowledged if label not in self.leader.commits]
+
+    def _find(self, asking: Node, address: str) -> Node | None:
+        if address.startswith("/"):
+            return asking
+        names = {address, address.partition("]")[0].lstrip("["), address.partition(":")[0]}
+        return next(
+            (
+                one
+                for one in self.nodes
+                if one.is_on and names & {one.host.address, f"{one.name}.keel"}
+            ),
+            None,
+        )
+
+    def connect(self, asking: Node, keywords: Mapping[str, str]) -> Query:
+        node = self._find(asking, keywords["host"])
+        if node is None or node.state not in ("running", "unknown"):
+            return no_server(keywords)
+        if node.state == "unknown":
+            raise SqlError("FATAL:  could not write init file: No space left on device")
+        if "password" in keywords and keywords["password"] != node.passwords[keywords["user"]]:
+            raise SqlError(f'FATAL:  password authentication failed for user "{keywords["user"]}"')
+        return node.query
+
+    def request(self, asking: Node, address: str, method: str, path: str, body: Any) -> Reply:
+        node = self._find(asking, address)
+        if node is None or node.hangs:
+            return Reply(status=0)
+        if method == "GET":
+            return self._get(node, path)
+        if (method, path) == ("PATCH", "/config") and self.takes_settings:
+            self.settings |= body
+        elif (method, path) == ("POST", "/failover"):
+            self.elect(next(one for one in self.nodes if one.name == body["candidate"]))
+        elif (method, path) == ("POST", "/reinitialize") and self.leader not in (None, node):
+            shutil.rmtree(node.host.layout.data)
+            node.state, node.log = "creating replica", [Record(1, "initdb")]
+        else:
+            return Reply(status=503, body="Service Unavailable")
+        return Reply(status=200)
+
+    def _get(self, node: Node, path: str) -> Reply:
+        members = [
+            {
+                "name": one.name,
+                "role": "leader" if one is self.leader else "replica",
+                "state": "streaming" if one.streams else one.state.replace("unknown", "running"),
+                "host": one.host.address,
+            }
+            for one in self.nodes
+            if one.is_on and not one.hangs
+        ]
+        documents = {
+            "/patroni": node.status(),
+            "/primary": node.status(),
+            "/cluster": {"members": members},
+            "/config": self.settings,
+            "/failsafe": dict.fromkeys((one.name for one in self.nodes), "http://"),
+        }
+        # Patroni confirms /primary as soon as it has the lock.
+        status = 503 if path == "/primary" and node is not self.leader else 200
+        return Reply(status=status, body=json.dumps(documents[path]))
+
+
+def _text(offset: int) -> str:
+    return f"{offset >> 32:X}/{offset & 0xFFFFFFFF:X}"
+
+
+def _link_tree(call: Call) -> Done:
+    shutil.copytree(call.argv[-2], call.argv[-1])
+    return Done()

@@ -1,0 +1,190 @@
+"""Whole repairs of a standby, by the timer's passes, and Patroni's attempts to copy."""
+
+import os
+
+import pytest
+
+from keel_postgresql.host import DAY, HOUR, Done
+from keel_postgresql.repair import transfer
+from tests.database.fakes.cluster import Cluster
+
+UNTIL_COPY = 8
+"""The passes after which a stuck standby is copied."""
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    primary, *standbys = cluster.nodes
+    cluster.commit(primary, *standbys)
+    return cluster
+
+
+def kept_commits(node):
+    return [path.read_text() for path in node.host.layout.old_data.glob("*/data/commits")]
+
+
+def is_copying(node):
+    return node.state == "creating replica"
+
+
+def test_a_broken_standby_tries_the_archive_and_is_then_copied(cluster):
+    primary, _, broken = cluster.nodes
+    broken.host.configure_patroni(recovery_conf={})
+    wanted = broken.host.layout.path("/run/postgresql-repair/read-archive")
+    broken.damage()
+    broken.run_timer(UNTIL_COPY - 1)
+    assert wanted.exists()
+    assert not is_copying(broken)
+    broken.run_timer()
+    assert is_copying(broken)
+    assert kept_commits(broken) == []
+    assert not wanted.exists()
+    broken.finish_copy()
+    broken.run_timer()
+    assert broken.commits == primary.commits == ["commit1"]
+
+
+@pytest.mark.parametrize("fault", ["is off", "is behind"])
+def test_data_that_no_other_standby_has_stays_until_a_standby_has_all_commits(cluster, fault):
+    primary, other, broken = cluster.nodes
+    cluster.commit(primary, broken)
+    if fault == "is off":
+        other.power_off()
+    broken.damage()
+    broken.run_timer(UNTIL_COPY + 5)
+    assert is_copying(broken)
+    assert kept_commits(broken) == ["commit1 commit2"]
+    other.power_on()
+    other.receive()
+    broken.run_timer()
+    assert kept_commits(broken) == []
+
+
+def test_data_that_no_other_standby_has_is_not_given_up_for_room(cluster):
+    _, other, broken = cluster.nodes
+    other.power_off()
+    broken.damage()
+    with (broken.host.layout.data / "table").open("w") as table:
+        table.truncate(2000 * 2**20)
+    broken.set_free(5000)
+    broken.run_timer(UNTIL_COPY + 5)
+    assert not is_copying(broken)
+    assert "no other standby streams" in broken.host.said[-1]
+    other.power_on()
+    broken.run_timer()
+    assert is_copying(broken)
+
+
+def test_a_copy_of_a_slow_candidate_does_not_confirm_that_candidate(cluster):
+    primary, slow, broken = cluster.nodes
+    cluster.commit(primary, broken)
+    broken.damage()
+    broken.run_timer(UNTIL_COPY)
+    primary.power_off()
+    cluster.clock.on_sleep.append(lambda: is_copying(broken) and broken.finish_copy())
+    assert not cluster.elect(slow)
+    assert not cluster.elect(broken)
+    assert broken.state == "running"
+
+
+def test_no_data_is_replaced_from_a_host_that_waits_for_its_promotion(cluster):
+    primary, slow, ahead = cluster.nodes
+    cluster.commit(primary, ahead)
+    primary.power_off()
+    cluster.leader, slow.source = slow, None
+    cluster.follow()
+    ahead.run_timer(2 * UNTIL_COPY)
+    assert ahead.commits == ["commit1", "commit2"]
+
+
+@pytest.mark.parametrize("fault", ["no primary", "a pause", "a wrong password"])
+def test_no_repair_runs_without_a_healthy_primary(cluster, fault):
+    primary, _, broken = cluster.nodes
+    broken.damage()
+    cluster.is_paused = fault == "a pause"
+    if fault == "no primary":
+        primary.power_off()
+    if fault == "a wrong password":
+        primary.passwords["replicator"] = "changed"
+    broken.run_timer(2 * UNTIL_COPY)
+    assert not is_copying(broken)
+
+
+def test_a_standby_whose_replay_waits_for_a_query_is_not_replaced(cluster):
+    primary, other, reporting = cluster.nodes
+    cluster.commit(primary, other)
+    reporting.is_connected = False
+    reporting.startup += " waiting"
+    reporting.run_timer(100)
+    assert not is_copying(reporting)
+    assert len(reporting.host.said) == 1
+    reporting.startup = "waiting for 000000010000000000000001"
+    reporting.run_timer(UNTIL_COPY)
+    assert is_copying(reporting)
+
+
+def test_a_missing_tablespace_is_named_and_costs_no_data(cluster):
+    broken = cluster.nodes[2]
+    cluster.tablespaces = ["/srv/fast disk"]
+    broken.damage()
+    broken.run_timer(2 * UNTIL_COPY)
+    assert not is_copying(broken)
+    assert "install -d -o postgres -g postgres -m 700 '/srv/fast disk'`" in broken.host.said[-1]
+
+
+def test_five_copies_are_the_limit_for_a_week(cluster):
+    broken = cluster.nodes[2]
+    for _ in range(5):
+        broken.damage()
+        broken.run_timer(UNTIL_COPY)
+        broken.finish_copy()
+    for record in broken.host.layout.old_data.iterdir():
+        os.utime(record, (0, cluster.clock.now))
+    broken.run_timer()
+    broken.damage()
+    broken.run_timer(UNTIL_COPY)
+    assert "already needed 5 copies" in broken.host.said[-1]
+    broken.state = "running"
+    cluster.clock.now += 8 * DAY
+    broken.run_timer()
+    assert not any(broken.host.layout.old_data.iterdir())
+
+
+def attempts_within_an_hour(node, error):
+    """Let Patroni repeat the copy, and return how often a transfer has begun."""
+    node.host.programs["pg_basebackup"] = lambda _: Done(status=1, errors=error)
+    end = node.host.time() + HOUR
+    while node.host.time() < end:
+        assert transfer.main(node.host, ["--pgdata=keel"]) == 1
+        node.host.sleep(2)
+    return len(node.host.calls)
+
+
+def test_a_copy_that_cannot_succeed_is_not_repeated_at_once(cluster):
+    error = 'pg_basebackup: error: could not write to file "base/5/1": No space left on device'
+    assert attempts_within_an_hour(cluster.nodes[2], error) == 1
+
+
+def test_a_copy_is_repeated_soon_after_a_lost_connection(cluster):
+    error = "pg_basebackup: error: could not read COPY data: server closed the connection"
+    assert attempts_within_an_hour(cluster.nodes[2], error) > 100
+
+
+@pytest.mark.parametrize("obstacle", ["room", "tablespace"])
+def test_no_transfer_begins_until_an_obstacle_is_gone(cluster, obstacle):
+    node = cluster.nodes[2]
+    node.set_free(900 if obstacle == "room" else 2000)
+    cluster.tablespaces = ["/srv/fast"] if obstacle == "tablespace" else []
+    assert attempts_within_an_hour(node, "") == 0
+    assert obstacle in node.host.said[-1]
+
+    def cure():
+        node.set_free(2000)
+        node.host.layout.path("/srv/fast").mkdir(parents=True, exist_ok=True)
+
+    cluster.clock.on_sleep.append(cure)
+    node.host.programs["pg_basebackup"] = lambda _: Done()
+    begun = cluster.clock.now
+    assert [transfer.main(node.host, []) for _ in range(2)] == [1, 0]
+    assert cluster.clock.now - begun < 60
