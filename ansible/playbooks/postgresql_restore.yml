@@ -8,11 +8,11 @@
   become: true
   strategy: linear
   vars:
-    _keel_pg_restoring: "{{ postgresql_restore_into | default('copy') == 'cluster' }}"
+    _keel_pg_restoring: "{{ lookup('keel.cluster.variable', 'postgresql_restore_into', default='copy') == 'cluster' }}"
   tasks:
     - name: Require a known destination
       ansible.builtin.assert:
-        that: postgresql_restore_into | default('copy') in ['copy', 'cluster']
+        that: lookup('keel.cluster.variable', 'postgresql_restore_into', default='copy') in ['copy', 'cluster']
         fail_msg: postgresql_restore_into must be copy or cluster.
         quiet: true
       run_once: true
@@ -44,8 +44,8 @@
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: client
-      when: postgresql_restore_into | default('copy') == 'cluster'
+      when: lookup('keel.cluster.variable', 'postgresql_restore_into', default='copy') == 'cluster'
 
 - name: Move the primary
   ansible.builtin.import_playbook: common/primary.yml
-  when: postgresql_restore_into | default('copy') == 'cluster'
+  when: lookup('keel.cluster.variable', 'postgresql_restore_into', default='copy') == 'cluster'

@@ -7,7 +7,7 @@ from ruamel.yaml import YAML
 
 COLLECTION = Path(__file__).parents[2] / "ansible"
 FILES = sorted([*COLLECTION.glob("playbooks/**/*.yml"), *COLLECTION.glob("roles/*/*/*.yml")])
-ARGUMENTS = {"ansible_become", "credentials_name", "credentials_owner", "credentials_run"}
+ARGUMENTS = {"ansible_become", *(f"keel_credentials_{one}" for one in ("name", "owner", "run"))}
 """Public variables that the collection sets for a single task."""
 
 

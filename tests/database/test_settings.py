@@ -123,3 +123,25 @@ def test_a_setting_that_this_run_resets_is_not_named_as_only_in_etcd():
     current["postgresql"]["parameters"]["work_mem"] = "7MB"
     named = FILTERS["postgresql_only_in_etcd"](current, ROLE, {}, "fd00:2::/64", [])
     assert named == ["postgresql.parameters.work_mem"]
+
+
+def test_the_record_of_a_promotion_is_neither_named_nor_changed():
+    current = patch({}) | {"keel_promotion": {"name": "c"}}
+    assert FILTERS["postgresql_only_in_etcd"](current, ROLE, {}, PREFIX, []) == []
+    assert patch(current) == {}
+
+
+@pytest.mark.parametrize(
+    ("wishes", "name"), [(["b", "b"], "b"), (["", ""], ""), ([None, False], "")]
+)
+def test_the_primary_is_the_host_that_all_hosts_name(wishes, name):
+    assert FILTERS["postgresql_choose_primary"](wishes, ["a", "b"]) == {"name": name, "warning": ""}
+
+
+@pytest.mark.parametrize(
+    "wishes", [[True, True], [True, False], ["10.0.0.1"] * 2, [{"port": 5432}] * 2, ["", "b"]]
+)
+def test_another_role_s_primary_moves_nothing(wishes):
+    chosen = FILTERS["postgresql_choose_primary"](wishes, ["a", "b"])
+    assert chosen["name"] == ""
+    assert "set keel_postgresql_primary" in chosen["warning"]

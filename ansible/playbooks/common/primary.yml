@@ -5,15 +5,19 @@
   gather_facts: false
   become: true
   strategy: linear
+  vars:
+    _keel_pg_wishes: >-
+      {{ query('keel.cluster.variable', 'postgresql_primary', hosts=ansible_play_hosts, may_be_foreign=true, default='') }}
+    _keel_pg_chosen: "{{ _keel_pg_wishes | keel.cluster.postgresql_choose_primary(ansible_play_hosts) }}"
   tasks:
-    - name: Say that the run lacks that host
+    - name: Say that the inventory names no host of the run
       ansible.builtin.debug:
-        msg: "Warning: postgresql_primary names {{ postgresql_primary }}, which is no database host of this run."
-      when: postgresql_primary | default('') is truthy and postgresql_primary not in ansible_play_hosts
+        msg: "{{ _keel_pg_chosen.warning }}"
+      when: _keel_pg_chosen.warning != ''
       run_once: true
 
     - name: Make that host the primary
       ansible.builtin.include_role:
         name: keel.cluster.postgresql
         tasks_from: take_over
-      when: postgresql_primary | default('') == inventory_hostname
+      when: _keel_pg_chosen.name == inventory_hostname

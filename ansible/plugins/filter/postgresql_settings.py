@@ -16,6 +16,8 @@ Document = Mapping[str, Any]
 
 RECORD = "keel"
 """The key in Patroni's settings that says what the last run has written. Patroni ignores it."""
+STATE = ("pause", "keel_promotion")
+"""The keys in Patroni's settings that are no settings, and that a new cluster does not need."""
 NAME_BYTES = 63  # PostgreSQL silently truncates a longer name.
 ON = ("on", "true", "yes", "1")
 DURABLE_VALUES = {"fsync": ON, "full_page_writes": ON, "synchronous_commit": (*ON, "remote_apply")}
@@ -67,7 +69,7 @@ def _other_mistakes(variables: Document) -> Iterator[str]:
             " such as ['host app app all scram-sha-256']."
         )
     if variables["primary"] and variables["primary"] not in variables["hosts"]:
-        yield f"postgresql_primary must be one of {', '.join(variables['hosts'])}."
+        yield f"keel_postgresql_primary must be one of {', '.join(variables['hosts'])}."
 
 
 def _is_list_of(pattern: str, values: object) -> bool:
@@ -162,6 +164,26 @@ def _entry_mistakes(
             names.add(entry["name"])
 
 
+def choose_primary(wishes: Sequence[object], hosts: Sequence[str]) -> dict[str, str]:
+    """Return the `name` of the host that is to become the primary, or else a `warning`.
+
+    `wishes` has each host's value of postgresql_primary, which may be meant for another role.
+    """
+    if not any(wishes):
+        return {"name": "", "warning": ""}
+    if any(wish != wishes[0] for wish in wishes):
+        problem = "differs between the hosts"
+    elif wishes[0] not in hosts:
+        problem = f"names {wishes[0]}, which is no database host of this run"
+    else:
+        return {"name": str(wishes[0]), "warning": ""}
+    warning = (
+        f"Warning: postgresql_primary {problem}. The primary stays where it is. Hint: if another"
+        " role uses that variable, set keel_postgresql_primary to a host, or to '' for no choice."
+    )
+    return {"name": "", "warning": warning}
+
+
 def settings_patch(
     current: Document,
     settings: Document,
@@ -203,7 +225,9 @@ def only_in_etcd(
     return sorted(
         name
         for name, value in kept.items()
-        if value is not None and str(value) != str(new.get(name)) and name != "pause"
+        if value is not None
+        and str(value) != str(new.get(name))
+        and name.partition(".")[0] not in STATE
     )
 
 
@@ -266,6 +290,7 @@ def sizes(host: Document) -> dict[str, str]:
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
         return {
+            "postgresql_choose_primary": choose_primary,
             "postgresql_mistakes": mistakes,
             "postgresql_only_in_etcd": only_in_etcd,
             "postgresql_parameter_texts": parameter_texts,

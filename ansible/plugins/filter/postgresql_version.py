@@ -1,6 +1,9 @@
 """Chooses the major version of PostgreSQL, from what describe-versions has found. Pure.
 
-Invariant: a cluster keeps its version, whatever its hosts' Debian releases offer.
+Invariants:
+(V1) A cluster keeps its version, whatever its hosts' Debian releases offer.
+(V2) A new cluster never gets another version than a usable one that the inventory names, even if
+     that value may be meant for another role. Only an import could correct such a choice.
 """
 
 import re
@@ -12,27 +15,60 @@ Hosts = Mapping[str, Mapping[str, Sequence[int]]]
 OLDEST = 17
 """The role uses settings and columns that earlier versions lack."""
 MANUAL = '"The major version" in docs/postgresql-import.md'
+OTHER_ROLE = (
+    "If another role uses postgresql_major_version, set keel_postgresql_major_version to ''."
+)
 
 
-def choose_version(hosts: Hosts, wanted: object, packages: Sequence[str]) -> dict[str, Any]:
-    """Return `version`, and a `refusal` that is empty if all hosts can run that version."""
-    if wanted and not (re.fullmatch("[0-9]{2}", str(wanted)) and int(str(wanted)) >= OLDEST):
-        refusal = f"postgresql_major_version must be a whole number of at least {OLDEST}."
-        return {"version": 0, "refusal": refusal}
-    named = [int(str(wanted))] if wanted else []
+def choose_version(
+    hosts: Hosts, wanted: object, packages: Sequence[str], is_own: bool
+) -> dict[str, Any]:
+    """Return `version`, a `warning`, and a `refusal` that is empty if all hosts can run it.
+
+    `is_own` says that `wanted` is from keel_postgresql_major_version, and not from the short name.
+    """
+    objection = _objection(wanted, _all(hosts, "cluster"))
+    if objection and is_own:
+        return {
+            "version": 0,
+            "warning": "",
+            "refusal": f"keel_postgresql_major_version {objection}",
+        }
+    named = [int(str(wanted))] if wanted and not objection else []
     # A source other than Debian offers a later default, and a mirror may lack the metapackage.
     candidates = _all(hosts, "cluster") + named + _all(hosts, "defaults") + _all(hosts, "available")
     version = next((one for one in candidates if one >= OLDEST), 0)
-    return {"version": version, "refusal": next(_refusals(hosts, version, named, packages), "")}
+    is_chosen_by_short_name = bool(named) and not is_own and not _all(hosts, "cluster")
+    warning = f"Warning: postgresql_major_version is ignored, because it {objection} {OTHER_ROLE}"
+    refusal = next(_refusals(hosts, version, packages), "")
+    return {
+        "version": version,
+        "warning": warning if objection else "",
+        "refusal": f"{refusal} {OTHER_ROLE}"
+        if refusal and is_chosen_by_short_name
+        else refusal,  # (V2)
+    }
+
+
+def _objection(wanted: object, clusters: Sequence[int]) -> str:
+    """Return why the cluster cannot have the inventory's version, or an empty text."""
+    if not wanted:
+        return ""
+    if not re.fullmatch("[0-9]{2}", str(wanted)) or int(str(wanted)) < OLDEST:
+        return f"must be a whole number of at least {OLDEST}. Hint: correct or remove the variable."
+    if clusters and int(str(wanted)) not in clusters:  # (V1)
+        return (
+            f"cannot change the cluster's version, which is {clusters[0]}. "
+            f"Hint: remove the variable, or move to a new cluster, as {MANUAL} shows."
+        )
+    return ""
 
 
 def _all(hosts: Hosts, field: str) -> list[int]:
     return sorted({version for host in hosts.values() for version in host[field]})
 
 
-def _refusals(
-    hosts: Hosts, version: int, named: Sequence[int], packages: Sequence[str]
-) -> Iterator[str]:
+def _refusals(hosts: Hosts, version: int, packages: Sequence[str]) -> Iterator[str]:
     if not version:
         yield (
             f"apt offers no PostgreSQL {OLDEST} or later on any host. "
@@ -43,11 +79,6 @@ def _refusals(
         yield (
             f"The hosts have clusters of several versions, with PostgreSQL {version} on {old}. "
             f"Hint: give each cluster its own hosts and inventory, as {MANUAL} shows."
-        )
-    if named and named != [version]:
-        yield (
-            f"The cluster has PostgreSQL {version}, and postgresql_major_version cannot change "
-            f"that. Hint: remove the variable, or move to a new cluster, as {MANUAL} shows."
         )
     if lacking := [name for name, host in hosts.items() if version not in host["available"]]:
         yield (

@@ -1,9 +1,9 @@
 ---
-- name: Provide the credentials of {{ credentials_name }}
+- name: Provide the credentials of {{ _keel_credentials_name }}
   vars:
     _keel_credentials_command: >-
-      {{ ['mesh', 'etcd', 'credentials', credentials_name, '--owner', credentials_owner | string]
-         + (['--run', credentials_run] if credentials_run else []) }}
+      {{ ['mesh', 'etcd', 'credentials', _keel_credentials_name, '--owner', _keel_credentials_owner | string]
+         + (['--run', _keel_credentials_run] if _keel_credentials_run else []) }}
   block:
     - name: Compare the credentials
       keel.cluster.run:

@@ -1,4 +1,6 @@
 ---
+# Each variable also has a name that begins with `keel_`, which takes precedence.
+
 # All hosts of the database, including those that --limit leaves out.
 postgresql_hosts: "{{ groups.postgresql | default(groups.keel) }}"
 # How long the playbook waits for the standbys. A new standby first copies the whole database.
@@ -12,7 +14,6 @@ postgresql_local_bridges:
   podman0: 10.88.0.1/16
 
 # Each user has `name` and `password`. Each database has `name` and `owner`.
-# keel_postgresql_users and keel_postgresql_databases take precedence.
 postgresql_users: []
 postgresql_databases: []
 # PostgreSQL's settings, such as {max_connections: 200}.

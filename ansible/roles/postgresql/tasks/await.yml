@@ -6,8 +6,8 @@
     _keel_pg_goals: {works: this host is the primary or streams, spare: the database can spare this host}
     # Only a host that has just been restarted deserves a long wait.
     _keel_pg_minutes: >-
-      {{ postgresql_wait_minutes | int if _keel_pg_restarted | default(false)
-         else [postgresql_wait_minutes | int, 1] | min }}
+      {{ _keel_pg_wait_minutes | int if _keel_pg_restarted | default(false)
+         else [_keel_pg_wait_minutes | int, 1] | min }}
   block:
     - name: Wait until {{ _keel_pg_goals[_keel_pg_question] }}
       keel.cluster.postgresql_program:

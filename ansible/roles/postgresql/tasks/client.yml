@@ -10,4 +10,4 @@
 - name: Offer the local port
   ansible.builtin.import_tasks: port.yml
   vars:
-    _keel_pg_all_names: "{{ postgresql_hosts }}"
+    _keel_pg_all_names: "{{ _keel_pg_hosts }}"

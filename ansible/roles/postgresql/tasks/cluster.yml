@@ -6,7 +6,7 @@
 - name: Let the survivor be promoted without the other hosts
   keel.cluster.postgresql_program:
     command: [failover, consent]
-  when: _keel_pg_stranded | length > 0 and postgresql_promote == _keel_pg_self.name
+  when: _keel_pg_stranded | length > 0 and _keel_pg_promote == _keel_pg_self.name
 
 - name: Wait for the database
   run_once: true # noqa: run-once[task]
@@ -14,13 +14,13 @@
     # patronictl exits with 0 even if Patroni refuses, as it does while the standby starts.
     - name: Promote the survivor
       ansible.builtin.command:
-        argv: "{{ _keel_pg_patronictl + ['failover', '--force', '--candidate', postgresql_promote] }}"
+        argv: "{{ _keel_pg_patronictl + ['failover', '--force', '--candidate', _keel_pg_promote] }}"
       when: _keel_pg_stranded | length > 0 and not ansible_check_mode
       register: _keel_pg_promotion
       changed_when: true
       failed_when: false
       until: (_keel_pg_promotion.stdout ~ _keel_pg_promotion.stderr) is search('Successfully|already the leader')
-      retries: "{{ postgresql_wait_minutes | int * 12 }}"
+      retries: "{{ _keel_pg_wait_minutes | int * 12 }}"
       delay: 5
 
     # The first primary stores the settings that came with its data. After a move to a new mesh, those
@@ -32,7 +32,7 @@
       register: _keel_pg_first_settings
       changed_when: false
       until: _keel_pg_first_settings.stdout != ''
-      retries: "{{ postgresql_wait_minutes | int * 20 }}"
+      retries: "{{ _keel_pg_wait_minutes | int * 20 }}"
       delay: 3
 
     - name: Update the first primary's settings
@@ -57,7 +57,7 @@
         - _keel_pg_primary | length == 1
         - _keel_pg_standbys | length > 0
         - _keel_pg_names is subset((_keel_pg_primary + _keel_pg_standbys) | map(attribute='Member'))
-      retries: "{{ postgresql_wait_minutes | int * 12 }}"
+      retries: "{{ _keel_pg_wait_minutes | int * 12 }}"
       delay: 5
 
   rescue:

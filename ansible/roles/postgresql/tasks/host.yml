@@ -19,13 +19,13 @@
 - name: Require valid variables
   vars:
     _keel_pg_variables:
-      port: "{{ postgresql_local_port }}"
-      bridges: "{{ postgresql_local_bridges }}"
-      parameters: "{{ postgresql_parameters }}"
-      access_rules: "{{ postgresql_access_rules }}"
+      port: "{{ _keel_pg_local_port }}"
+      bridges: "{{ _keel_pg_local_bridges }}"
+      parameters: "{{ _keel_pg_parameters }}"
+      access_rules: "{{ _keel_pg_access_rules }}"
       packages: "{{ _keel_pg_more_packages }}"
-      primary: "{{ postgresql_primary }}"
-      hosts: "{{ postgresql_hosts }}"
+      primary: "{{ _keel_pg_own_primary }}"
+      hosts: "{{ _keel_pg_hosts }}"
       users: "{{ _keel_pg_users }}"
       databases: "{{ _keel_pg_databases }}"
     _keel_pg_mistakes: "{{ _keel_pg_variables | keel.cluster.postgresql_mistakes }}"
@@ -36,9 +36,9 @@
 
 - name: Require that the local port is free
   ansible.builtin.assert:
-    that: postgresql_local_port | string not in _keel_pg_host.other_listeners
+    that: _keel_pg_local_port | string not in _keel_pg_host.other_listeners
     fail_msg: >-
-      Another program listens on port {{ postgresql_local_port }}.
+      Another program listens on port {{ _keel_pg_local_port }}.
       Hint: set postgresql_local_port to a free port in the inventory.
     quiet: true
   any_errors_fatal: true

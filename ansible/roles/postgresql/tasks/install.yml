@@ -34,9 +34,9 @@
 - name: Let PostgreSQL check the inventory's settings
   keel.cluster.postgresql_program:
     command: [check-parameters, "/usr/lib/postgresql/{{ _keel_pg_version }}/bin"]
-    stdin: "{{ postgresql_parameters | keel.cluster.postgresql_parameter_texts | to_json }}"
+    stdin: "{{ _keel_pg_parameters | keel.cluster.postgresql_parameter_texts | to_json }}"
     read_only: true
-  when: postgresql_parameters | length > 0
+  when: _keel_pg_parameters | length > 0
   register: _keel_pg_checked
   failed_when: false
 
@@ -47,7 +47,7 @@
   any_errors_fatal: true
 
 - name: Check the access rules
-  when: postgresql_access_rules | length > 0
+  when: _keel_pg_access_rules | length > 0
   run_once: true # noqa: run-once[task]
   block:
     - name: Let PostgreSQL read the access rules
@@ -55,8 +55,8 @@
         command:
           - check-access-rules
           - /usr/lib/postgresql/{{ _keel_pg_version }}/bin
-          - "{{ (postgresql_parameters | keel.cluster.postgresql_parameter_texts).ssl | default('off') }}"
-        stdin: "{{ postgresql_access_rules | join('\n') }}"
+          - "{{ (_keel_pg_parameters | keel.cluster.postgresql_parameter_texts).ssl | default('off') }}"
+        stdin: "{{ _keel_pg_access_rules | join('\n') }}"
         read_only: true
       register: _keel_pg_objections
 
@@ -82,9 +82,9 @@
   ansible.builtin.include_role:
     name: keel.cluster.credentials
   vars:
-    credentials_name: patroni
-    credentials_owner: postgres
-    credentials_run: systemctl try-reload-or-restart patroni
+    keel_credentials_name: patroni
+    keel_credentials_owner: postgres
+    keel_credentials_run: systemctl try-reload-or-restart patroni
 
 - name: Let the user postgres connect to the other hosts
   keel.cluster.postgresql_program:
@@ -93,8 +93,8 @@
       {% for name in _keel_pg_status.json.overview | map(attribute='name') | sort %}
       {{ name }}.keel:5432:*:postgres:{{ _keel_pg_passwords.superuser }}
       {% endfor %}
-      localhost:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
-      127.0.0.1:{{ postgresql_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
+      localhost:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
+      127.0.0.1:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
   register: _keel_pg_pgpass
   changed_when: _keel_pg_pgpass.stdout == 'changed'
   no_log: true

@@ -3,7 +3,7 @@
 - name: Create the users and databases through the local port
   vars:
     _keel_pg_request:
-      port: "{{ postgresql_local_port }}"
+      port: "{{ _keel_pg_local_port }}"
       users: "{{ _keel_pg_users }}"
       databases: "{{ _keel_pg_databases }}"
       dry_run: "{{ ansible_check_mode }}"

@@ -6,10 +6,10 @@
   block:
     - name: Require a host with the passwords, or all hosts
       ansible.builtin.assert:
-        that: _keel_pg_configs | length > 0 or postgresql_hosts is subset(ansible_play_hosts)
+        that: _keel_pg_configs | length > 0 or _keel_pg_hosts is subset(ansible_play_hosts)
         fail_msg: >-
           No host of this run has the database's passwords, and
-          {{ postgresql_hosts | difference(ansible_play_hosts) | sort | join(', ') }} may have them.
+          {{ _keel_pg_hosts | difference(ansible_play_hosts) | sort | join(', ') }} may have them.
           Hint: run the playbook without --limit, when all hosts respond.
         quiet: true
 

@@ -29,7 +29,7 @@
 
 - name: Open the local port for the bridges
   ansible.builtin.command:
-    cmd: ufw allow in on {{ item.name }} proto tcp to {{ item.address }} port {{ postgresql_local_port }}
+    cmd: ufw allow in on {{ item.name }} proto tcp to {{ item.address }} port {{ _keel_pg_local_port }}
   environment: {LC_ALL: C}
   loop: "{{ _keel_pg_open_bridges if _keel_pg_host.has_ufw else [] }}"
   register: _keel_pg_rule
@@ -37,7 +37,7 @@
 
 - name: Report the bridges that cannot reach the local port
   vars:
-    _keel_pg_closed: "{{ postgresql_local_bridges | reject('in', _keel_pg_open_bridges | map(attribute='name')) }}"
+    _keel_pg_closed: "{{ _keel_pg_local_bridges | reject('in', _keel_pg_open_bridges | map(attribute='name')) }}"
   ansible.builtin.debug:
     msg: >-
       The local port is closed to {{ _keel_pg_closed | join(', ') }}, because another interface uses those addresses.
@@ -48,5 +48,5 @@
   ansible.builtin.debug:
     msg: >-
       Warning: {{ _keel_pg_host.other_listeners['5000'] }} listens on port 5000,
-      so this host's local port is {{ postgresql_local_port }}. Hint: postgresql_local_port chooses another port.
+      so this host's local port is {{ _keel_pg_local_port }}. Hint: postgresql_local_port chooses another port.
   when: "'5000' in _keel_pg_host.other_listeners and _keel_pg_host.configured_port is none"

@@ -13,7 +13,7 @@
     _keel_pg_patch: >-
       {{ _keel_pg_current | keel.cluster.postgresql_settings_patch(
            _keel_pg_settings | combine({} if _keel_pg_left_out else _keel_pg_timeouts),
-           postgresql_parameters, _keel_pg_status.json.mesh.prefix, postgresql_access_rules) }}
+           _keel_pg_parameters, _keel_pg_status.json.mesh.prefix, _keel_pg_access_rules) }}
   when: _keel_pg_shown.stdout != '' and _keel_pg_patch | length > 0
   block:
     - name: Show the new settings

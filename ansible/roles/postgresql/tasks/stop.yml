@@ -54,7 +54,7 @@
          + (['the primary'] if _keel_pg_seen != ['the primary'] else []) }}
     _keel_pg_stop_command: >-
       stop-database /usr/lib/postgresql/{{ _keel_pg_version }}/bin/pg_ctl {{ _keel_pg_data }}
-      {{ postgresql_wait_minutes | int * 60 }}
+      {{ _keel_pg_wait_minutes | int * 60 }}
   block:
     - name: Require every host that still runs
       ansible.builtin.fail:

@@ -15,12 +15,12 @@
   ansible.builtin.set_fact:
     _keel_pg_own_election_ms: "{{ _keel_pg_parsed.etcd.election_ms | default(5000) | int }}"
     _keel_pg_interface: "{{ _keel_pg_parsed.network.wireguard.interface | default('keel0') }}"
-    _keel_pg_own_port: "{{ postgresql_local_port | int }}"
+    _keel_pg_own_port: "{{ _keel_pg_local_port | int }}"
     _keel_pg_shared_variables:
-      - "{{ postgresql_parameters }}"
-      - "{{ postgresql_access_rules }}"
+      - "{{ _keel_pg_parameters }}"
+      - "{{ _keel_pg_access_rules }}"
       - "{{ _keel_pg_more_packages }}"
-      - "{{ postgresql_primary }}"
+      - "{{ _keel_pg_own_primary }}"
       - "{{ _keel_pg_databases }}"
       - "{{ _keel_pg_users | map(attribute='name') }}"
 
@@ -50,7 +50,7 @@
   block:
     - name: Require three hosts
       ansible.builtin.assert:
-        that: postgresql_hosts | length >= 3
+        that: _keel_pg_hosts | length >= 3
         fail_msg: >-
           The database needs three hosts, because each commit waits for a standby.
           Hint: add hosts to the inventory's group {{ 'postgresql' if 'postgresql' in groups else 'keel' }}.
@@ -60,7 +60,7 @@
       ansible.builtin.assert:
         that: _keel_pg_shared_variables == hostvars[ansible_play_hosts[0]]._keel_pg_shared_variables
         fail_msg: >-
-          postgresql_parameters, postgresql_access_rules, postgresql_packages, postgresql_primary,
+          postgresql_parameters, postgresql_access_rules, postgresql_packages, keel_postgresql_primary,
           postgresql_databases or postgresql_users differs from {{ ansible_play_hosts[0] }}.
           Hint: set these variables for the group, because all hosts have the same database.
         quiet: true

@@ -38,4 +38,4 @@
           {%- if _keel_pg_stranded | length > 1 %}
           Choose the host with the least lag in `{{ _keel_pg_patronictl | join(' ') }} list`.
           {%- endif %}
-      when: _keel_pg_stranded | length > 0 and postgresql_promote not in _keel_pg_stranded
+      when: _keel_pg_stranded | length > 0 and _keel_pg_promote not in _keel_pg_stranded

@@ -11,10 +11,18 @@
     _keel_pg_found_versions: "{{ _keel_pg_surveys | map(attribute='_keel_pg_versions.stdout') | map('from_json') }}"
     _keel_pg_choice: >-
       {{ dict(ansible_play_hosts | zip(_keel_pg_found_versions))
-         | keel.cluster.postgresql_choose_version(postgresql_major_version, _keel_pg_more_packages) }}
+         | keel.cluster.postgresql_choose_version(
+             _keel_pg_major_version, _keel_pg_more_packages, keel_postgresql_major_version is defined) }}
   ansible.builtin.set_fact:
     _keel_pg_version: "{{ _keel_pg_choice.version }}"
     _keel_pg_version_refusal: "{{ _keel_pg_choice.refusal }}"
+    _keel_pg_version_warning: "{{ _keel_pg_choice.warning }}"
+  run_once: true # noqa: run-once[task]
+
+- name: Say that the inventory's version is ignored
+  ansible.builtin.debug:
+    msg: "{{ _keel_pg_version_warning }}"
+  when: _keel_pg_version_warning != ''
   run_once: true # noqa: run-once[task]
 
 # A check does not update apt's indexes, and a new machine may have none.

@@ -11,12 +11,20 @@ _keel_pg_packages: [patroni, python3-etcd, "postgresql-{{ _keel_pg_version }}", 
 _keel_pg_header: "# Written by the playbook keel.cluster.postgresql."
 _keel_pg_patronictl: [patronictl, --config-file, "{{ _keel_pg_config }}"]
 
-# Other roles use the names without `keel_` too, with other fields.
-_keel_pg_users: "{{ keel_postgresql_users if query('varnames', '^keel_postgresql_users$') else postgresql_users }}"
-_keel_pg_databases: >-
-  {{ keel_postgresql_databases if query('varnames', '^keel_postgresql_databases$') else postgresql_databases }}
-_keel_pg_more_packages: >-
-  {{ keel_postgresql_packages if query('varnames', '^keel_postgresql_packages$') else postgresql_packages }}
+# The public variables. Other roles use the short names too, so the names with `keel_` take precedence.
+_keel_pg_hosts: "{{ lookup('keel.cluster.variable', 'postgresql_hosts') }}"
+_keel_pg_wait_minutes: "{{ lookup('keel.cluster.variable', 'postgresql_wait_minutes') }}"
+_keel_pg_local_port: "{{ lookup('keel.cluster.variable', 'postgresql_local_port') }}"
+_keel_pg_local_bridges: "{{ lookup('keel.cluster.variable', 'postgresql_local_bridges') }}"
+_keel_pg_parameters: "{{ lookup('keel.cluster.variable', 'postgresql_parameters') }}"
+_keel_pg_access_rules: "{{ lookup('keel.cluster.variable', 'postgresql_access_rules') }}"
+_keel_pg_promote: "{{ lookup('keel.cluster.variable', 'postgresql_promote') }}"
+_keel_pg_users: "{{ lookup('keel.cluster.variable', 'postgresql_users') }}"
+_keel_pg_databases: "{{ lookup('keel.cluster.variable', 'postgresql_databases') }}"
+_keel_pg_more_packages: "{{ lookup('keel.cluster.variable', 'postgresql_packages') }}"
+_keel_pg_major_version: "{{ lookup('keel.cluster.variable', 'postgresql_major_version', may_be_foreign=true, default='') }}"
+# Only a name with `keel_` is refused. playbooks/common/primary.yml warns of a wrong short name.
+_keel_pg_own_primary: "{{ keel_postgresql_primary if query('varnames', '^keel_postgresql_primary$') else '' }}"
 
 # The settings that Patroni keeps in etcd. "The database's settings" in docs/design.md gives the reasons.
 _keel_pg_loop_wait: 2
@@ -46,14 +54,14 @@ _keel_pg_current: "{{ _keel_pg_shown.stdout | from_yaml or {} }}"
 _keel_pg_self: "{{ _keel_pg_status.json.self }}"
 _keel_pg_surveys: "{{ ansible_play_hosts | map('extract', hostvars) }}"
 _keel_pg_names: "{{ _keel_pg_surveys | map(attribute='_keel_pg_status.json.self.name') | sort }}"
-_keel_pg_left_out: "{{ postgresql_hosts | difference(ansible_play_hosts) | sort }}"
+_keel_pg_left_out: "{{ _keel_pg_hosts | difference(ansible_play_hosts) | sort }}"
 _keel_pg_all_names: "{{ (_keel_pg_names + _keel_pg_left_out) | sort }}"
 _keel_pg_election_ms: "{{ _keel_pg_surveys | map(attribute='_keel_pg_own_election_ms') | max }}"
 _keel_pg_configs: >-
   {{ _keel_pg_surveys | map(attribute='_keel_pg_old_config') | selectattr('content', 'defined') }}
 
 # Who may use the local port.
-_keel_pg_open_bridges: "{{ postgresql_local_bridges | keel.cluster.postgresql_open_bridges(_keel_pg_host.routes) }}"
+_keel_pg_open_bridges: "{{ _keel_pg_local_bridges | keel.cluster.postgresql_open_bridges(_keel_pg_host.routes) }}"
 _keel_pg_local_networks: "{{ ['127.0.0.0/8', '::1'] + _keel_pg_open_bridges | map(attribute='network') }}"
 
 # Only the hosts of the first run get the section `bootstrap`. With that section, a new host would

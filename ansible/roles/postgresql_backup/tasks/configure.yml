@@ -55,8 +55,8 @@
   ansible.builtin.set_fact:
     _keel_backup_parameters:
       archive_mode: "on"
-      archive_command: "{{ _keel_backup_library }}/pgbackrest-push %p {{ postgresql_backup_queue_mb }}"
-      archive_timeout: "{{ postgresql_backup_archive_seconds | int }}"
+      archive_command: "{{ _keel_backup_library }}/pgbackrest-push %p {{ _keel_backup_queue_mb }}"
+      archive_timeout: "{{ _keel_backup_archive_seconds | int }}"
     _keel_backup_recovery:
       restore_command: "{{ _keel_backup_library }}/pgbackrest-fetch %f %p"
   when: _keel_backup_wanted

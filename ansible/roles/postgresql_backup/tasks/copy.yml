@@ -8,7 +8,7 @@
           - "{{ _keel_backup_program }}"
           - restore
           - "--"
-          - "{{ postgresql_restore_time | default('latest') | string }}"
+          - "{{ _keel_backup_restore_time | string }}"
       async: "{{ _keel_backup_seconds }}"
       poll: 5
       register: _keel_backup_restored

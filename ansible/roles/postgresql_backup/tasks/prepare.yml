@@ -8,7 +8,7 @@
 
     - name: Keep a forgotten variable from ending the backups
       ansible.builtin.assert:
-        that: postgresql_backup_repository not in ['', none] or not _keel_backup_configured
+        that: _keel_backup_repository not in ['', none] or not _keel_backup_configured
         fail_msg: >-
           This host makes backups, but the inventory names no repository.
           Hint: set postgresql_backup_repository again. To end the backups, set it to none.
