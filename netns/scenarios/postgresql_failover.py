@@ -15,7 +15,7 @@ from netns.steps import (
     postgresql_backup as backup,
     postgresql_faults as faults,
 )
-from netns.steps.postgresql import AS_POSTGRES, DATA
+from netns.steps.postgresql import AS_POSTGRES
 from netns.steps.postgresql_faults import Database, patroni
 from netns.steps.postgresql_maintenance import expect_check
 
@@ -23,6 +23,7 @@ NAME = "postgresql_failover"
 LINK = "20ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+SAVED = faults.install
 
 ROWS = 100
 NOTICE_SECONDS = 120
@@ -105,7 +106,8 @@ def begin_rewind(database: Database, label: str) -> tuple[Name, Name]:
 def expect_new_copy(database: Database, name: Name, label: str) -> None:
     lab, report = database.lab, database.report
     database.roles()
-    lab.exec(name, ["sh", "-ec", f"ls {DATA}.old/*/data/global/pg_control.half-rewound"])
+    log = lab.journal(name, "-u", "patroni", "-o", "cat")
+    report.expect("A rewind was interrupted" in log, f"{name} has disabled its half-rewound data")
     report.expect(count_rows(lab, name, label) == ROWS, faults.repairs(lab, name))
 
 

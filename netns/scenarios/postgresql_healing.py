@@ -1,7 +1,11 @@
 """Standbys come back without a command: after a long absence with a lost slot, with damaged data,
-and after a stop in the wrong order. No repair runs without a primary, or without end."""
+and after a stop in the wrong order. No repair runs without a primary, without need, or without end.
+"""
 
 from __future__ import annotations
+
+import re
+import time
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -21,15 +25,20 @@ NAME = "postgresql_healing"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+SAVED = faults.install
 
 OLD = f"{DATA}.old"
+COPY_SECONDS = 160
+"""A stuck standby is copied within this time."""
+KEYS = ("sync", "history", "config")
+CONSENT = ["/usr/local/lib/keel-postgresql/failover", "consent"]
 PASS = ["systemctl", "start", "postgresql-repair"]
 
 
 def run(lab: Lab, report: Report) -> None:
     limits = {"max_slot_wal_keep_size": "16MB", "wal_keep_size": "16MB"}
     database = faults.set_up(lab, report, postgresql_parameters=limits)
-    for step in (long_absence, both_broken, wrong_order, refusals):
+    for step in (long_absence, both_broken, long_query, missing_tablespace, wrong_order, refusals):
         step(database)
 
 
@@ -78,12 +87,52 @@ def both_broken(database: Database) -> None:
         break_standby(lab, name)
     expect_check(lab, report, primary, "standbys", "warning", f"--force keel {' '.join(standbys)}")
     for name in standbys:
-        wait_for_line(database, name, "The old data stays")
+        wait_for_line(database, name, "Copying the database")
     expect_new_row(database, "both")
     database.store.serve()
-    name = standbys[0]
-    lab.exec(name, ["sh", "-ec", f"ls {OLD}/*/data/lost; touch -d '8 days ago' {OLD}/*"])
-    wait_for_line(database, name, "because the new copy works")
+    # The later standby may have found the earlier one with all commits already.
+    keepers = [name for name in standbys if "The old data stays" in faults.repairs(lab, name)]
+    report.expect(bool(keepers), f"{' and '.join(keepers)} had kept the old data")
+    for name in keepers:
+        wait_for_line(database, name, "have all commits")
+        lab.exec(name, ["sh", "-ec", f"test ! -e {OLD}/*/data"])
+
+
+def long_query(database: Database) -> None:
+    """A standby loses its connection while its replay waits for a query."""
+    lab, report = database.lab, database.report
+    primary, _, name = database.roles()
+    copies = faults.copies(lab, name)
+    delay = "alter system {} max_standby_streaming_delay {}; select pg_reload_conf()"
+    postgresql.sql(lab, name, delay.format("set", "= '30min'"), target="postgres")
+    query = postgresql.Session(lab, name, target="postgres")
+    query.ask("begin isolation level repeatable read; select count(*) from commits")
+    postgresql.sql(lab, primary, "begin; lock table commits; commit")
+    cut = f"select pg_terminate_backend(pid) from pg_stat_replication where application_name = '{name}'"
+    postgresql.sql(lab, primary, cut)
+    wait_for_line(database, name, "waits for a query")
+    time.sleep(COPY_SECONDS)
+    is_sound = faults.copies(lab, name) == copies and query.ask("select 'alive'") == "alive"
+    report.expect(is_sound, f"{name} keeps its data and its query")
+    query.close()
+    postgresql.sql(lab, name, delay.format("reset", ""), target="postgres")
+    expect_new_row(database, "query")
+
+
+def missing_tablespace(database: Database) -> None:
+    """One standby lacks the directory, and the repair's hint cures that without a copy."""
+    lab, report = database.lab, database.report
+    primary, other, name = database.roles()
+    copies = faults.copies(lab, name)
+    for one in (primary, other):
+        lab.exec(one, ["install", "-d", "-o", "postgres", "-m", "700", "/srv/fast"])
+    postgresql.sql(lab, primary, "create tablespace fast location '/srv/fast'")
+    wait_for_line(database, name, "lacks the directory of a tablespace")
+    (hint,) = re.findall(r"`(install .*)`", faults.repairs(lab, name))
+    lab.exec(name, ["sh", "-ec", hint])
+    expect_new_row(database, "tablespace")
+    report.expect(faults.copies(lab, name) == copies, f"{name} streams without a copy")
+    postgresql.sql(lab, primary, "drop tablespace fast")
 
 
 def wait_for_timeline(database: Database, name: Name, timeline: int) -> None:
@@ -98,14 +147,14 @@ def wait_for_timeline(database: Database, name: Name, timeline: int) -> None:
 
 
 def wrong_order(database: Database) -> None:
-    """The last standby is promoted, and stops before etcd or another host knows its timeline."""
+    """The operator has the last standby promoted alone, and etcd then loses that promotion."""
     lab, report = database.lab, database.report
     primary, first, last = database.roles()
     backup.wait_for_check(lab, primary, "archive", backup.OK)
     patroni(lab, "stop", first)
-    # That moment is short. To prolong it, the scenario takes back what the standby tells etcd.
-    keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in ("sync", "history")}
+    keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in KEYS}
     timeline = postgresql.api(lab, primary, "patroni")["timeline"] + 1
+    lab.exec(last, CONSENT)
     patroni(lab, "stop", primary)
     wait_for_timeline(database, last, timeline)
     patroni(lab, "stop", last)
