@@ -6,7 +6,6 @@
       /usr/local/lib/keel-postgresql/version: "{{ _keel_pg_version | string }}"
       /usr/local/lib/keel-postgresql/hosts: "{{ lookup('template', 'hosts.j2') }}"
       /usr/local/lib/keel-postgresql/pg_service.conf: "{{ lookup('file', 'pg_service.conf', rstrip=false) }}"
-      /usr/local/lib/keel-postgresql/drop-lost-slots: "{{ lookup('file', 'drop-lost-slots', rstrip=false) }}"
       /usr/local/lib/keel-postgresql/rewind: "{{ lookup('template', 'rewind.j2') }}"
       /etc/systemd/system/postgresql-repair.service: "{{ lookup('template', 'postgresql-repair.service.j2') }}"
       /etc/systemd/system/postgresql-repair.timer: "{{ lookup('file', 'postgresql-repair.timer', rstrip=false) }}"
