@@ -74,6 +74,22 @@ def test_a_standby_makes_no_backup(a, b, repository):
     assert kinds(repository) == "F"
 
 
+@pytest.mark.parametrize("has_signal_file", [True, False])
+def test_a_host_with_the_lock_changes_nothing_until_its_promotion(
+    a, b, repository, has_signal_file
+):
+    b.has_lock = True
+    if not has_signal_file:
+        (b.layout.data / "standby.signal").unlink()
+    b.clock.now += DAY
+    before = dict(repository.archive)
+    for command in (["backup", "--if-due"], ["begin"], ["flush"]):
+        assert b.do(*command) == ""
+    assert "not the primary" in b.run("backup").text
+    assert failing(b) == {}
+    assert (kinds(repository), repository.archive) == ("F", before)
+
+
 def test_a_backup_stops_when_its_host_loses_the_lock(a, repository):
     repository.backup_seconds = 60
     a.clock.on_sleep.append(lambda: setattr(a, "has_lock", False))

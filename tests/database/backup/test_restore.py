@@ -125,3 +125,16 @@ def test_a_copy_never_replaces_a_database(a):
     (a.layout.data / "precious").touch()
     assert a.run("adopt", stdin=PASSWORDS).status == 1
     assert (a.layout.data / "precious").exists()
+    assert not a.layout.data.with_suffix(".promote").exists()
+
+
+def test_the_restored_host_may_be_promoted_alone(new):
+    restored(new)
+    new.do("adopt", stdin=PASSWORDS)
+    assert new.layout.data.with_suffix(".promote").read_text() == ""
+
+
+def test_a_hanging_mount_does_not_hold_up_the_restored_cluster(new):
+    restored(new)
+    new.has_hanging_mount = True
+    new.do("adopt", stdin=PASSWORDS)

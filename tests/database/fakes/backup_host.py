@@ -45,6 +45,7 @@ class BackupHost:
         self.repository = repository
         self.has_lock = False
         self.archiver_works = True
+        self.has_hanging_mount = False
         self.servers: dict[Path, WalServer] = {}
         """The running servers, by the directory of their socket."""
         self.units: dict[str, Path] = {}
@@ -66,7 +67,7 @@ class BackupHost:
             "stat": lambda call: Done(output=str(Path(call.argv[-1]).stat().st_ino)),
             "findmnt": lambda call: Done(output=f"{call.argv[-1]}\n"),
             "test": lambda _: Done(),
-            "sync": lambda _: Done(),
+            "sync": self._sync,
         }
 
     # --- What a test does
@@ -195,6 +196,11 @@ class BackupHost:
     def _pg_ctl(self, call: Call) -> Done:
         assert call.argv[1] == "stop"
         self.servers.pop(Path(call.argv[-1]).parent).stop()
+        return Done()
+
+    def _sync(self, call: Call) -> Done:
+        """Without the option, it also waits for a mounted repository."""
+        assert not self.has_hanging_mount or "--file-system" in call.argv, "sync hangs."
         return Done()
 
     def _pg_amcheck(self, call: Call) -> Done:

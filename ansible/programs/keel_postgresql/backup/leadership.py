@@ -1,6 +1,7 @@
 """Asks Patroni whether this host leads the cluster.
 
-While its Patroni hangs, a deposed server still calls itself a primary.
+While its Patroni hangs, a deposed server still calls itself a primary. And a host has the
+lock for some time before its server is promoted. So a host leads only if both agree.
 """
 
 from __future__ import annotations

@@ -294,21 +294,25 @@ def adopt(host: Host, passwords: Mapping[str, str]) -> None:
     ]
     request = {"sockets": str(directory), "users": users, "databases": [], "dry_run": False}
     objects.apply(host, request)
-    commands.run(
-        host,
-        host.layout.bin / "pg_ctl",
-        "stop",
-        "--mode=fast",
-        "--timeout=3600",
-        "-D",
-        data,
-        seconds=None,
-    )
+    stop = ("stop", "--mode=fast", "--timeout=3600", "-D", data)
+    commands.run(host, host.layout.bin / "pg_ctl", *stop, seconds=None)
     # The copy has archived nothing. Without the history of its timeline in the archive, another
     # restore would give the same number to a different timeline.
     history = max(data.glob("pg_wal/*.history"))
     pgbackrest.run(host, "archive-push", "--no-archive-async", f"--pg1-path={data}", history)
     (data / "postmaster.opts").unlink()  # Patroni would reuse the copy's options.
     state.note_gap(host)
-    data.rename(host.layout.data)
-    commands.run(host, "sync", seconds=None)
+    move_into_place(host, data)
+
+
+def move_into_place(host: Host, data: Path) -> None:
+    """No other host has a database that could report its position, so this one may lead alone."""
+    consent = host.layout.data.with_suffix(".promote")
+    consent.touch()
+    try:
+        data.rename(host.layout.data)
+    except OSError:
+        consent.unlink()  # It must not apply to the database that is in the way.
+        raise
+    # Another file system may hang, as a repository on NFS can.
+    commands.run(host, "sync", "--file-system", host.layout.data, seconds=None)
