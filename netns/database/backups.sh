@@ -192,6 +192,14 @@ missing_extension() {
     copy=${data%/*}/copy recover latest | grep 'Warning: This host lacks the extension vector'
 }
 
+default_role() {
+    sql 'create user app'
+    sql 'create database app owner app'
+    sql 'alter database app set role app'
+    use_directory
+    recover latest | grep 'All tables can be read'
+}
+
 new_passwords() {
     sql 'create user replicator; create extension pg_stat_statements'
     echo 'shared_preload_libraries = pg_stat_statements' >>"$data/postgresql.conf"

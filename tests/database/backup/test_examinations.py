@@ -28,6 +28,12 @@ def test_the_test_restore_reports_damaged_pages(a):
     assert "The restored data is damaged" in a.run("test").text
 
 
+def test_the_test_restore_reads_a_database_that_sets_a_role(a):
+    a.server.data.has_default_role = True
+    a.do("backup")
+    assert "All tables can be read." in a.do("test")
+
+
 def test_each_test_runs_once_a_week(a):
     for command in ("test", "verify"):
         assert a.do(command, "--if-due")

@@ -204,7 +204,10 @@ class BackupHost:
         return Done()
 
     def _pg_amcheck(self, call: Call) -> Done:
-        if self.servers[Path(call.option("host"))].data.damaged_files:
+        data = self.servers[Path(call.option("host"))].data
+        if data.has_default_role and "-c role=none" not in call.option("maintenance-db"):
+            return Done(status=1, errors='ERROR:  permission denied to create extension "amcheck"')
+        if data.damaged_files:
             damage = 'heap table "postgres.public.orders":\n    ERROR:  invalid page in block 0'
             return Done(status=2, output=damage)
         return Done()

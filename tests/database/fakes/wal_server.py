@@ -44,6 +44,8 @@ class Data:
     damaged_files: list[str] = field(default_factory=list)
     settings: dict[str, str] = field(default_factory=dict)
     """What postgresql.auto.conf has."""
+    has_default_role: bool = False
+    """Whether a database has `ALTER DATABASE ... SET role`."""
     hashes: dict[str, str] = field(default_factory=lambda: {"postgres": "", "replicator": ""})
 
     @property

@@ -178,7 +178,7 @@ def require_readable(host: Host, directory: Path) -> None:
         raise Failure(problem)
     # A database may have settings of its own, which override the server's.
     settings = "-c default_transaction_read_only=off -c event_triggers=off"
-    settings += " -c statement_timeout=0 -c transaction_timeout=0"
+    settings += " -c statement_timeout=0 -c transaction_timeout=0 -c role=none"
     options = ("--all", "--install-missing", "--on-error-stop", f"--host={directory}")
     connection = f"--maintenance-db=dbname=postgres options='{settings}'"
     # With the status 2, the output names the damage.

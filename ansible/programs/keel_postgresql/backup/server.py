@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from keel_postgresql.host import Failure, Host, SqlError
+from keel_postgresql.sql import connect_here
 
 from . import paths, policy, state
 from .commands import first_error
@@ -21,9 +22,8 @@ NEEDS_STANDBY = (
 
 def sql(host: Host, *statements: str, sockets: Path | None = None) -> str:
     """Run the statements, and return the last one's value, or an empty text. Raises Failure."""
-    directory = str(sockets or host.layout.sockets)
     try:
-        with host.connect(host=directory, user="postgres", dbname="postgres") as session:
+        with connect_here(host, sockets=sockets) as session:
             results = [session.query(statement) for statement in statements]
     except SqlError as error:
         raise Failure(f"A query failed: {first_error(str(error))}") from None
