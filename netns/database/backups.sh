@@ -141,6 +141,10 @@ older_backups() {
     keel-postgresql-backup backup --full
     keel-postgresql-backup verify | grep 'is sound.$'
     file=$(echo /mnt/backup/archive/keel/*/*/"$segment"-*)
+    twin=${file%-*}-$(printf %040d 0).zst
+    cp -p "$file" "$twin"
+    fails_with "damage in $segment" keel-postgresql-backup verify
+    rm "$twin"
     printf evil | dd of="$file" bs=1 seek=40 conv=notrunc
     fails_with "damage in $segment" keel-postgresql-backup verify
     rm "$file"
@@ -148,6 +152,10 @@ older_backups() {
     printf evil | dd of="$old/bundle/1" bs=1 seek=9000 conv=notrunc
     fails_with "damage in ${old##*/}" keel-postgresql-backup verify
     fails_with "damage in ${old##*/}" /etc/keel/checks.d/postgresql-repository
+    segments=(/mnt/backup/archive/keel/*/*/*.zst)
+    oldest=${segments[0]##*/}
+    printf evil | dd of="${segments[0]}" bs=1 seek=40 conv=notrunc
+    fails_with "damage in ${oldest%-*}" keel-postgresql-backup verify
 }
 
 clock_ahead() {

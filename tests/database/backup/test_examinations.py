@@ -46,10 +46,17 @@ def test_each_test_runs_once_a_week(a):
 def test_the_verification_names_a_damaged_segment_or_backup(a, repository):
     a.write("second")
     assert a.do("verify").endswith("Every file in the repository is sound.")
-    for name in (repository.segments()[-1], *repository.listed):
+    for name in (*repository.segments(), *repository.listed):
         repository.damaged = {name}
         assert f"damage in {name}" in a.run("verify").text
         assert failing(a) == {"repository": WARNING}
+
+
+def test_the_verification_names_a_segment_that_exists_twice(a, repository):
+    a.write("second")
+    segment = repository.segments()[-1]
+    repository.duplicates = {segment}
+    assert f"damage in {segment}" in a.run("verify").text
 
 
 def test_the_verification_remarks_on_an_old_gap(a, repository):

@@ -41,6 +41,7 @@ class Catalog:
     version: str | None
     backups: list[Backup]
     """The oldest backup is first."""
+    first_segment: str
     last_segment: str
 
 
@@ -110,12 +111,13 @@ def catalog(host: Host, config: Path | None = None) -> Catalog:
         for one in stanza["backup"]
     ]
     database = stanza["db"][-1] if stanza["db"] else {}
-    last = stanza["archive"][-1]["max"] if stanza["archive"] else None
+    segments = stanza["archive"][-1] if stanza["archive"] else {}
     return Catalog(
         database=database.get("system-id"),
         version=database.get("version"),
         backups=backups,
-        last_segment=last or "",
+        first_segment=segments.get("min") or "",
+        last_segment=segments.get("max") or "",
     )
 
 

@@ -17,6 +17,7 @@ from .paths import PROGRAM
 from .times import shown
 
 FINDING = re.compile(r"INFO: (?:invalid (?:checksum|size|result)|file missing) '?([^\s:']+)")
+DUPLICATE = re.compile(r"duplicate WAL '(\w+)'")
 BAD_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 OPTIONS = ("--verbose", "--output=text", "--log-level-console=info", transfer.NO_OWN_RETRY)
 
@@ -39,7 +40,7 @@ def examine(host: Host) -> Result:
 
 def damaged_parts(host: Host) -> list[str]:
     """Return the segments, and then the backups, that are damaged. The oldest are first."""
-    before = pgbackrest.catalog(host).backups
+    before = pgbackrest.catalog(host)
     found: dict[str, None] = {}
     is_sound, error = False, "It has named no file."
     with host.stream(*pgbackrest.command(host), "verify", *OPTIONS, with_errors=True) as process:
@@ -52,12 +53,15 @@ def damaged_parts(host: Host) -> list[str]:
                 found |= dict.fromkeys(re.findall("[0-9A-F]{24}", finding[1]))
             elif "ERROR: " in line or "No usable" in line:
                 error = commands.first_error(line)
-            found |= dict.fromkeys(BAD_BACKUP.findall(line))
+            found |= dict.fromkeys(DUPLICATE.findall(line) + BAD_BACKUP.findall(line))
             is_sound |= line == "status: ok\n"
         status = process.finish().status
-    if status != 0 or not (is_sound or found):
+    if status != 0 and not found and transfer.DAMAGE.search(error):
+        # pgBackRest begins with the header of the oldest segment, and fails without naming it.
+        found[before.first_segment] = None
+    elif status != 0 or not (is_sound or found):
         raise Failure(f"`pgbackrest verify` has failed: {error}")
-    if found and not set(before) <= set(pgbackrest.catalog(host).backups):
+    if found and not set(before.backups) <= set(pgbackrest.catalog(host).backups):
         raise Failure("A backup has expired while it was read.")
     return list(found)
 
