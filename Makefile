@@ -74,8 +74,7 @@ lint: venv ## check style, types, imports and spelling, and test that each check
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy
-	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/plugins/lookup \
-		$(addprefix ansible/roles/postgresql/,files files/keel-postgresql-import)
+	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/plugins/lookup
 	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules
 	$(VENV)/bin/lint-imports --no-cache
 	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible)

@@ -15,12 +15,8 @@ set_up() {
     cd "$files" # Outside the sandbox, the script ends here.
     mkdir -p "$library" /etc/keel
     playbook_program install >/dev/null <<<"{\"files\": {\"$programs/version\": \"17\"}, \"dry_run\": false}"
-    cp -r . "$library"
-    cp -r "$source/ansible/roles/postgresql/files/." "$programs"
-    for loose in keel-postgresql-backup "$programs/keel-postgresql-import"; do
-        [ ! -e "$loose" ] || install "$loose" /usr/local/sbin
-    done
-    chmod -R a+rX "$library" "$programs"
+    install pgbackrest-* "$library"
+    chmod a+rX "$library"
     chmod 755 /
     cd /
     echo '127.0.0.1 localhost' >/etc/hosts

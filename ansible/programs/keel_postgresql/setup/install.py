@@ -27,6 +27,7 @@ PACKAGE = "keel_postgresql"
 DIRECTORY = f"{LIBRARY}/{PACKAGE}"
 BYTECODE = "__pycache__"
 OF_EARLIER_RELEASES = (
+    f"{LIBRARY}/drop-lost-slots",
     f"{LIBRARY}/pgimport",
     f"{LIBRARY}/repair_policy.py",
     f"{LIBRARY}/{BYTECODE}",
