@@ -26,7 +26,6 @@ import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import IO, Any, cast
 
@@ -165,6 +164,9 @@ class System:
         account: str = "",
         seconds: float,
     ) -> Reply:
+        # Most checks ask no Patroni, and this library takes a quarter of their time.
+        from http.client import HTTPConnection, HTTPException
+
         token = b64encode(account.encode()).decode()
         headers = {"Authorization": f"Basic {token}"} if account else {}
         try:
