@@ -93,6 +93,18 @@ SQL
     fails_with gunzip import_errors /tmp/dump.gz
 }
 
+differing_tables() {
+    # psql reports no error for a transaction that is never committed.
+    { echo 'begin;' && as_postgres pg_dump; } >/tmp/dump
+    fails_with 'public.orders: no rows here, 1 in the dump' import_errors /tmp/dump --into app
+
+    # Like an older version, the other server quotes names differently.
+    sql 'create database quoting'
+    sql 'create table json as select 1; create table "system_user" ()' quoting
+    keel-postgresql-import "dbname=quoting options='-c quote_all_identifiers=on'" --into app |
+        grep '2 tables and 1 row. Every table'
+}
+
 import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
 
 start_other_server() {

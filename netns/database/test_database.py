@@ -19,6 +19,7 @@ STORIES = {
         "import_from_dumps",
         "interrupted_import",
         "unusual_databases",
+        "differing_tables",
     ),
     "repairs": ("failed_rewind", "lost_slot"),
     "settings": ("hashed_passwords", "parameters", "access_rules", "offered_versions"),

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.database.fakes.imports.programs import recorded
+from tests.database.fakes.imports.programs import archive, recorded
 from tests.database.imports.import_kit import ADDRESS
 
 SQL = recorded("shop.sql")
@@ -28,6 +28,21 @@ def test_a_table_must_have_the_rows_of_the_server(primary, rows):
 def test_a_table_of_the_server_must_not_be_missing(primary, rows):
     primary.other.databases["shop"].tables["public.later"] = rows
     assert f"public.later: no rows here, {rows} on the other server" in primary.fail(ADDRESS)
+
+
+@pytest.mark.parametrize(("table", "rows"), [("public.orders", 3), ("public.returns", 0)])
+def test_a_table_of_the_dump_must_not_be_missing(primary, table, rows):
+    primary.after_load = lambda database: database.tables.pop(table)
+    assert f"{table}: no rows here, {rows} in the dump" in primary.fail(*primary.dump())
+
+
+def test_a_name_that_only_the_newer_server_quotes_is_the_same_table(primary):
+    primary.other.version = 13
+    primary.other_dump = archive(recorded("version-13.sql"))
+    primary.other.databases["shop"].tables = {"public.json": 1, "public.system_user": 1}
+    assert '"system_user": 0 rows here, 1 on the other server' in primary.fail(ADDRESS)
+    primary.other.databases["shop"].tables["public.system_user"] = 0
+    assert "2 tables and 1 row. Every table" in primary.run(ADDRESS)
 
 
 def test_the_table_of_an_extension_may_have_more_rows_than_the_dump(primary):

@@ -22,6 +22,7 @@ from . import programs
 
 NAME = r'(?:"(?:[^"]|"")+"|\w+)'
 """An identifier, as pg_dump writes it."""
+WITH_SCHEMA = re.compile(rf"{NAME}\.{NAME}".encode())
 COPY = re.compile(rf"COPY ({NAME}(?:\.{NAME})?) .*FROM stdin;\r?\n".encode())
 ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
 OTHER_DATABASE = re.compile(rb"\\c(onnect)? |DROP DATABASE |-- PostgreSQL database cluster dump")

@@ -3,6 +3,7 @@
 Invariants:
 * The dump goes into a database of its own. One rename publishes it, and fails if the name is taken.
 * No database except that unfinished one is ever dropped.
+* A database is published only with every table and every row of the dump.
 * The rename waits for a standby, which then has the whole database.
 """
 
@@ -17,7 +18,7 @@ from keel_postgresql.host import Failure, Host, Session, SqlError
 from keel_postgresql.patroni import PATRONICTL
 
 from . import programs
-from .dump import RESTORE, Contents, Dump
+from .dump import RESTORE, WITH_SCHEMA, Contents, Dump
 
 UNFINISHED = "keel: unfinished import"
 NAME_BYTES = 63
@@ -181,26 +182,40 @@ def amount(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
+def name_here(session: Session, tables: Mapping[int, str], name: bytes, encoding: str) -> str:
+    """Return a table's name as this server writes it. Each version quotes its own keywords.
+
+    A missing table keeps its name. The result is empty for a table that is not among `tables`.
+    """
+    [(oid,)] = session.query("select to_regclass(convert_from(%s, %s))::oid", name, encoding)
+    return name.decode(errors="replace") if oid is None else tables.get(oid, "")
+
+
 def compare(host: Host, contents: Contents, server: Session | None) -> str:
     """Compare with the dump, and with another server. Return the result. Raises Failure."""
     with session_in(host, UNFINISHED) as session:
         tables = {oid: name for oid, name in session.query(TABLES)}
-        # Dumps before PostgreSQL 10.3 leave out the schema, and their tables are not found.
-        query = "select to_regclass(convert_from(%s, %s))::oid"
         dumped = {
-            tables[oid]: number
-            for name, number in contents.rows.items()
-            if (oid := session.query(query, name, contents.encoding)[0][0]) in tables
+            name: number
+            for written, number in contents.rows.items()
+            # Dumps before PostgreSQL 10.3 leave out the schema, and their tables are not found.
+            if WITH_SCHEMA.fullmatch(written)
+            and (name := name_here(session, tables, written, contents.encoding))
         }
         ordinary = {name for name in tables.values() if name.startswith("only ")}
-        here = count(session, ordinary | dumped.keys())
+        here = count(session, ordinary | (dumped.keys() & tables.values()))
     require_equal(here, dumped, "in the dump", "Hint: make the dump again.")
     row_count = sum(here[name] for name in ordinary)
     total = f"{amount(len(ordinary), 'table')} and {amount(row_count, 'row')}"
     if server:
-        there = count(
+        theirs = count(
             server, (name for _, name in server.query(TABLES) if name.startswith("only "))
         )
+        there = {}
+        with session_in(host, UNFINISHED) as session:
+            for name, number in theirs.items():
+                written = name.removeprefix("only ").encode()
+                there[name_here(session, tables, written, "UTF8") or name] = number
         hint = "Hint: stop the applications that write there. For a rehearsal, import a dump."
         require_equal(here, there, "on the other server", hint)
         return f"{total}. Every table has as many rows as on the other server."
