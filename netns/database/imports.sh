@@ -105,6 +105,20 @@ differing_tables() {
         grep '2 tables and 1 row. Every table'
 }
 
+old_dump() {
+    dump=$source/tests/database/fakes/imports/recorded/version-13.sql
+    sql 'create user app'
+    keel-postgresql-import "$dump" --into open | grep 'All users may create tables'
+    sql 'set role app; create table later ()' open
+
+    cat "$dump" - >/tmp/closed <<'SQL'
+REVOKE ALL ON SCHEMA public FROM PUBLIC;
+GRANT USAGE ON SCHEMA public TO PUBLIC;
+SQL
+    keel-postgresql-import /tmp/closed --into closed
+    fails_with 'permission denied' sql 'set role app; create table later ()' closed
+}
+
 import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
 
 start_other_server() {

@@ -19,6 +19,7 @@ STORIES = {
         "import_from_dumps",
         "interrupted_import",
         "unusual_databases",
+        "old_dump",
         "differing_tables",
     ),
     "repairs": ("failed_rewind", "lost_slot"),

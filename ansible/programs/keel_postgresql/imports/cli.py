@@ -81,6 +81,7 @@ def import_database(
     with target.unfinished(host, definition):
         target.prepare(host, contents)
         target.load(host, session, dump)
+        target.keep_public_rights(host, contents)
         host.say("Comparing the row counts.")
         with source.connect() if isinstance(source, Server) else nullcontext() as other:
             result = target.compare(host, contents, other)

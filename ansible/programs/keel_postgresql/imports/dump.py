@@ -25,6 +25,10 @@ NAME = r'(?:"(?:[^"]|"")+"|\w+)'
 WITH_SCHEMA = re.compile(rf"{NAME}\.{NAME}".encode())
 COPY = re.compile(rf"COPY ({NAME}(?:\.{NAME})?) .*FROM stdin;\r?\n".encode())
 ENCODING = re.compile(rb"SET client_encoding = '(\w+)';")
+WRITER = re.compile(rb"-- Dumped by pg_dump version (\d+)")
+PUBLIC_RIGHTS = re.compile(
+    rb'(GRANT|REVOKE) .* ON SCHEMA "?public"? (TO|FROM) PUBLIC\b', re.IGNORECASE
+)
 OTHER_DATABASE = re.compile(rb"\\c(onnect)? |DROP DATABASE |-- PostgreSQL database cluster dump")
 ARCHIVES = (b"PGDMP", b"toc.dat\0")
 LAST_LINE = b"-- PostgreSQL database dump complete"
@@ -40,6 +44,10 @@ class Contents:
     is_complete: bool = False
     names_databases: bool = False
     creates_public_schema: bool = False
+    has_public_rights: bool = False
+    """Whether the dump says what all users may do in the schema public."""
+    writer: int | None = None
+    """The major version of pg_dump. One that does not name itself always writes those rights."""
 
 
 def unquoted(name: str) -> str:
@@ -70,8 +78,12 @@ def scan(lines: Iterable[bytes]) -> Contents:
             found.encoding = encoding[1].decode()
         elif line.startswith(LAST_LINE):
             found.is_complete = True
-        elif line.startswith(b"CREATE SCHEMA public;"):
+        elif line.startswith((b"CREATE SCHEMA public;", b'CREATE SCHEMA "public";')):
             found.creates_public_schema = True
+        elif PUBLIC_RIGHTS.match(line):
+            found.has_public_rights = True
+        elif writer := WRITER.match(line):
+            found.writer = int(writer[1])
         elif OTHER_DATABASE.match(line):
             found.names_databases = True
     return found

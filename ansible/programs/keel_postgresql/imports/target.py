@@ -24,6 +24,8 @@ UNFINISHED = "keel: unfinished import"
 NAME_BYTES = 63
 SHOWN_TABLES = 10
 TABLES_PER_QUERY = 100
+CLOSED_PUBLIC_VERSION = 15
+"""Before this version, all users could create objects in the schema public by default."""
 PSQL = ("psql", "-Xqw", "--set=ON_ERROR_STOP=1")
 SESSION = (
     # These override the settings that the database brings along.
@@ -155,6 +157,19 @@ def load(host: Host, session: Session, dump: Dump) -> None:
             programs.run(host, *PSQL, unconfirmed, stdin=stream, written=written)
     host.say("Collecting the planner's statistics.")
     programs.run(host, *PSQL, "--command=analyze", unconfirmed, written=written)
+
+
+def keep_public_rights(host: Host, contents: Contents) -> None:
+    """pg_dump leaves out the rights in the schema public that are the default of its version."""
+    if contents.has_public_rights or contents.writer is None:
+        return
+    with session_in(host, UNFINISHED) as session:
+        if not session.query("select from pg_namespace where nspname = 'public'"):
+            return
+        session.query("grant usage on schema public to public")
+        if contents.writer < CLOSED_PUBLIC_VERSION:
+            session.query("grant create on schema public to public")
+            host.say("All users may create tables in the schema public, as on the old server.")
 
 
 def count(session: Session, tables: Iterable[str]) -> dict[str, int]:

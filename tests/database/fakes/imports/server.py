@@ -120,6 +120,7 @@ class Backend:
             r"select from pg_database where datname = %s( and datistemplate)?": self.find_database,
             r"select rolname from pg_authid": lambda: [(name,) for name in server.roles],
             r"select rolname from pg_authid where .*'\^SCRAM'": self.users_without_scram,
+            r"select from pg_namespace where nspname = 'public'": self.find_public_schema,
             r"select oid, .* from pg_class where .*": self.tables,
             r"select to_regclass\(convert_from\(%s, %s\)\)::oid": self.find_table,
             r"select (\(select count.*)": self.count,
@@ -133,6 +134,7 @@ class Backend:
             rf"alter database ({NAME}) rename to ({NAME})": self.rename,
             rf"drop database if exists ({NAME})( \(force\))?": self.drop,
             r"drop schema public": self.drop_public_schema,
+            r"grant (\w+) on schema public to public": self.grant,
             r"(CREATE ROLE .*)": self.create_users,
         }
 
@@ -164,6 +166,14 @@ class Backend:
         if found.has_clients and not force:
             raise SqlError(f"database {name} is being accessed by other users", "55006")
         self.server.databases.pop(unquoted(name), None)
+
+    def find_public_schema(self) -> list[Row]:
+        return rows_if(self.database.public_rights is not None)
+
+    def grant(self, right: str) -> None:
+        if self.database.public_rights is None:
+            raise SqlError('schema "public" does not exist', "3F000")
+        self.database.public_rights.add(right.upper())
 
     def drop_public_schema(self) -> None:
         self.database.public_rights = None
