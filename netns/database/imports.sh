@@ -119,6 +119,29 @@ SQL
     fails_with 'permission denied' sql 'set role app; create table later ()' closed
 }
 
+functions_without_schemas() {
+    sql 'create database old'
+    as_postgres psql -Xq --set ON_ERROR_STOP=1 old <<'SQL'
+create extension unaccent;
+create table words as select 'Köln' as word;
+-- This version accepts the index and the view only with a search path, which older ones do not need.
+create function "Plain"(text) returns text immutable language sql set search_path = public as 'select unaccent($1)';
+create function total() returns bigint language plpgsql set search_path = public
+    as 'begin return (select count(*) from words); end';
+create index on words ("Plain"(word));
+create materialized view summary as select total();
+alter function "Plain" reset all;
+alter function total reset all;
+SQL
+    for function in '"Plain"' 'public.total()'; do
+        if import_errors dbname=old --into new >/tmp/output; then return 1; fi
+        grep -F "the function $function names an object without its schema" /tmp/output
+        sql "$(grep Hint: /tmp/output | cut -d '`' -f 2)" old
+    done
+    keel-postgresql-import dbname=old --into new
+    [ "$(sql 'refresh materialized view summary; select total from summary' new)" = 1 ]
+}
+
 import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
 
 start_other_server() {

@@ -15,23 +15,11 @@ from typing import IO
 
 from keel_postgresql.host import MB, Done, Failure, Host
 
+from .hints import hint_for
+
 RESERVE_MB = 512
 PROGRESS_SECONDS = 10
 SHOWN_CHARACTERS = 2000
-HINTS = {
-    "is not available": "add the extension's package to postgresql_packages, and run the playbook",
-    "locale name": "add locales-all to postgresql_packages, and run the playbook",
-    'ERROR:  role "': "create that user, or give --users the output of `pg_dumpall --roles-only`",
-    "unsupported version": "make the dump with a pg_dump that is not newer than this cluster",
-    "version mismatch": "use a cluster whose PostgreSQL is at least as new as that server's",
-    "end of file": "the dump is incomplete, so copy or make it again",
-    'tablespace "': "make the dump with `pg_dump --format custom`, whose tablespaces are ignored",
-    'ERROR:  collation "': "add locales-all to postgresql_packages, and run the playbook",
-    "permission denied for": "connect as a superuser, or as a member of pg_read_all_data",
-    "row-level security": "connect as a superuser, or as a user with BYPASSRLS",
-    'ERROR:  relation "': "dump the whole database, without --clean and --data-only",
-}
-"""The advice for a text in a program's error."""
 
 
 def work(host: Host) -> Path:
@@ -59,8 +47,8 @@ def require_success(host: Host, program: str | Path, done: Done) -> None:
     """Show the warnings of a program that has succeeded. Raises Failure."""
     messages = done.errors[-SHOWN_CHARACTERS:].strip()
     if done.status != 0:
-        hints = [f"Hint: {hint}." for text, hint in HINTS.items() if text in messages]
-        raise Failure("\n".join([messages or f"{program} was killed.", *hints[:1]]))
+        text = messages or f"{program} was killed."
+        raise Failure(f"{text}\n{hint_for(done.errors)}".strip())
     if messages:
         host.say(messages)
 
