@@ -142,6 +142,24 @@ SQL
     [ "$(sql 'refresh materialized view summary; select total from summary' new)" = 1 ]
 }
 
+imported_settings() {
+    as_postgres psql -Xq --set ON_ERROR_STOP=1 <<'SQL'
+create database old;
+create user app;
+alter database old set synchronous_commit = off;
+alter role app set synchronous_commit = local;
+alter role app in database old set synchronous_commit = false;
+alter database old set debug_parallel_query = on;
+update pg_db_role_setting set setconfig = replace(setconfig::text, 'debug_parallel_query', 'force_parallel_mode')::text[];
+SQL
+    keel-postgresql-import dbname=old --into new | tee /tmp/output
+    grep 'lacks the setting force_parallel_mode' /tmp/output
+    [ "$(grep -c 'can lose its commits' /tmp/output)" = 3 ]
+    sql "$(grep 'can lose its commits' /tmp/output | cut -d '`' -f 2)"
+    sql 'drop database old'
+    [ "$(sql 'select count(*) from pg_db_role_setting')" = 0 ]
+}
+
 import_errors() { { keel-postgresql-import "$@" >/dev/null; } 2>&1; }
 
 start_other_server() {

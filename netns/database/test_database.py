@@ -19,6 +19,7 @@ STORIES = {
         "import_from_dumps",
         "interrupted_import",
         "unusual_databases",
+        "imported_settings",
         "functions_without_schemas",
         "old_dump",
         "differing_tables",

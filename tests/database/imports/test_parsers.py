@@ -67,11 +67,11 @@ def test_a_definition_names_only_the_new_database():
     for name in (draw_text(dice) for _ in range(200)):
         old = script.replace("DATABASE shop ", f"DATABASE {identifier(name)} ")
         found, renamed = dump.definition_of(old.encode(), "new")
-        statements = [line for line in renamed.decode().splitlines() if not line.startswith("--")]
+        statements = [line for line in renamed.splitlines() if not line.startswith("--")]
         assert found == name
         assert sum('DATABASE "new" ' in line for line in statements) == 6, name
         assert sum("DATABASE" in line for line in statements) == 6, name
-        assert b"\\connect" not in renamed
+        assert "\\connect" not in renamed
 
 
 def test_a_script_without_a_database_is_refused():

@@ -9,10 +9,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
-from keel_postgresql import sql
 from keel_postgresql.host import Failure, Host, Session, SqlError
 
-from . import programs, server, target, users
+from . import programs, server, settings, target, users
 from .dump import Dump
 from .server import Server
 
@@ -76,7 +75,8 @@ def import_database(
     name = name or old_name
     target.require_free(host, session, name)
     if roles:
-        users.create(host, session, roles)
+        users.create(host, session, settings.without_unknown(host, session, roles))
+    definition = settings.without_unknown(host, session, definition)
     host.say(f"Loading {target.amount(sum(contents.rows.values()), 'row')}.")
     with target.unfinished(host, definition):
         target.prepare(host, contents)
@@ -87,11 +87,7 @@ def import_database(
             result = target.compare(host, contents, other)
         host.say("Waiting until a standby has the database.")
         target.publish(session, name)
-    if target.is_read_only(session, name):
-        host.say(
-            "Warning: the database is read-only, as it was on the old server. Hint: in psql, run "
-            f"`alter database {sql.identifier(name)} reset default_transaction_read_only;`."
-        )
+    settings.warn(host, session, name)
     host.say(f"Imported {name}, with {result}")
 
 

@@ -89,7 +89,7 @@ def scan(lines: Iterable[bytes]) -> Contents:
     return found
 
 
-def definition_of(script: bytes, new_name: str) -> tuple[str, bytes]:
+def definition_of(script: bytes, new_name: str) -> tuple[str, str]:
     """Return the name in the output of `pg_restore --create`, and that script for another name."""
     found = re.search(rf"^CREATE DATABASE ({NAME}) ".encode(), script, re.MULTILINE)
     if not found:
@@ -98,7 +98,8 @@ def definition_of(script: bytes, new_name: str) -> tuple[str, bytes]:
     renamed = re.sub(mention + re.escape(found[1]) + b" ", rf'\1 "{new_name}" '.encode(), script)
     # No statement needs the new database's connection.
     renamed = re.sub(rb"(?m)^\\(connect|encoding) .*", b"", renamed)
-    return unquoted(found[1].decode(errors="replace")), renamed
+    # The script is in the database's encoding, and its bytes must stay.
+    return unquoted(found[1].decode(errors="replace")), renamed.decode(errors="surrogateescape")
 
 
 class Dump:
@@ -159,13 +160,13 @@ class Dump:
             )
         return found
 
-    def definition(self, new_name: str) -> tuple[str, bytes]:
+    def definition(self, new_name: str) -> tuple[str, str]:
         """Return the database's name, and the SQL that creates it empty, under another name.
 
         Only an archive has the name, the owner, the locale, the settings and the privileges.
         """
         if not self.is_archive:
-            return "", f'CREATE DATABASE "{new_name}" TEMPLATE template0;'.encode()
+            return "", f'CREATE DATABASE "{new_name}" TEMPLATE template0;'
         with self.sql("--create", "--list") as stream:
             entries = [line for line in stream if re.match(rb"[\d; ]+[A-Z ]+ - DATABASE ", line)]
         chosen = programs.work(self.host) / "entries"

@@ -118,10 +118,10 @@ def drop_unfinished(host: Host) -> None:
 
 
 @contextmanager
-def unfinished(host: Host, definition: bytes) -> Iterator[None]:
+def unfinished(host: Host, definition: str) -> Iterator[None]:
     """Create the database, and drop it after the block unless it has been published."""
     script = programs.work(host) / "definition"
-    script.write_bytes(definition)
+    script.write_text(definition, encoding="utf-8", errors="surrogateescape")
     try:
         programs.output(host, *PSQL, f"--file={script}", as_option(host, "postgres"))
         yield
@@ -247,10 +247,3 @@ def publish(session: Session, name: str) -> None:
     end = "select pg_terminate_backend(pid) from pg_stat_activity where datname = %s"
     session.query(end, UNFINISHED)
     session.query(f"alter database {sql.identifier(UNFINISHED)} rename to {sql.identifier(name)}")
-
-
-def is_read_only(session: Session, name: str) -> bool:
-    query = """select from pg_db_role_setting join pg_database on setdatabase = pg_database.oid
-        where datname = %s and setrole = 0
-        and setconfig::text ~* 'default_transaction_read_only=(on|true|yes|1)'"""
-    return bool(session.query(query, name))

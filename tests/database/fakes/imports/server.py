@@ -13,6 +13,8 @@ from tests.database.fakes.host import Query
 NAME = r'(?:"(?:[^"]|"")+"|\w+)'
 TABLE = rf"(?:{NAME}\.)?{NAME}"
 FIRST_OID = 16384
+OLD_SETTING = "force_parallel_mode"
+"""Version 17 lacks this setting."""
 NEW_KEYWORDS = ("json", "system_user")
 """Version 17 quotes these names, and version 13 does not."""
 
@@ -124,7 +126,10 @@ class Backend:
             r"select oid, .* from pg_class where .*": self.tables,
             r"select to_regclass\(convert_from\(%s, %s\)\)::oid": self.find_table,
             r"select (\(select count.*)": self.count,
-            r"select from pg_db_role_setting .*": self.is_read_only,
+            r"select rolname, .* from pg_db_role_setting .*": self.settings,
+            r"select where current_setting\(%s, true\) is null": lambda name: rows_if(
+                name == OLD_SETTING
+            ),
         }
 
     def changes(self) -> dict[str, Callable[..., list[Row] | None]]:
@@ -178,9 +183,14 @@ class Backend:
     def drop_public_schema(self) -> None:
         self.database.public_rights = None
 
-    def is_read_only(self, name: str) -> list[Row]:
-        settings = self.server.databases[name].settings
-        return rows_if(settings.get(("", "default_transaction_read_only")) == "on")
+    def settings(self, database: str) -> list[Row]:
+        found: list[Row] = [
+            (user or None, True, f"{name}={value}")
+            for (user, name), value in self.server.databases[database].settings.items()
+        ]
+        for user, role in self.server.roles.items():
+            found += [(user, False, f"{name}={value}") for name, value in role.settings.items()]
+        return found
 
     # --- Tables
 
@@ -237,5 +247,5 @@ class Backend:
 
 
 def require_setting(name: str) -> None:
-    if name == "force_parallel_mode":
+    if name == OLD_SETTING:
         raise SqlError(f'unrecognized configuration parameter "{name}"', "42704")
