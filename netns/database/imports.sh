@@ -87,7 +87,7 @@ SQL
     sql 'alter database even rename to "keel: unfinished import"'
     cp -r /usr/lib/locale/{C,xx_XX}.utf8
     sql "select pg_import_system_collations('pg_catalog'); create table words (word text collate \"xx_XX.utf8\")"
-    as_postgres pg_dump --format custom --schema public >/tmp/dump
+    as_postgres pg_dump --format custom --schema public --quote-all-identifiers >/tmp/dump
     keel-postgresql-import /tmp/dump --into words
     gzip /tmp/dump
     fails_with gunzip import_errors /tmp/dump.gz

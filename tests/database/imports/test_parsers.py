@@ -74,6 +74,14 @@ def test_a_definition_names_only_the_new_database():
         assert "\\connect" not in renamed
 
 
+@pytest.mark.parametrize("statement", ["CREATE", "ALTER"])
+def test_a_definition_may_quote_the_name_in_only_some_statements(statement):
+    """The other statements would change an existing database with the old name."""
+    script = recorded("shop-definition.sql")
+    quoted = script.replace(f"{statement} DATABASE shop ", f'{statement} DATABASE "shop" ')
+    assert dump.definition_of(quoted.encode(), "new") == dump.definition_of(script.encode(), "new")
+
+
 def test_a_script_without_a_database_is_refused():
     with pytest.raises(Failure, match="no definition"):
         dump.definition_of(recorded("shop.sql").encode(), "new")

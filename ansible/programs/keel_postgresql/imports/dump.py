@@ -95,7 +95,10 @@ def definition_of(script: bytes, new_name: str) -> tuple[str, str]:
     if not found:
         raise Failure(f"The dump has no definition of its database. {DUMP_AGAIN}")
     mention = rb"(?m)^((?:CREATE|ALTER|COMMENT|GRANT|REVOKE|SECURITY) (?:.*? )??DATABASE) "
-    renamed = re.sub(mention + re.escape(found[1]) + b" ", rf'\1 "{new_name}" '.encode(), script)
+    # pg_restore writes some of the statements itself, and may quote the name unlike pg_dump.
+    inner = found[1].removeprefix(b'"').removesuffix(b'"')
+    name = rb'(?P<quote>"?)' + re.escape(inner) + rb"(?P=quote) "
+    renamed = re.sub(mention + name, rf'\1 "{new_name}" '.encode(), script)
     # No statement needs the new database's connection.
     renamed = re.sub(rb"(?m)^\\(connect|encoding) .*", b"", renamed)
     # The script is in the database's encoding, and its bytes must stay.
