@@ -158,6 +158,35 @@ older_backups() {
     fails_with "damage in ${oldest%-*}" keel-postgresql-backup verify
 }
 
+lost_backups() {
+    check=/etc/keel/checks.d/postgresql-repository
+    use_directory
+    keel-postgresql-backup backup --full
+    grep -B 1 ' expire --' "$source/docs/postgresql-repair.md" | sh -e
+    keel-postgresql-backup verify | grep 'is sound.$'
+
+    keel-postgresql-backup backup --full
+    lost=$(basename "$(realpath /mnt/backup/backup/keel/latest)")
+    sql 'insert into orders values (2)'
+    keel-postgresql-backup backup
+    rm -r "/mnt/backup/backup/keel/$lost"
+    keel-postgresql-backup summary
+    fails_with "has lost the backup $lost and 1 more" "$check"
+    expect_orders 2 latest
+    fails_with 'is not later than latest backup' plain_pgbackrest backup --type diff --log-level-console error
+    keel-postgresql-backup backup | grep 'Created the backup .*F.$'
+    [ "$(plain_pgbackrest info | grep -c "backup: $lost")" = 0 ]
+
+    # Another host has no records of its own.
+    rm /var/lib/keel-postgresql-backup/*.json
+    fails_with "has lost the backup $lost and 1 more" keel-postgresql-backup verify
+
+    rm -r /mnt/backup/backup/keel/*F
+    fails_with 'has lost the backup' keel-postgresql-backup verify
+    keel-postgresql-backup backup
+    fails_with 'has lost the backup' "$check"
+}
+
 clock_ahead() {
     use_directory
     keel-postgresql-backup backup --full

@@ -6,6 +6,7 @@ Invariants:
 * A new primary compares the archive with its own history, so it finds a gap without help from the
   host that has left the gap.
 * Backups expire only after a new one without damaged pages.
+* A lost backup leaves pgBackRest's list only through a backup that records the loss.
 * Only the playbook initializes a repository. A directory that has lost its mount stays empty.
 """
 
@@ -16,7 +17,7 @@ import fcntl
 
 from keel_postgresql.host import HOUR, Failure, Host
 
-from . import archive, leadership, pages, paths, pgbackrest, policy, server, state
+from . import archive, leadership, losses, pages, paths, pgbackrest, policy, server, state
 from .paths import PROGRAM
 from .pgbackrest import Backup
 from .server import NEEDS_RESTART, NEEDS_STANDBY
@@ -82,15 +83,16 @@ def has_work(known: Known, segment: str | None, gap: float, now: float) -> bool:
 
 def read(host: Host, known: Known, segment: str | None) -> list[Backup]:
     """Return the backups. On the primary, leave out those from which its log does not descend."""
-    found = pgbackrest.catalog(host)
-    backups = found.backups
+    found = losses.survey(host)
+    losses.note(host, found)
+    backups = found.catalog.backups
     if segment:
         timeline, history = int(segment[:8], 16), server.own_history(host, segment)
         backups = [one for one in backups if policy.descends(timeline, history, one)]
     known.read_at = host.time()
     known.newest_start = backups[-1].start if backups else 0
     known.newest_is_damaged = bool(backups) and backups[-1].has_damaged_pages
-    if found.database is None:
+    if found.catalog.database is None:
         raise Failure(
             "The repository is empty. Hint: if it is a directory, mount the same storage on every "
             "host. Then run the playbook keel.cluster.postgresql."
@@ -128,7 +130,7 @@ def back_up(host: Host, known: Known, segment: str, kind: str, *, force: bool) -
     host.sleep(1)
     try:
         # A backup waits for its log, which may be at the end of a long queue.
-        options = (f"--type={kind}", "--archive-timeout=900", "--no-expire-auto")
+        options = [*kind_options(host, kind), "--archive-timeout=900", "--no-expire-auto"]
         output = pgbackrest.run(
             host, "backup", *options, seconds=None, watch=leadership.guard(host)
         )
@@ -139,9 +141,24 @@ def back_up(host: Host, known: Known, segment: str, kind: str, *, force: bool) -
     known.must_expire = True
     for warning in pgbackrest.warnings(output):
         host.say(f"pgBackRest warns: {warning}")
-    made = read(host, known, segment)[-1]
+    backups = read(host, known, segment)
+    if not backups:
+        raise Failure(
+            "The new backup has disappeared from the repository. Hint: check the storage."
+        )
+    made = backups[-1]
     host.say(f"Created the backup {made.label}.")
     pages.note(host, made)
+
+
+def kind_options(host: Host, kind: str) -> list[str]:
+    """Return pgBackRest's options for this kind of backup, or for a full one after a loss.
+
+    If the newest full backup is lost, pgBackRest refuses every differential one.
+    """
+    if missing := losses.survey(host, is_thorough=True).missing:
+        return ["--type=full", f"--annotation={pgbackrest.DROPPED}={' '.join(missing)}"]
+    return [f"--type={kind}"]
 
 
 def expire(host: Host) -> None:
@@ -149,10 +166,12 @@ def expire(host: Host) -> None:
     configured = pgbackrest.options_of(paths.config(host).read_text())
     if configured.get("expire-auto") == "n":
         return
+    found = losses.survey(host)
+    if found.missing:  # Expiry would drop those backups from the list without a record.
+        return
     options = []
-    if configured["repo1-retention-full-type"] == "time":
-        days = int(configured["repo1-retention-full"])
-        count = policy.full_backups_to_keep(pgbackrest.catalog(host).backups, days)
+    if days := pgbackrest.days_to_keep(host):
+        count = policy.full_backups_to_keep(found.catalog.backups, days)
         options = ["--repo1-retention-full-type=count", f"--repo1-retention-full={count}"]
     pgbackrest.run(host, "expire", *options, seconds=None, watch=leadership.guard(host))
 

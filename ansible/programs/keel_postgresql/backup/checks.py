@@ -8,7 +8,7 @@ from typing import Any
 from keel_postgresql.host import DAY, HOUR, Host
 from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING
 
-from . import pages, paths, server, state
+from . import losses, pages, paths, server, state
 from .paths import PROGRAM
 from .server import NEEDS_RESTART, NEEDS_STANDBY
 from .state import Known
@@ -70,6 +70,14 @@ def judge_pages(files: Sequence[str], *, newest_is_damaged: bool) -> Result:
     return OK, "No backup has reported a damaged page in this host's data."
 
 
+def judge_losses(labels: Sequence[str]) -> Result:
+    more = f" and {len(labels) - 1} more" if len(labels) > 1 else ""
+    return CRITICAL, (
+        f"The repository has lost the backup {labels[0]}{more}, so some times may be out of reach. "
+        'Hint: find what deletes its files, and read "Lost backups" in docs/postgresql-repair.md.'
+    )
+
+
 def judge_test(
     last: Mapping[str, Any], days: int, configured: float, now: float, command: str = "test"
 ) -> Result:
@@ -127,6 +135,11 @@ def examination(host: Host, command: str) -> Result:
     return judge_test(last, days_between(host, command), configured, host.time(), command)
 
 
+def repository(host: Host) -> Result:
+    lost = losses.noted(host)
+    return judge_losses(lost) if lost else examination(host, "verify")
+
+
 def damaged_pages(host: Host) -> Result:
     # A standby reads the list of backups only once an hour, and would report a cure too late.
     is_damaged = Known.load(host).newest_is_damaged and bool(server.primary_segment(host))
@@ -143,5 +156,5 @@ CHECKS: dict[str, Callable[[Host], Result]] = {
     "archive-gap": gaps,
     "pages": damaged_pages,
     "restore-test": lambda host: examination(host, "test"),
-    "repository": lambda host: examination(host, "verify"),
+    "repository": repository,
 }

@@ -15,8 +15,8 @@ from . import (
     backups,
     checks,
     examinations,
+    losses,
     paths,
-    pgbackrest,
     restore,
     server,
     settings,
@@ -69,15 +69,17 @@ def begin(host: Host, _: argparse.Namespace) -> None:
 
 def summary(host: Host, _: argparse.Namespace) -> None:
     backups.tend(host, at_once=True)
-    host.say(backups.summary(host, pgbackrest.catalog(host).backups))
+    host.say(backups.summary(host, losses.survey(host).catalog.backups))
 
 
 def list_backups(host: Host, _: argparse.Namespace) -> None:
-    found = pgbackrest.catalog(host).backups
-    for one in found:
+    found = losses.survey(host)
+    for one in found.catalog.backups:
         remark = "  (damaged pages)" if one.has_damaged_pages else ""
         host.say(f"{shown(one.stop + 1)}  {one.size // MB:>7} MB  {one.label}{remark}")
-    host.say(backups.summary(host, found))
+    for label in found.missing:
+        host.say(f"Lost: {label}")
+    host.say(backups.summary(host, found.catalog.backups))
 
 
 def backup(host: Host, arguments: argparse.Namespace) -> None:

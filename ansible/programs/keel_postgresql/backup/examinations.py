@@ -5,7 +5,7 @@ from __future__ import annotations
 from keel_postgresql.host import DAY, Failure, Host
 from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING
 
-from . import checks, restore, state, verify
+from . import checks, losses, restore, state, verify
 from .state import Known
 
 
@@ -21,6 +21,9 @@ def conclude(host: Host, kind: str, status: int, text: str) -> None:
     text = " ".join(text.split())
     host.become_postgres()
     state.store(host, f"{kind}.json", {"time": host.time(), "state": status, "text": text})
+    # The loss is not part of the stored result, because its report may end before the next one.
+    if kind == "verify" and (lost := losses.noted(host)):
+        status, text = checks.judge_losses(lost)
     if status != OK:
         raise Failure(text)
     host.say(text)

@@ -14,6 +14,11 @@ from keel_postgresql.host import HOUR, Failure, Host
 from . import commands, paths
 from .commands import first_error
 
+BACKUPS = Path("backup/keel")
+"""Where the backups are, within the repository."""
+DROPPED = "keel-lost"
+"""The annotation with the lost backups that a backup has dropped from the list."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Backup:
@@ -24,6 +29,10 @@ class Backup:
     last_position: str
     size: int
     has_damaged_pages: bool = False
+    bases: tuple[str, ...] = ()
+    """The labels of the earlier backups whose files this one needs."""
+    dropped: tuple[str, ...] = ()
+    """The labels in the annotation DROPPED."""
 
     @property
     def timeline(self) -> int:
@@ -84,6 +93,13 @@ def options_of(config: str) -> dict[str, str]:
     return dict(re.findall(r"^([\w-]+)=(.*)", config, re.MULTILINE))
 
 
+def days_to_keep(host: Host) -> int | None:
+    """Return how far a restore must go back, or None if the options keep a number of backups."""
+    configured = options_of(paths.config(host).read_text())
+    is_by_time = configured["repo1-retention-full-type"] == "time"
+    return int(configured["repo1-retention-full"]) if is_by_time else None
+
+
 def catalog(host: Host, config: Path | None = None) -> Catalog:
     """Read the list of backups. Raises Failure."""
     stanza = info(host, config=config)
@@ -107,6 +123,8 @@ def catalog(host: Host, config: Path | None = None) -> Catalog:
             last_position=one["lsn"]["stop"],
             size=one["info"]["size"],
             has_damaged_pages=bool(one.get("error")),
+            bases=tuple(one["reference"] or ()),
+            dropped=tuple(one.get("annotation", {}).get(DROPPED, "").split()),
         )
         for one in stanza["backup"]
     ]
@@ -121,11 +139,21 @@ def catalog(host: Host, config: Path | None = None) -> Catalog:
     )
 
 
+def names_in(host: Host, directory: Path, *, seconds: float = 90) -> set[str]:
+    """A directory that does not exist has no names. Raises Failure."""
+    return set(run(host, "repo-ls", directory, seconds=seconds).split())
+
+
+def has_manifest(host: Host, label: str) -> bool:
+    """pgBackRest drops a backup without this file from its list."""
+    return "backup.manifest" in names_in(host, BACKUPS / label)
+
+
 def archived(host: Host, directory: str = "") -> set[str]:
     """Return the names in a directory of the archive, without the checksums."""
-    listing = run(host, "repo-ls", archive_path(host) / directory, seconds=HOUR)
+    names = names_in(host, archive_path(host) / directory, seconds=HOUR)
     # A full repository, or the death of a primary, leaves unfinished uploads.
-    return {name.partition("-")[0] for name in listing.split() if not name.endswith(".tmp")}
+    return {name.partition("-")[0] for name in names if not name.endswith(".tmp")}
 
 
 def archive_path(host: Host) -> Path:

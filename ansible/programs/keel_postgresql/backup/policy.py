@@ -83,6 +83,16 @@ def full_backups_to_keep(backups: Sequence[Backup], days: int) -> int:
     return count
 
 
+def is_needed(label: str, backups: Sequence[Backup], days: int | None, now: float) -> bool:
+    """Return whether a restore within the kept days may need the lost backup with this label."""
+
+    def began(text: str) -> str:
+        return text.rpartition("_")[2]
+
+    later = [one for one in backups if began(one.label) > began(label)]
+    return days is None or not any(now - one.stop >= days * DAY for one in later)
+
+
 def is_abandoned(
     backup: Backup, histories: Mapping[int, Sequence[Fork]], target: datetime | None
 ) -> bool:

@@ -24,7 +24,7 @@ from keel_postgresql.health import extensions
 from keel_postgresql.host import MB, Failure, Host
 from keel_postgresql.setup import objects
 
-from . import archive, commands, paths, pgbackrest, policy, server, state, times, transfer
+from . import archive, commands, losses, paths, pgbackrest, policy, server, state, times, transfer
 from .paths import PROGRAM
 from .pgbackrest import Backup
 from .times import shown
@@ -66,7 +66,7 @@ def start(host: Host, name: str, target: str) -> str:
     """Replace the copy of this name, and return the report. Needs root. Raises Failure."""
     # A mistyped time must not cost the previous copy.
     moment = times.parse_time(target, host.time())
-    policy.choose_backup(pgbackrest.catalog(host).backups, moment)
+    policy.choose_backup(losses.survey(host).catalog.backups, moment)
     directory = paths.copy(host, name)
     discard(host, name)
     commands.run(host, "install", "-d", "-m", "700", directory)
@@ -109,7 +109,7 @@ def require_own(directory: Path) -> None:
 def recover(host: Host, name: str, target: datetime | None) -> str:
     """Restore a backup, replay the log, and leave the server running. Raises Failure."""
     directory = paths.copy(host, name)
-    catalog = transfer.repeat(host, lambda: pgbackrest.catalog(host))
+    catalog = transfer.repeat(host, lambda: losses.survey(host).catalog)
     histories = transfer.repeat(host, lambda: archive.read_histories(host))
     backup, timeline = archive.choose(catalog.backups, histories, target)
     if backup.has_damaged_pages and name != TEST:

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from keel_postgresql.host import Failure, Host
 
-from . import commands, paths, pgbackrest
+from . import commands, losses, paths, pgbackrest
 from .checks import CHECKS
 from .paths import CONFIG_NAME
 
@@ -303,8 +303,9 @@ def configure(host: Host, variables: Variables, *, dry_run: bool) -> bool:
     # These records may describe another repository.
     for name in ("repository.json", "test.json"):
         (paths.state(host) / name).unlink(missing_ok=True)
-    # A verification takes hours, so its result stays as long as the repository does.
+    # These results stay as long as the repository does, because a verification takes hours.
     config = paths.config(host)
     if LOCATION.findall(wanted.get(config, "")) != LOCATION.findall(present.get(config, "")):
-        (paths.state(host) / "verify.json").unlink(missing_ok=True)
+        for name in ("verify.json", losses.RECORD):
+            (paths.state(host) / name).unlink(missing_ok=True)
     return True

@@ -1,6 +1,8 @@
 """Reads every backup and all log in the repository, with `pgbackrest verify`.
 
-Invariant: the repository is sound only if pgBackRest says so. Its exit status is 0 in any case.
+Invariants:
+* The repository is sound only if pgBackRest says so. Its exit status is 0 for most damage.
+* It is never sound while a backup is lost. pgBackRest reads only the directories that exist.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from itertools import pairwise
 from keel_postgresql.host import Failure, Host
 from keel_postgresql.plugin import OK, WARNING
 
-from . import archive, commands, pgbackrest, policy, transfer
+from . import archive, commands, losses, pgbackrest, policy, transfer
 from .checks import Result
 from .paths import PROGRAM
 from .times import shown
@@ -23,17 +25,22 @@ OPTIONS = ("--verbose", "--output=text", "--log-level-console=info", transfer.NO
 
 
 def examine(host: Host) -> Result:
-    """Raises Failure if the repository cannot be read."""
+    """Judge the files that exist, and note the lost backups. Raises Failure."""
     if damaged := transfer.repeat(host, lambda: damaged_parts(host)):
         # On a dead SFTP connection, pgBackRest reports files as missing.
         confirmed = set(transfer.repeat(host, lambda: damaged_parts(host)))
         damaged = [part for part in damaged if part in confirmed]
+    losses.note(host, transfer.repeat(host, lambda: losses.survey(host)))
+    lost = losses.noted(host)
+    damaged = [part for part in damaged if part not in lost]
     if damaged:
         more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""
         return WARNING, (
             f"The repository has damage in {damaged[-1]}{more}, so some times cannot be restored. "
             f"Hint: check the storage, and run `{PROGRAM} backup --full` on the primary."
         )
+    if lost:
+        return OK, "The backups that were not lost have no damage."
     remarks = transfer.repeat(host, lambda: gaps(host))
     return OK, " ".join(["Every file in the repository is sound.", *remarks])
 
