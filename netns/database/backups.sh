@@ -64,6 +64,28 @@ dropped_log() {
     expect_orders 2 latest
 }
 
+full_primary() {
+    state=/var/lib/keel-postgresql-backup
+    use_directory
+    mount -o "remount,size=$(($(df --output=used -BM "$data" | tr -dc 0-9) + 16))M" "${data%/*}"
+    for _ in 1 2 3 4 5 6; do sql 'select pg_current_xact_id(), pg_switch_wal()'; done
+    keel-postgresql-backup flush
+    sql 'checkpoint' # The next segments are recycled, and need no room.
+
+    # As on a real host, pgBackRest's own files are on the same disk.
+    cp -a "$state" "${data%/*}/state"
+    mount --bind "${data%/*}/state" "$state"
+    fails_with 'No space left' cp /dev/zero "${data%/*}/filler"
+    segment=$(sql 'select pg_current_xact_id(), pg_walfile_name(pg_switch_wal())' | cut -d '|' -f 2)
+    until [ -e "$data/pg_wal/archive_status/$segment.done" ]; do sleep 0.2; done
+    ls /mnt/backup/archive/keel/*/*/"$segment"-*
+    [ ! -e "$state/gap" ]
+
+    chmod 0 /mnt/backup
+    sql 'select pg_current_xact_id(), pg_switch_wal()'
+    until [ -e "$state/gap" ]; do sleep 0.2; done
+}
+
 lost_lock() {
     use_directory
     # The backup waits for its log, and so lasts until it is stopped.
