@@ -36,6 +36,7 @@ PLAYBOOK_PROGRAMS = {
     "check-parameters": "setup.parameters",
     "check-access-rules": "setup.access_rules",
     "write-pgpass": "setup.pgpass",
+    "set-passwords": "setup.passwords",
 }
 """The programs that only the action keel.cluster.postgresql_program runs."""
 

@@ -29,3 +29,6 @@ postgresql_primary: ""
 
 # The standby to promote if Patroni cannot choose a primary. That may lose commits.
 postgresql_promote: ""
+
+# Replaces the passwords of postgres, replicator and Patroni's API. It has no short name.
+keel_postgresql_new_passwords: false

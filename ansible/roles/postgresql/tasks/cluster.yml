@@ -41,6 +41,12 @@
         apply: {run_once: true}
       when: _keel_pg_first_settings is not skipped
 
+    - name: Give a primary that has just started the passwords
+      ansible.builtin.import_tasks: set_passwords.yml
+      vars: {_keel_pg_seconds: 90}
+      when: not ansible_check_mode
+      run_once: false
+
     - name: Wait for the primary and its standbys
       vars:
         _keel_pg_members: "{{ _keel_pg_list.stdout | default('[]', true) | from_json }}"

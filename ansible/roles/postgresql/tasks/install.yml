@@ -86,19 +86,6 @@
     keel_credentials_owner: postgres
     keel_credentials_run: systemctl try-reload-or-restart patroni
 
-- name: Let the user postgres connect to the other hosts
-  keel.cluster.postgresql_program:
-    command: [write-pgpass]
-    stdin: |-
-      {% for name in _keel_pg_status.json.overview | map(attribute='name') | sort %}
-      {{ name }}.keel:5432:*:postgres:{{ _keel_pg_passwords.superuser }}
-      {% endfor %}
-      localhost:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
-      127.0.0.1:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
-  register: _keel_pg_pgpass
-  changed_when: _keel_pg_pgpass.stdout == 'changed'
-  no_log: true
-
 - name: Write the host's defaults for PostgreSQL
   ansible.builtin.template:
     src: defaults.conf.j2
@@ -110,6 +97,10 @@
     name: keel.cluster.postgresql_backup
     tasks_from: prepare
 
+- name: Replace the passwords
+  ansible.builtin.include_tasks: new_passwords.yml
+  when: keel_postgresql_new_passwords | bool and _keel_pg_configs | length > 0 and not _keel_pg_restoring | default(false)
+
 - name: Write Patroni's configuration
   ansible.builtin.template:
     src: config.yml.j2
@@ -117,6 +108,24 @@
     owner: root
     group: postgres
     mode: "0640"
+  no_log: true
+
+# While the file and the database have different passwords, no failover is possible.
+- name: Give a running primary the passwords
+  ansible.builtin.import_tasks: set_passwords.yml
+  vars: {_keel_pg_seconds: 0}
+
+- name: Let the user postgres connect to the other hosts
+  keel.cluster.postgresql_program:
+    command: [write-pgpass]
+    stdin: |-
+      {% for name in _keel_pg_status.json.overview | map(attribute='name') | sort %}
+      {{ name }}.keel:5432:*:postgres:{{ _keel_pg_passwords.superuser }}
+      {% endfor %}
+      localhost:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
+      127.0.0.1:{{ _keel_pg_local_port }}:*:postgres:{{ _keel_pg_passwords.superuser }}
+  register: _keel_pg_pgpass
+  changed_when: _keel_pg_pgpass.stdout == 'changed'
   no_log: true
 
 - name: Put the restored database into place

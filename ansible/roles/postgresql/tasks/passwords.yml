@@ -14,21 +14,13 @@
         quiet: true
 
     - name: Keep the passwords
-      vars:
-        _keel_pg_first: "{{ _keel_pg_configs[0].content | b64decode | from_yaml }}"
       ansible.builtin.set_fact:
-        _keel_pg_passwords:
-          superuser: "{{ _keel_pg_first.postgresql.authentication.superuser.password }}"
-          replication: "{{ _keel_pg_first.postgresql.authentication.replication.password }}"
-          restapi: "{{ _keel_pg_first.restapi.authentication.password }}"
+        _keel_pg_passwords: >-
+          {{ _keel_pg_configs | map(attribute='content') | map('b64decode') | map('from_yaml')
+             | keel.cluster.postgresql_kept_passwords }}
       when: _keel_pg_configs | length > 0
       no_log: true
 
-    - name: Create the passwords
-      ansible.builtin.set_fact:
-        _keel_pg_passwords:
-          superuser: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
-          replication: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
-          restapi: "{{ lookup('ansible.builtin.password', '/dev/null', chars=['ascii_letters'], length=32) }}"
+    - name: Choose the first passwords
+      ansible.builtin.import_tasks: create_passwords.yml
       when: _keel_pg_configs | length == 0
-      no_log: true
