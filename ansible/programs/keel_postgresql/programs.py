@@ -37,6 +37,7 @@ PLAYBOOK_PROGRAMS = {
     "check-access-rules": "setup.access_rules",
     "write-pgpass": "setup.pgpass",
     "set-passwords": "setup.passwords",
+    "link-services": "setup.services",
 }
 """The programs that only the action keel.cluster.postgresql_program runs."""
 

@@ -86,6 +86,18 @@
     keel_credentials_owner: postgres
     keel_credentials_run: systemctl try-reload-or-restart patroni
 
+- name: Keep the services of the user postgres usable
+  keel.cluster.postgresql_program:
+    command: "{{ ['link-services'] + (['--dry-run'] if ansible_check_mode else []) }}"
+  register: _keel_pg_services
+  check_mode: false
+  changed_when: _keel_pg_services.stdout == 'linked'
+
+- name: Name the services that the server cannot use
+  ansible.builtin.debug:
+    msg: "{{ _keel_pg_services.stdout }}"
+  when: _keel_pg_services.stdout.startswith('Warning')
+
 - name: Write the host's defaults for PostgreSQL
   ansible.builtin.template:
     src: defaults.conf.j2
