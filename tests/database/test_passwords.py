@@ -39,6 +39,12 @@ def test_the_primary_corrects_a_password_without_a_standby_and_without_a_passwor
         assert setting in host.server.address["options"]
 
 
+def test_a_user_who_may_not_log_in_is_admitted_again(host):
+    host.server = RoleServer({"replicator": scram("password of replicator")})
+    host.server.locked_out.add("replicator")
+    assert (run(host, "0"), host.server.locked_out) == (CORRECTED, set())
+
+
 def test_a_dry_run_changes_nothing(host):
     assert run(host, "0", "--dry-run") == CORRECTED
     assert host.server.hashes == HASHES
@@ -69,9 +75,9 @@ def test_the_wait_ends_without_any_server(tmp_path):
 
 def test_a_failed_change_is_reported(host):
     def query(statement, *values):
-        if values:
+        if statement.startswith("alter"):
             raise SqlError("could not extend file: No space left on device", "53100")
-        return RoleServer(HASHES).query(statement)
+        return RoleServer(HASHES).query(statement, *values)
 
     host.server = lambda address: query
     with pytest.raises(Failure, match="No space left"):

@@ -30,6 +30,7 @@ def scram(password: str) -> str:
 class RoleServer:
     hashes: dict[str, object] = field(default_factory=lambda: {"postgres": None})
     owners: dict[str, str] = field(default_factory=dict)
+    locked_out: set[str] = field(default_factory=set)
     is_standby: bool = False
     address: Mapping[str, str] = field(default_factory=dict)
     """The keywords of the last connection."""
@@ -47,13 +48,18 @@ class RoleServer:
         }
         if statement in answers:
             return answers[statement]
+        if statement.startswith("select rolpassword, rolcanlogin"):
+            found = (name for name in self.hashes if name == values[0])
+            return [(self.hashes[name], name not in self.locked_out) for name in found]
         if self.is_standby:
             raise SqlError("cannot execute CREATE ROLE in a read-only transaction", "25006")
         text = statement % values if values else statement
-        if user := re.fullmatch(f"(create|alter) user {NAME} password (.*)", text):
+        if user := re.fullmatch(f"(create|alter) user {NAME} (login .*)?password (.*)", text):
             name = user[2].replace('""', '"')
             assert (name in self.hashes) == (user[1] == "alter")
-            self.hashes[name] = user[3]
+            self.hashes[name] = user[4]
+            if user[3]:
+                self.locked_out.discard(name)
         else:
             database = re.fullmatch(f"(?:create|alter) database {NAME} owner (?:to )?{NAME}", text)
             assert database, statement

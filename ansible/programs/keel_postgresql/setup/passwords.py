@@ -19,19 +19,22 @@ from keel_postgresql.host import Failure, Host, Session, SqlError
 from keel_postgresql.setup.objects import is_hash_of
 
 SETTINGS = (*sql.UNLOGGED, "synchronous_commit=local", "default_transaction_read_only=off")
+ACCOUNT = """
+select rolpassword, rolcanlogin and rolreplication and (rolvaliduntil < now()) is not true
+from pg_authid where rolname = %s
+"""
+RIGHTS = "login replication valid until 'infinity'"
 
 
 def correct(host: Host, session: Session, account: patroni.Account, *, dry_run: bool) -> None:
-    hashes: dict[str, str | None] = dict(
-        session.query("select rolname, rolpassword from pg_authid")
-    )
-    # In a new database, Patroni may be about to create the user.
-    if account.user not in hashes or is_hash_of(hashes[account.user], account.password):
-        return
-    if not dry_run:
-        hashed = session.hash_password(account.user, account.password)  # (W2)
-        session.query(f"alter user {sql.identifier(account.user)} password %s", hashed)
-    host.say(f"new password for {account.user}")
+    # There is no row in a new database, in which Patroni is about to create the user.
+    for stored, is_admitted in session.query(ACCOUNT, account.user):
+        if is_admitted and is_hash_of(stored, account.password):
+            return
+        if not dry_run:
+            hashed = session.hash_password(account.user, account.password)  # (W2)
+            session.query(f"alter user {sql.identifier(account.user)} {RIGHTS} password %s", hashed)
+        host.say(f"new password for {account.user}")
 
 
 def correct_if_primary(host: Host, config: patroni.Config, *, dry_run: bool) -> bool:
