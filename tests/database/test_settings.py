@@ -1,8 +1,11 @@
 """The checks of the inventory, and the settings that the role `postgresql` derives from it."""
 
+import re
+
 import pytest
 
 from tests.database.filters_kit import filters
+from tests.house.docs_kit import REPOSITORY
 
 FILTERS = filters("postgresql_settings")
 PREFIX = "fd00:1::/64"
@@ -145,3 +148,14 @@ def test_another_role_s_primary_moves_nothing(wishes):
     chosen = FILTERS["postgresql_choose_primary"](wishes, ["a", "b"])
     assert chosen["name"] == ""
     assert "set keel_postgresql_primary" in chosen["warning"]
+
+
+def test_the_defaults_leave_a_slow_reader_the_time_that_the_manual_promises():
+    """The scenario postgresql_settings has such a reader."""
+    templates = REPOSITORY / "ansible/roles/postgresql/templates"
+    defaults = (templates / "defaults.conf.j2").read_text()
+    port = (templates / "port.cfg.j2").read_text()
+    seconds = int(re.search(r"tcp_user_timeout = (\d+)s", defaults)[1])
+    # The kernel doubles HAProxy's buffer. The two receivers' buffers begin with 128 kB each.
+    buffered = 2 * int(re.search(r"tune.sndbuf.client (\d+)", port)[1]) + 2 * 128 * 1024
+    assert buffered / seconds < 10_000
