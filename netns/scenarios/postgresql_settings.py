@@ -1,12 +1,14 @@
 """The inventory's users, databases and settings take effect, and no log shows a password.
 
-With the playbook's own settings, a dead client loses its locks, and a broken standby does not fill
-the primary's disk.
+With the playbook's own settings, a slow client keeps its session, a dead client loses its locks,
+and a broken standby does not fill the primary's disk.
 """
 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from netns.machines.lab import Lab
@@ -15,7 +17,7 @@ from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdoptions, postgresql, postgresql_faults
 from netns.steps.laptop import LOG, Laptop
-from netns.steps.postgresql import AS_POSTGRES, PATRONICTL, Session
+from netns.steps.postgresql import AS_POSTGRES, CONFIG, PATRONICTL, Session
 
 NAME = "postgresql_settings"
 LINK = "5ms,0ms,0%"
@@ -33,6 +35,12 @@ OBJECTS: dict[str, Any] = {
     "postgresql_users": [{"name": USER, "password": "{{ vault_password }}"}],
     "postgresql_databases": [{"name": DATABASE, "owner": USER}],
 }
+SLOW_READER = """
+rows="select repeat('x', 99), generate_series(1, 1000000)"
+PGAPPNAME=slow psql -h localhost -p 5000 -c "copy ($rows) to stdout" |
+    while [ "$(head -c 10000 | wc -c)" != 0 ]; do sleep 1; done
+"""
+SERVICE = "printf '[own]\\ndbname=template1\\n' >~/.pg_service.conf"
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -40,7 +48,9 @@ def run(lab: Lab, report: Report) -> None:
     laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
     refusals(report, laptop)
     first_run(lab, report, laptop)
-    changes(lab, report, laptop)
+    with slow_reader(lab, report):
+        changes(lab, report, laptop)
+        new_passwords(lab, report, laptop)
     access_rule(lab, report)
     broken_standby(lab, report)
     dead_client(lab, report)
@@ -90,7 +100,11 @@ def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
         **OBJECTS,
         postgresql_parameters=parameters,
         postgresql_primary=C,
-        postgresql_access_rules=["local all all peer", "host all all b.keel scram-sha-256"],
+        postgresql_access_rules=[
+            "local all all peer",
+            "host all all b.keel scram-sha-256",
+            "host all all a scram-sha-256",
+        ],
     )
     options = with_password(laptop, PASSWORD)
     output = laptop.play("postgresql", *options).output
@@ -98,6 +112,7 @@ def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
     report.expect("only in etcd" not in output, "the inventory describes a new database")
     report.expect(postgresql.wait_for_primary(lab, EVERYONE) == C, "c is the primary, as named")
     report.expect(not can_write(lab, PASSWORD, A), "the inventory's rule refuses the user on a")
+    report.expect("write `host all all a.keel scram" in output, "the run corrects the rule for a")
     report.expect(is_quiet, "a new database needs no restart, and no site is shared")
     report.expect(can_write(lab, PASSWORD), "the user writes to its database")
     *values, buffers = sql(lab, "show max_connections; show jit; show shared_buffers").split()
@@ -116,11 +131,20 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
     lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--pg", "synchronous_commit=local"])
     parameters = {"log_statement": "ddl", "max_connections": 60}
     own = {f"keel_{name}": value for name, value in OBJECTS.items()}
-    of_another_role = {name: [{"name": "other", "state": "absent"}] for name in OBJECTS}
+    of_another_role: dict[str, Any] = {
+        name: [{"name": "other", "state": "absent"}] for name in OBJECTS
+    }
+    of_another_role |= {"postgresql_primary": True, "postgresql_major_version": 15}
+    lab.exec(C, [*AS_POSTGRES, "sh", "-c", SERVICE])
     write_inventory(laptop, **own, **of_another_role, postgresql_parameters=parameters)
     output = laptop.play("postgresql", *with_password(laptop, MARK)).output
     report.expect(can_write(lab, MARK) and not can_write(lab, PASSWORD), "the password is new")
     report.expect(sql(lab, "show jit") == "on", "a setting that has left the inventory is reset")
+    for name in ("primary", "major_version"):
+        report.expect(f"set keel_postgresql_{name}" in output, f"another role's {name} is ignored")
+    remote = "select * from dblink('service=own', 'select current_database()') as (name text)"
+    through_service = sql(lab, f"create extension dblink; {remote}")
+    report.expect(through_service == "template1", "the server uses a service of the user postgres")
     hint = "edit-config --pg synchronous_commit=null"
     unlisted = "all machines: postgresql.parameters.synchronous_commit, postgresql.pg_hba."
     for text in ("needs a restart for max_connections", "b and c share a site", hint, unlisted):
@@ -133,6 +157,58 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
     report.expect("Peer authentication failed" not in journals, "no check is refused")
     is_shown = MARK in journals + laptop.path(LOG).read_text() or "SCRAM-SHA-256$" in journals
     report.expect(not is_shown, "no log has a password or its hash")
+
+
+@contextmanager
+def slow_reader(lab: Lab, report: Report) -> Iterator[None]:
+    """A job on b reads 100 rows a second through the local port."""
+    lab.exec(
+        B,
+        [
+            "systemd-run",
+            "--unit=slow",
+            "--uid=postgres",
+            "sh",
+            "-c",
+            SLOW_READER.replace("$", "$$"),
+        ],
+    )
+    yield
+    age = (
+        "select now() - query_start > '90 s' from pg_stat_activity where application_name = 'slow'"
+    )
+    lab.wait(lambda: sql(lab, age) != "f", PATIENCE_SECONDS, "the reader to outlast the timeout")
+    report.expect(sql(lab, age) == "t", "a slow reader keeps its session")
+    lab.exec(B, ["systemctl", "stop", "slow"])
+
+
+def new_passwords(lab: Lab, report: Report, laptop: Laptop) -> None:
+    """The standbys are locked out by a change with SQL. Later, all passwords are replaced."""
+
+    def passwords() -> set[str]:
+        return {
+            one
+            for name in EVERYONE
+            for one in lab.exec(name, ["grep", "-oP", 'password: "\\K\\w+', CONFIG]).stdout.split()
+        }
+
+    def on_primary(statement: str) -> None:
+        lab.exec(C, [*AS_POSTGRES, "psql", "-c", statement])
+
+    disconnect = "select pg_terminate_backend(pid) from pg_stat_replication"
+    started, old = sql(lab, "select pg_postmaster_start_time()"), passwords()
+    on_primary("alter user replicator password 'other' valid until '2000-01-01'")
+    on_primary(disconnect)
+    options = [*with_password(laptop, MARK), "-e", "keel_postgresql_new_passwords=true"]
+    laptop.play("postgresql", *options)
+    new = passwords()
+    report.expect(len(new) == 3 and not new & old, "all hosts have the same three new passwords")
+    on_primary(disconnect)
+    report.expect(can_write(lab, MARK), "the standbys connect again, and confirm a commit")
+    is_same = sql(lab, "select pg_postmaster_start_time()") == started
+    report.expect(is_same, "the primary has not restarted")
+    logs = "".join(map(lab.journal, EVERYONE)) + laptop.path(LOG).read_text()
+    report.expect(not any(one in logs for one in old | new), "no log has these passwords")
 
 
 def access_rule(lab: Lab, report: Report) -> None:
