@@ -162,3 +162,8 @@ def test_a_monitor_does_not_prevent_the_rename(primary):
     primary.after_load = lambda database: setattr(database, "has_clients", True)
     primary.run(*primary.dump())
     assert primary.shop.tables == SHOP
+
+
+def test_the_rename_waits_for_a_standby(primary):
+    primary.run(*primary.dump())
+    assert primary.cluster.confirmed == {"shop"}

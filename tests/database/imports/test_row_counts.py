@@ -45,6 +45,19 @@ def test_a_name_that_only_the_newer_server_quotes_is_the_same_table(primary):
     assert "2 tables and 1 row. Every table" in primary.run(ADDRESS)
 
 
+def test_each_of_many_tables_is_compared_with_itself(primary):
+    tables = {f"public.t{number}": number % 7 for number in range(201)}
+    parts = [
+        f"CREATE TABLE {name} (id integer);\nCOPY {name} (id) FROM stdin;\n"
+        + "1\n" * rows
+        + "\\.\n"
+        for name, rows in tables.items()
+    ]
+    primary.other_dump = archive(SQL + "".join(parts))
+    primary.other.databases["shop"].tables |= tables
+    assert "204 tables and 602 rows. Every table" in primary.run(ADDRESS)
+
+
 def test_the_table_of_an_extension_may_have_more_rows_than_the_dump(primary):
     def fill(database):
         database.of_extensions.add("public.orders")

@@ -63,6 +63,8 @@ class FakeServer:
     is_running: bool = True
     statements: list[str] = field(default_factory=list)
     logged: list[str] = field(default_factory=list)
+    confirmed: set[str] = field(default_factory=set)
+    """The databases whose rename has waited for a standby."""
 
     def connect(self, address: Mapping[str, str]) -> Query:
         failed = f'connection to server at "{address["host"]}", port 5432 failed:'
@@ -114,7 +116,8 @@ class Backend:
     def questions(self) -> dict[str, Callable[..., list[Row] | None]]:
         server = self.server
         return {
-            r"set .*|select pg_import_system_collations.*": lambda: None,
+            r"set (.*)": self.change_options,
+            r"select pg_import_system_collations.*": lambda: None,
             r"select where pg_is_in_recovery\(\)": lambda: rows_if(server.is_standby),
             r"select where .* from pg_stat_replication .*": lambda: rows_if(server.can_commit),
             r"select has_table_privilege\('pg_authid'.*": lambda: [(server.shows_hashes,)],
@@ -143,6 +146,9 @@ class Backend:
             r"(CREATE ROLE .*)": self.create_users,
         }
 
+    def change_options(self, settings: str) -> None:
+        self.options += " " + settings.replace(" = ", "=")
+
     # --- Databases
 
     def find_database(self, must_be_template: str | None, name: str) -> list[Row]:
@@ -163,6 +169,8 @@ class Backend:
         if databases[unquoted(old)].has_clients:
             raise SqlError(f"database {old} is being accessed by other users", "55006")
         databases[unquoted(new)] = databases.pop(unquoted(old))
+        if not re.search("synchronous_commit=(off|local)", self.options):
+            self.server.confirmed.add(unquoted(new))
 
     def drop(self, name: str, force: str | None) -> None:
         found = self.server.databases.get(unquoted(name), Database())
