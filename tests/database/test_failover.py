@@ -198,6 +198,20 @@ def test_a_full_primary_hands_over_once(cluster):
     assert cluster.lost() == []
 
 
+def test_a_full_primary_hands_over_while_its_server_restarts(cluster):
+    primary = cluster.nodes[0]
+    primary.set_free(0)
+    primary.state, primary.is_primary = "starting", False
+    primary.run_timer()
+    assert cluster.promotions == ["b"]
+
+
+def test_a_full_standby_deposes_no_primary(cluster):
+    cluster.nodes[1].set_free(0)
+    cluster.nodes[1].run_timer()
+    assert cluster.promotions == []
+
+
 def test_a_full_primary_passes_over_a_full_standby(cluster):
     primary, full, _ = cluster.nodes
     primary.set_free(0)

@@ -56,11 +56,7 @@ def take_step(host: Host, config: Config, status: Document) -> None:
             stand_for_election(host, config)
         return
     state.forget(host, TOPIC)
-    if status.get("role") == "primary":
-        members = patroni.members(host, config)
-        if patroni.leader_among(members) != config.name:
-            return
-        handover.hand_over_if_full(host, config, members)
+    handover.hand_over_if_full(host, config)
     if is_primary and patroni.has_lock(host, config.api):
         complete_record(host, config, status["timeline"])
     if is_primary or status.get("replication_state") == "streaming":

@@ -12,14 +12,12 @@ Invariants:
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from keel_postgresql import patroni, room, timer_state as state
 from keel_postgresql.failover import survey
 from keel_postgresql.failover.rule import Position
 from keel_postgresql.host import HOUR, Host, SqlError
 from keel_postgresql.layout import LIBRARY
-from keel_postgresql.patroni import Config, Member
+from keel_postgresql.patroni import Config
 
 LASTING_SECONDS = 10
 """A query's temporary files may fill the disk for a moment."""
@@ -28,11 +26,9 @@ REQUIRE_ROOM = f"copy (select where false) to program '{LIBRARY}/failover has-ro
 TOPIC = "handover"
 
 
-def standbys_with_room(
-    host: Host, config: Config, members: Sequence[Member]
-) -> dict[str, Position]:
+def standbys_with_room(host: Host, config: Config) -> dict[str, Position]:
     found = {}
-    for peer in survey.running_peers(config, members):
+    for peer in survey.running_peers(config, patroni.members(host, config)):
         try:
             with survey.connect_to_peer(host, config, peer) as session:
                 session.query(REQUIRE_ROOM)
@@ -43,11 +39,15 @@ def standbys_with_room(
     return found
 
 
-def hand_over_if_full(host: Host, config: Config, members: Sequence[Member]) -> None:
-    """This host has the lock."""
-    if room.is_full(host):
+def is_full_with_lock(host: Host, config: Config) -> bool:
+    """The server's state does not matter. It may crash and start again, also as a standby."""
+    return room.is_full(host) and patroni.has_lock(host, config.api)
+
+
+def hand_over_if_full(host: Host, config: Config) -> None:
+    if is_full_with_lock(host, config):
         host.sleep(LASTING_SECONDS)
-    if not room.is_full(host):
+    if not is_full_with_lock(host, config):
         state.forget(host, TOPIC)
         return
     stays = "This primary's disk is full, but {}. Hint: make room on this host."
@@ -55,7 +55,7 @@ def hand_over_if_full(host: Host, config: Config, members: Sequence[Member]) -> 
     if last is not None and host.monotonic() - last < HOUR:
         state.say(host, TOPIC, stays.format("it has already handed over within the last hour"))
         return
-    positions = standbys_with_room(host, config, members)
+    positions = standbys_with_room(host, config)
     if not positions:
         state.say(host, TOPIC, stays.format("no standby that responds has room"))
         return
