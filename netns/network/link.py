@@ -6,6 +6,8 @@ Invariants:
 (R2) A packet's delay is drawn when the packet enters. Packets leave in order of their arrival time,
      so jitter reorders them, as with netem.
 (R3) Every packet is counted exactly once: as carried, lost, cut, or too big.
+(R4) With a rate, a packet first waits for the packets before it. It is lost if that would take
+     longer than BUFFER_SECONDS.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from typing import Protocol
 from netns.network.topology import Name, Node, Quality
 
 Pair = tuple[Name, Name]
+BUFFER_SECONDS = 0.2
 
 
 @dataclass(slots=True, kw_only=True)
@@ -62,6 +65,7 @@ class Shaper:
         self._chance: dict[Pair, random.Random] = {}
         self._qualities: dict[Pair, Quality] = {}
         self._queue: list[tuple[float, int, Name, bytes]] = []
+        self._busy_until: dict[Pair, float] = {}
         self._accepted = 0
         self.counters: dict[Pair, Counters] = {}
 
@@ -84,14 +88,18 @@ class Shaper:
         chance = self._chance.get(pair)
         if chance is None:
             chance = self._chance[pair] = random.Random(f"{self._seed} {pair[0]} {pair[1]}")
-        if chance.random() * 100 < quality.loss_percent:
+        sent = max(now, self._busy_until.get(pair, now)) if quality.rate else now
+        if chance.random() * 100 < quality.loss_percent or sent > now + BUFFER_SECONDS:
             counters.lost += 1
             return
+        if quality.rate:
+            sent += len(packet) / quality.rate
+            self._busy_until[pair] = sent
         counters.carried += 1
         counters.carried_bytes += len(packet)
         delay_ms = quality.delay_ms + quality.jitter_ms * (2 * chance.random() - 1)
         self._accepted += 1  # Keeps packets with equal arrival times in order.
-        heapq.heappush(self._queue, (now + delay_ms / 1000, self._accepted, pair[1], packet))
+        heapq.heappush(self._queue, (sent + delay_ms / 1000, self._accepted, pair[1], packet))
 
     def due(self, now: float) -> list[tuple[Name, bytes]]:
         """Remove and return the packets that arrive by `now`, in order of arrival."""

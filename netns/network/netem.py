@@ -10,9 +10,10 @@ appliances:             wan0(a)  wan0(b)  wan0(c)
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Mapping, Sequence
 
-from netns.network.link import Counters, Pair
+from netns.network.link import BUFFER_SECONDS, Counters, Pair
 from netns.network.topology import INTERFACE, Name, Node, Quality, node
 
 HUB = "hub"
@@ -96,17 +97,21 @@ def shape_commands(pair: Pair, quality: Quality, seed: int) -> list[list[str]]:
     band = f"1:{source.index + 1:x}"
     port = ["dev", f"port-{target.name}"]
     loss = 100.0 if quality.cut else quality.loss_percent
+    # The limit also counts the packets that only wait for their delay.
+    held_bytes = quality.rate * (BUFFER_SECONDS + quality.delay_ms / 1000)
+    limit = math.ceil(held_bytes / quality.mtu) if quality.rate else 100_000
     netem = [
         "handle",
         f"{source.index + 16:x}:",
         "netem",
         "limit",
-        "100000",
+        str(limit),
         "delay",
         f"{quality.delay_ms:g}ms",
     ]
     netem += [f"{quality.jitter_ms:g}ms"] if quality.jitter_ms else []
     netem += ["loss", f"{loss:g}%"]
+    netem += ["rate", f"{8 * quality.rate}bit"]  # Without it, netem would keep an earlier rate.
     netem += ["seed", str(seed * 256 + source.index * 16 + target.index)]
     match = ["protocol", "all", "prio", str(source.index), "handle", "1"]
     match += ["flower", "src_mac", source.mac, "classid", band]

@@ -9,7 +9,7 @@
                        |                           |                           |
         +--------------+---------------------------+---------------------------+----+
         |   the link: for each ordered pair (from, to) its own delay, jitter, loss, |
-        |   cut and MTU                                                             |
+        |   cut, MTU and rate                                                       |
         +---------------------------------------------------------------------------+
 
 Each appliance is Debian with systemd as PID 1, in a separate network namespace. An appliance can
@@ -81,11 +81,14 @@ class Quality:
     loss_percent: float = 0.0
     cut: bool = False
     mtu: int = 1500
+    rate: int = 0
+    """In bytes per second. 0 is no limit."""
 
     def __str__(self) -> str:
         cut = ", cut" if self.cut else ""
         mtu = f", mtu {self.mtu}" if self.mtu != 1500 else ""
-        return f"{self.delay_ms:g}ms,{self.jitter_ms:g}ms,{self.loss_percent:g}%{mtu}{cut}"
+        rate = f", {self.rate / 1000:g} kB/s" if self.rate else ""
+        return f"{self.delay_ms:g}ms,{self.jitter_ms:g}ms,{self.loss_percent:g}%{mtu}{rate}{cut}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -54,6 +54,16 @@ def test_every_packet_is_counted_exactly_once():
     assert 400 < carried < 600
 
 
+def test_a_rate_spaces_the_packets_and_a_full_buffer_drops_them():
+    shaper = make_shaper(Quality(delay_ms=10, rate=16_000))
+    for _ in range(10):
+        shaper.offer(AB, bytes(1000), 0.0)
+    assert [len(shaper.due(now)) for now in (0.07, 0.08, 0.14, 0.25, 1.0)] == [0, 1, 1, 1, 1]
+    assert shaper.counters[AB].lost == 6
+    shaper.offer(AB, bytes(1000), 1.0)
+    assert [len(shaper.due(now)) for now in (1.07, 1.08)] == [0, 1]
+
+
 def test_the_seed_determines_delays_and_losses():
     assert arrivals_ms(make_shaper(BAD), 500) == arrivals_ms(make_shaper(BAD), 500)
     assert arrivals_ms(make_shaper(BAD), 500) != arrivals_ms(make_shaper(BAD, seed=2), 500)
