@@ -43,6 +43,16 @@ mount -t overlay overlay "$disk/root" \
     -o "lowerdir=$2,upperdir=$disk/upper,workdir=$disk/work,index=off,metacopy=off,redirect_dir=off"
 """
 
+# $1 directory, $2 megabytes. The mount is outside the appliance, so it survives a power cut.
+ADD_FILE_SYSTEM = """
+set -eu
+mv "$1" "$1.moving"
+mkdir "$1"
+mount -t tmpfs -o "size=$2m" data "$1"
+cp -aT "$1.moving" "$1"
+rm -r "$1.moving"
+"""
+
 # $1 name. Gives the appliance a small, separate TCP hash table, whose size is set in the parent
 # namespace (Linux 6.1). Otherwise every read of /proc/net/tcp6 walks this machine's whole table.
 ADD_NAMESPACE = """
@@ -149,6 +159,14 @@ class Machine:
             shutil.rmtree(self.disk / part)
         copy(upper, self.disk / "upper")
         self.mount(lower)
+
+    def add_file_system(self, path: str, megabytes: int) -> None:
+        """Move a directory of the appliance, which must be off, to a file system of its own.
+
+        Snapshots and clones do not include that file system.
+        """
+        directory = f"{anchor.DISKS}/{self.name}/root{path}"
+        self._within("sh", "-c", ADD_FILE_SYSTEM, "add", directory, str(megabytes))
 
     def add_namespace(self, *, unprivileged: bool = False) -> None:
         script = ADD_UNPRIVILEGED_NAMESPACE if unprivileged else ADD_NAMESPACE

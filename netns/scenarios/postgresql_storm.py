@@ -36,6 +36,7 @@ NAT = {C: Nat.MASQUERADE}
 SAVED = postgresql_faults.install
 
 MINUTES = float(os.environ.get("KEEL_STORM_MINUTES", "3"))
+DISK_MB = 1500
 HEALING_SECONDS = 600
 NOTICE_SECONDS = 120
 """After a pause of this length, no status may be well."""
@@ -44,7 +45,9 @@ WELL = "All is well"
 
 
 def run(lab: Lab, report: Report) -> None:
-    weather(postgresql_faults.set_up(lab, report))
+    database = postgresql_faults.set_up(lab, report)
+    postgresql_faults.add_disks(database, DISK_MB)
+    weather(database)
 
 
 def weather(database: Database) -> None:
@@ -58,7 +61,7 @@ def weather(database: Database) -> None:
         begun = time.time()
         with watching_status(bank) as verdicts:
             storm.run(faults.draw(lab.state().seed, MINUTES * 60))
-            ended = max(outage.span[1] for outage in storm.outages)
+            ended = max((outage.span[1] for outage in storm.outages), default=time.time())
             expect_healing(database, time.time())  # A new root may have outlasted the outages.
         bank.wait_for_commits()
     finally:
@@ -67,6 +70,7 @@ def weather(database: Database) -> None:
     wrong = [one for one in verdicts if WELL in one]
     report.expect(not wrong, f"of {len(verdicts)} statuses in long pauses, these are well: {wrong}")
     expect_commits(report, bank)
+    expect_handovers(storm)
     expect_restores(database, bank, (begun, ended))
 
 
@@ -132,6 +136,14 @@ def report_pauses(storm: faults.Storm, whole: history.Span) -> None:
         f"with two hosts and their link up, {quick} of {len(pauses)} pauses ended within "
         f"{GOAL_SECONDS} s, and commits succeeded in {share:.0%} of the time"
     )
+
+
+def expect_handovers(storm: faults.Storm) -> None:
+    pauses = history.pauses(storm.bank.commits)
+    for full in storm.full_primaries:
+        seconds = history.longest_stall(full, pauses, HOSTS, storm.outages)
+        text = f"a full primary with two healthy standbys has paused commits for {seconds:.0f} s"
+        storm.report.expect(seconds <= postgresql_faults.HANDOVER_SECONDS, text)
 
 
 def expect_commits(report: Report, bank: Bank) -> None:

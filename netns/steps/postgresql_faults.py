@@ -18,6 +18,7 @@ from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import postgresql
 from netns.steps.laptop import Laptop, Variables
+from netns.steps.postgresql import AS_POSTGRES, LOCAL_PORT
 from netns.steps.postgresql_backup import SftpStore
 
 A, B, C, STORE = names(4)
@@ -30,6 +31,24 @@ WORK = {
     "backup": r"pgbackrest .*backup:local",
 }
 """The command line of a process that does each kind of work."""
+REBOOT_SECONDS = 15
+"""Within this time, Patroni stops counting on a standby that has shut down."""
+HANDOVER_SECONDS = 120
+"""A full primary with two healthy standbys may pause commits for this long."""
+SLOW_RATE = 200_000
+"""In bytes per second."""
+DISK = "/var/lib/postgresql"
+FILLER = f"{DISK}/filler"
+# $0 is the number of megabytes to leave.
+FILL = f"""
+bytes=$(($(df -B1 --output=avail {DISK} | tail -n 1) - $0 * 1048576))
+[ $bytes -le 0 ] || fallocate --length $bytes "$(mktemp {FILLER}.XXXXXX)"
+"""
+BULK = """
+create table if not exists bulk (note text);
+truncate bulk;
+insert into bulk select repeat('x', 1000) from generate_series(1, {megabytes} * 1000);
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +119,37 @@ def frozen(lab: Lab, name: Name, program: str) -> Iterator[None]:
         for pid in set(stopped) & set(lab.machine(name).processes_of("patroni.service")):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGCONT)
+
+
+def write_bulk(lab: Lab, name: Name, megabytes: int, seconds: float = PATIENCE_SECONDS) -> bool:
+    """Replace the rows of the table `bulk`. Return whether that was acknowledged in time."""
+    # A commit that is canceled would count as a success.
+    psql = ["timeout", "-sKILL", f"{seconds:.0f}", "psql", "-v", "ON_ERROR_STOP=1", LOCAL_PORT]
+    statements = BULK.format(megabytes=megabytes)
+    timeout = seconds + PATIENCE_SECONDS
+    done = lab.exec(name, [*AS_POSTGRES, *psql], input=statements, timeout=timeout, check=False)
+    return done.returncode == 0
+
+
+def add_disks(database: Database, megabytes: int) -> None:
+    """Give the database a file system of its own on each host. That takes a power cut."""
+    lab = database.lab
+    lab.kill(*HOSTS)
+    for name in HOSTS:
+        lab.machine(name).add_file_system(DISK, megabytes)
+    lab.start(*HOSTS)
+    database.roles()
+
+
+def fill_disk(lab: Lab, name: Name, *, leave_mb: int = 2) -> None:
+    """Fill the file system from add_disks(). The database may take the last bytes first."""
+    lab.exec(name, ["mountpoint", DISK])  # The appliances share all other space.
+    argv = ["sh", "-ec", FILL, str(leave_mb)]
+    lab.wait(lambda: not lab.exec(name, argv, check=False).returncode, PATIENCE_SECONDS, "filling")
+
+
+def free_disk(lab: Lab, name: Name) -> None:
+    lab.exec(name, ["sh", "-ec", f"rm {FILLER}.*"])
 
 
 def does(lab: Lab, name: Name, work: str) -> bool:

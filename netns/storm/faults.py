@@ -17,14 +17,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from netns.machines.appliance import NotRunning
 from netns.machines.lab import ExecFailed
 from netns.network.topology import Name
 from netns.steps import etcdcluster, mesh, postgresql_faults as strike
-from netns.steps.postgresql import AS_POSTGRES, DATA, PATRONICTL
+from netns.steps.postgresql import AS_POSTGRES, DATA, PATRONICTL, roles
 from netns.steps.postgresql_backup import PROGRAM
 from netns.steps.postgresql_faults import HOSTS, STORE, Database
 from netns.storm.bank import Bank
@@ -36,6 +36,12 @@ FAILOVER_SECONDS = 40
 AMBUSH_SECONDS = 45
 """How long a fault waits for the rewind, copy or backup that it is meant to strike."""
 ROTATION_SECONDS = 1800
+WHOLE_SECONDS = 60
+"""How long a fault waits for the two streaming standbys that it is meant to begin with."""
+BULK_MB = 40
+BULK_SECONDS = 90
+STARVED_SHARE = 0.1
+"""The share of each second in which a starved host runs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,11 +82,14 @@ class Storm:
         self.lab, self.report, self.store = database.lab, database.report, database.store
         self.bank = bank
         self.outages: list[Outage] = []
+        self.full_primaries: list[Outage] = []
+        """Those outages in which a primary with two healthy standbys had a full disk."""
         self.rotating = threading.Lock()
         self._names = {mesh.status(self.lab, name)["self"]["address"]: name for name in HOSTS}
         self._locks = {name: threading.Lock() for name in (*HOSTS, STORE)}
         self._cuts: Counter[tuple[Name, Name]] = Counter()
-        self._cutting = threading.Lock()
+        self._throttles: Counter[tuple[Name, Name]] = Counter()
+        self._shaping = threading.Lock()
 
     def run(self, faults: Sequence[Fault]) -> None:
         """Cause each fault at its time, and wait until all have ended."""
@@ -109,36 +118,72 @@ class Storm:
                 self._locks[name].release()
 
     @contextmanager
-    def outage(self, text: str, *parts: Sequence[Name]) -> Iterator[None]:
-        """Record that these hosts or links are down."""
+    def outage(self, text: str, *parts: Sequence[Name]) -> Iterator[list[Outage]]:
+        """Record that these hosts or links are down. The list has those records afterwards."""
         self.report.note(f"{time.strftime('%T')} begins: {text}")
         begun = time.time()
-        yield
-        self.outages += [Outage(hosts=frozenset(one), span=(begun, time.time())) for one in parts]
+        recorded: list[Outage] = []
+        yield recorded
+        recorded += [Outage(hosts=frozenset(one), span=(begun, time.time())) for one in parts]
+        self.outages += recorded
         self.report.note(f"{time.strftime('%T')} ends: {text}")
 
     def switch_off(self, name: Name, seconds: float) -> None:
+        with self.without_power(name):
+            time.sleep(seconds)
+
+    @contextmanager
+    def without_power(self, name: Name) -> Iterator[None]:
         with self.outage(f"{name} has no power", [name]):
             # Without the cut, the kernel would still close the host's connections.
-            self._change_cuts(links_of(name), 1)
+            self._change(self._cuts, links_of(name), 1)
             self.lab.kill(name)
-            self._change_cuts(links_of(name), -1)
-            time.sleep(seconds)
+            self._change(self._cuts, links_of(name), -1)
+            yield
             self.lab.start(name)
         self.bank.start(name)
 
     def cut(self, directions: Sequence[tuple[Name, Name]], seconds: float) -> None:
         with self.outage(f"cut {' '.join(map('>'.join, directions))}", *directions):
-            self._change_cuts(directions, 1)
+            self._change(self._cuts, directions, 1)
             time.sleep(seconds)
-            self._change_cuts(directions, -1)
+            self._change(self._cuts, directions, -1)
 
-    def _change_cuts(self, directions: Sequence[tuple[Name, Name]], change: int) -> None:
-        with self._cutting:
+    @contextmanager
+    def throttled(self, name: Name, *, sending: bool = False) -> Iterator[None]:
+        """Limit what a host receives, or what it sends."""
+        directions = [pair for pair in links_of(name) if (pair[0] == name) == sending]
+        with self.outage(f"{name} {'sends' if sending else 'receives'} slowly", [name]):
+            self._change(self._throttles, directions, 1)
+            yield
+            self._change(self._throttles, directions, -1)
+
+    def _change(
+        self, faults: Counter[tuple[Name, Name]], directions: Sequence[tuple[Name, Name]], by: int
+    ) -> None:
+        with self._shaping:
             for pair in directions:
-                self._cuts[pair] += change
-                quality = replace(self.lab.state().qualities[pair], cut=self._cuts[pair] > 0)
-                self.lab.set_direction(*pair, quality)
+                faults[pair] += by
+                rate = strike.SLOW_RATE if self._throttles[pair] else 0
+                old = self.lab.state().qualities[pair]
+                self.lab.set_direction(*pair, replace(old, cut=self._cuts[pair] > 0, rate=rate))
+
+    def becomes_whole(self) -> bool:
+        """Wait for a primary with two streaming standbys, which other faults may prevent."""
+
+        def is_whole() -> bool:
+            found = roles(self.lab, primary := self.host(0))
+            return len(found) == len(HOSTS) and found[primary] == "leader"
+
+        try:
+            self.lab.wait(is_whole, WHOLE_SECONDS, "two standbys")
+        except TimeoutError:
+            return False
+        return True
+
+    def write_bulk(self, name: Name) -> None:
+        has_succeeded = strike.write_bulk(self.lab, name, BULK_MB, BULK_SECONDS)
+        self.report.note(f"a bulk write from {name} has {'ended' if has_succeeded else 'failed'}")
 
     def ambush(self, name: Name, work: str, fault: Fault) -> None:
         """Cut the host's power or its links as soon as it does this work."""
@@ -234,6 +279,74 @@ def lone_primary(storm: Storm, fault: Fault) -> None:
         strike.patroni(storm.lab, "start", first, second)
 
 
+def throttle(storm: Storm, fault: Fault) -> None:
+    with storm.throttled(storm.host(fault.role), sending=fault.variant):
+        time.sleep(fault.seconds)
+
+
+def bulk_write(storm: Storm, fault: Fault) -> None:
+    with storm.claimed(name := storm.host(fault.role)):
+        storm.write_bulk(name)
+
+
+def starve(storm: Storm, fault: Fault) -> None:
+    """Suspending the host takes no processor from the others, and needs no CPU controller."""
+    name = storm.host(fault.role)
+    machine = storm.lab.machine(name)
+    with storm.claimed(name), storm.outage(f"{name} is starved", [name]):
+        for _ in range(round(fault.seconds)):
+            machine.freeze(frozen=True)
+            time.sleep(1 - STARVED_SHARE)
+            machine.freeze(frozen=False)
+            time.sleep(STARVED_SHARE)
+
+
+def full_disk(storm: Storm, fault: Fault) -> None:
+    name = storm.host(fault.role)
+    with storm.claimed(name), storm.outage(f"the disk of {name} is full", [name]):
+        strike.fill_disk(storm.lab, name)
+        storm.write_bulk(name)
+        time.sleep(fault.seconds)
+        strike.free_disk(storm.lab, name)
+
+
+def full_primary(storm: Storm, fault: Fault) -> None:
+    """The disk stays full until another host commits, or until that is overdue."""
+    lab = storm.lab
+    with storm.claimed(*HOSTS):
+        is_whole = storm.becomes_whole()
+        name = storm.host(0)
+        with storm.outage(f"the disk of the primary {name} is full", [name]) as recorded:
+            strike.fill_disk(lab, name)
+            storm.write_bulk(name)
+            overdue = time.monotonic() + 1.25 * strike.HANDOVER_SECONDS
+            while storm.host(0) == name and time.monotonic() < overdue:
+                strike.fill_disk(lab, name)  # A checkpoint may have made room.
+                time.sleep(3)
+            time.sleep(fault.seconds / 4)
+            strike.free_disk(lab, name)
+        if is_whole:
+            storm.full_primaries += recorded
+
+
+def slow_standby(storm: Storm, fault: Fault) -> None:
+    """One standby lags, the other stops, and the primary loses power. The primary returns last."""
+    lab = storm.lab
+    with storm.claimed(*HOSTS):
+        storm.becomes_whole()
+        primary, fast, slow = map(storm.host, (0, 1, 2) if fault.variant else (0, 2, 1))
+        with storm.throttled(slow), ExitStack() as primary_returns:
+            storm.write_bulk(primary)
+            time.sleep(3)  # Only the fast standby confirms the transfers of this time.
+            with storm.outage(f"Patroni is stopped on {fast}", [fast]):
+                strike.patroni(lab, "stop", fast)
+                time.sleep(strike.REBOOT_SECONDS)
+                primary_returns.enter_context(storm.without_power(primary))
+                time.sleep(FAILOVER_SECONDS)
+                strike.patroni(lab, "start", fast)
+            time.sleep(fault.seconds)
+
+
 def during_rewind(storm: Storm, fault: Fault) -> None:
     with storm.claimed(name := storm.host(0)):
         storm.switch_off(name, FAILOVER_SECONDS)
@@ -280,4 +393,5 @@ KINDS = (
     *(power_cut, reboot, cut_off, cut_link, cut_one_way),
     *(stop_patroni, freeze_patroni, stop_postgresql, freeze_postgresql, lone_primary),
     *(dead_repository, new_root, during_rewind, during_copy, during_backup),
+    *(throttle, bulk_write, starve, full_disk, full_primary, slow_standby),
 )

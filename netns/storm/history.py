@@ -71,6 +71,17 @@ def recovery_seconds(pause: Span, hosts: Sequence[str], outages: Sequence[Outage
     return max((end - begin for begin, end in chances(pause, hosts, outages)), default=0)
 
 
+def longest_stall(
+    full: Outage, paused: Iterable[Span], hosts: Sequence[str], outages: Sequence[Outage]
+) -> float:
+    """Return the longest time without a commit in which a full disk was the hosts' only fault."""
+    others = [one.span for one in outages if one != full and one.hosts <= set(hosts)]
+    first, last = full.span
+    overlaps = ((max(begin, first), min(end, last)) for begin, end in paused)
+    parts = (part for overlap in overlaps for part in uncovered(overlap, others))
+    return max((end - begin for begin, end in parts), default=0)
+
+
 def availability(
     whole: Span, paused: Sequence[Span], hosts: Sequence[str], outages: Sequence[Outage]
 ) -> float:

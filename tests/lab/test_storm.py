@@ -34,3 +34,10 @@ def test_a_pause_counts_only_while_two_hosts_and_their_link_are_up():
     outages = [outage("a", 10, 100), outage("bc", 20, 40), outage("d", 0, 100)]
     assert history.recovery_seconds(pauses[0], HOSTS, outages) == 30
     assert history.availability((0, 100), pauses, HOSTS, outages) == 40 / 80
+
+
+def test_a_pause_counts_against_a_full_primary_only_while_nothing_else_is_wrong():
+    full, paused = outage("a", 100, 300), [(0, 50), (90, 280), (290, 900)]
+    assert history.longest_stall(full, paused, HOSTS, [full, outage("d", 0, 900)]) == 180
+    assert history.longest_stall(full, paused, HOSTS, [full, outage("bc", 150, 200)]) == 80
+    assert history.longest_stall(full, paused[:1], HOSTS, [full]) == 0
