@@ -164,6 +164,7 @@ class Node:
             "pg_tablespace_size": [(self.cluster.megabytes * MB,)],
             "pg_tablespace_location": [(place,) for place in self.cluster.tablespaces],
             "pg_replication_slots": [],
+            "pg_current_xact_id": [(771,)],
         }
         return next(rows for word, rows in answers.items() if word in statement)
 
