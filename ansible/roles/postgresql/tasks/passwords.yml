@@ -1,6 +1,6 @@
 ---
 # The hosts are the only store of the passwords, so the playbook works from any laptop.
-# Invariant: new passwords are made only if every host of the database has responded, and has none.
+# Invariant: these tasks make passwords only if every host of the database has responded.
 - name: Keep or create the passwords
   run_once: true # noqa: run-once[task]
   block:
@@ -21,6 +21,7 @@
       when: _keel_pg_configs | length > 0
       no_log: true
 
+    # A restore needs all hosts, and gives its database whatever passwords the hosts get.
     - name: Choose the first passwords
       ansible.builtin.import_tasks: create_passwords.yml
-      when: _keel_pg_configs | length == 0
+      when: _keel_pg_configs | length == 0 or (keel_postgresql_new_passwords | bool and _keel_pg_restoring | default(false))
