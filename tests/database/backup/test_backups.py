@@ -161,3 +161,14 @@ def test_a_new_primary_does_not_count_a_deposed_primary_s_backup(a, b):
     b.promote()
     timer(a)
     assert "Created the backup" in b.do("backup", "--if-due")
+
+
+def test_a_new_primary_closes_a_gap_whose_log_no_host_has(a, b):
+    a.archiver_works = False
+    a.write("never archived")
+    fail_over(a, b)
+    for segment in b.layout.wal.glob("00000001*"):
+        segment.unlink()
+    b.write("on b")
+    timer(b)
+    assert restored(b) == ["first", "never archived", "on b"]

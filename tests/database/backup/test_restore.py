@@ -138,3 +138,28 @@ def test_a_hanging_mount_does_not_hold_up_the_restored_cluster(new):
     restored(new)
     new.has_hanging_mount = True
     new.do("adopt", stdin=PASSWORDS)
+
+
+@pytest.mark.parametrize("command", [("restore", "latest"), ("test",)])
+def test_a_restore_spares_the_operator_s_cluster_of_the_same_name(a, command):
+    files = [paths.copy(a.host, name) / "PG_VERSION" for name in ("copy", restore.TEST)]
+    for file in files:
+        file.parent.mkdir()
+        file.touch()
+    assert "no restore has put there" in a.run(*command).text
+    assert all(file.exists() for file in files)
+
+
+def test_the_restored_cluster_s_log_can_be_followed_before_its_first_backup(a, new):
+    restored(new)
+    new.do("adopt", stdin=PASSWORDS)
+    new.start(Data.load(new.layout.data))
+    new.write("on the new cluster")
+    assert restored(a) == ["first", "on the new cluster"]
+
+
+def test_a_timeline_that_never_had_log_does_not_hide_later_commits(a, new):
+    restored(new)
+    new.do("adopt", stdin=PASSWORDS)
+    a.write("after the interrupted restore")
+    assert restored(a) == ["first", "after the interrupted restore"]
