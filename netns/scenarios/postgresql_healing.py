@@ -154,8 +154,8 @@ def wrong_order(database: Database) -> None:
     patroni(lab, "stop", first)
     keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in KEYS}
     timeline = postgresql.api(lab, primary, "patroni")["timeline"] + 1
-    lab.exec(last, CONSENT)
     patroni(lab, "stop", primary)
+    lab.exec(last, CONSENT)
     wait_for_timeline(database, last, timeline)
     patroni(lab, "stop", last)
     for key, value in keys.items():

@@ -54,7 +54,7 @@ def restore(lab: Lab, report: Report, snapshot: str) -> None:
     report.expect("the protected prefix /service/keel/ unchanged" in plan, " ".join(plan.split()))
     notes = lab.exec(A, [*ETCD, "restore", snapshot]).stderr
     report.expect(etcdcluster.get(lab, C, "greeting") == "old", "the other keys are restored")
-    report.expect(not promotes_itself(lab, A), "a starts first, and waits")
+    report.expect(not takes_lock(lab, A), "a starts first, and waits")
     patroni(lab, "start", B, C)
     expect_rows(lab, report, "restore")
 
@@ -85,7 +85,7 @@ def reset(lab: Lab, report: Report, snapshot: str) -> None:
     sync = etcdcluster.get(lab, A, SYNC) or ""
     report.expect('"leader":"a"' in sync, f"the reset has brought back {sync}")
     lab.exec(A, ["bash", "-ec", script_with(f"put {SYNC}")])
-    report.expect(promotes_itself(lab, B), "b starts first, and is the primary again")
+    report.expect(takes_lock(lab, B), "b starts first, and takes the lock again")
     patroni(lab, "start", A, C)
     expect_rows(lab, report, "reset")
 
@@ -98,7 +98,7 @@ def without_keys_and_primary(lab: Lab, report: Report, snapshot: str) -> None:
     lab.exec(A, [*ETCD, "restore", snapshot])
     report.expect(etcdcluster.get(lab, A, SYNC) is None, "the restore recreates no key of Patroni")
     lab.exec(A, ["bash", "-ec", script_with(f"put {SYNC}")])
-    report.expect(not promotes_itself(lab, A), "a starts first, and waits")
+    report.expect(not takes_lock(lab, A), "a starts first, and waits")
     patroni(lab, "start", C)
     report.expect(postgresql.wait_for_primary(lab, (A, C)) == C, "c takes over")
     patroni(lab, "start", B)
@@ -108,11 +108,13 @@ def without_keys_and_primary(lab: Lab, report: Report, snapshot: str) -> None:
 
 
 def override(lab: Lab, report: Report, snapshot: str) -> None:
-    """The old keys do harm, so the checks above can fail."""
+    """The old keys give the lock to the wrong host, so the checks above can fail."""
     leave_a_behind(lab, "override")
     notes = lab.exec(A, [*ETCD, "restore", snapshot, "--prefix", "/service/keel/"]).stderr
     report.expect(SECTION in " ".join(notes.split()), "a restore of Patroni's prefix warns")
-    report.expect(promotes_itself(lab, A), "without the manual's steps, a promotes itself")
+    report.expect(takes_lock(lab, A), "without the manual's steps, a takes the lock")
+    patroni(lab, "start", B, C)
+    expect_rows(lab, report, "override")
 
 
 def leave_a_behind(lab: Lab, label: str) -> None:
@@ -124,7 +126,7 @@ def leave_a_behind(lab: Lab, label: str) -> None:
     patroni(lab, "stop", C, B)
 
 
-def promotes_itself(lab: Lab, name: Name) -> bool:
+def takes_lock(lab: Lab, name: Name) -> bool:
     """Start Patroni on this host alone, and wait for its decision."""
 
     def decisions() -> list[str]:

@@ -80,7 +80,10 @@ def wait_for_primary(lab: Lab, names: Sequence[Name]) -> Name:
         found = roles(lab, names[0])
         primaries[:] = [name for name, role in found.items() if role == "leader"]
         is_complete = bool(primaries) and sorted(found) == sorted(names)
-        return is_complete and all(roles(lab, name) == found for name in names[1:])
+        if not is_complete or any(roles(lab, name) != found for name in names[1:]):
+            return False
+        # A host is listed as the leader while it still waits for its promotion.
+        return bool(api(lab, primaries[0], "patroni").get("role") == "primary")
 
     lab.wait(is_whole, PATIENCE_SECONDS, f"a primary and its standbys on {', '.join(names)}")
     return primaries[0]

@@ -176,6 +176,31 @@ def test_the_timer_ends_an_election_that_patroni_leaves_open(cluster):
     assert cluster.promotions == ["b"]
 
 
+def test_the_timer_promotes_no_host_alone_that_an_old_record_names(cluster):
+    former, successor, third = cluster.nodes
+    old_settings = dict(cluster.settings)
+    former.power_off()
+    assert cluster.elect(successor)
+    cluster.commit(successor, third)
+    successor.power_off()
+    third.power_off()
+    cluster.settings = old_settings
+    former.power_on()
+    former.run_timer(5)
+    assert cluster.leader is None
+
+
+def test_a_consent_outlasts_another_host_s_wait_for_its_promotion(cluster):
+    primary, waiting, chosen = cluster.nodes
+    primary.power_off()
+    cluster.leader, waiting.source = waiting, None
+    cluster.follow()
+    cli.main(chosen.host, ["consent"])
+    chosen.run_timer()
+    waiting.power_off()
+    assert cluster.elect(chosen)
+
+
 def test_the_timer_deposes_no_host_that_has_just_won(cluster):
     primary, winner, other = cluster.nodes
     primary.power_off()

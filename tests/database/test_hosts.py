@@ -61,7 +61,12 @@ def test_only_hosts_of_the_database_count_for_a_shared_site():
         pytest.param({"sync": SYNC, "members/a": "{}"}, ONLY_C, ["c"], id="an empty host runs"),
         pytest.param({"sync": SYNC, "members/a": "{}"}, {"c": True}, [], id="a limited run"),
         pytest.param({"sync": SYNC, "leader": "c"}, ONLY_C, [], id="just promoted"),
-        pytest.param({"sync": SYNC}, {"a": True, "b": False}, [], id="the primary survives"),
+        pytest.param(
+            {"sync": SYNC}, {"a": True, "b": False, "c": False}, [], id="the primary survives"
+        ),
+        pytest.param(
+            {"sync": LAST_C}, {"a": False, "c": True}, ["c"], id="a is new, and b is away"
+        ),
         pytest.param({"sync": SYNC, "config": PROMOTED}, {"a": True}, [], id="it survives alone"),
         pytest.param({"sync": SYNC}, {"a": True}, ["a"], id="no record says that it was the last"),
         pytest.param({"sync": LAST_C}, {"c": True}, ["c"], id="c may be a slow standby"),

@@ -81,8 +81,10 @@ def stranded_standbys(listing: str, has_data: Mapping[str, bool], hosts: int) ->
     promotion = _document(keys, "config").get("keel_promotion", {})
     if _last_timeline_is_lost(keys, promotion, available):
         return sorted(survivors)
-    # The guard needs all hosts but one. A new host reports once it has copied the candidate.
-    if len(registered | set(has_data)) < hosts - 1 and promotion.get("name") not in available:
+    # The guard needs all hosts but one. A new host reports once it has copied the candidate, which
+    # proves nothing about a host that is only away.
+    is_one_away = len(registered | set(has_data)) < hosts
+    if is_one_away and len(available) < hosts - 1 and promotion.get("name") not in available:
         return sorted(survivors)
     if sync["leader"] in available or len(available) >= hosts - 1:
         return []

@@ -8,12 +8,14 @@ the rule allows. The guard still decides.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from keel_postgresql import patroni, timer_state as state
 from keel_postgresql.failover import guard, handover, record, survey
 from keel_postgresql.failover.rule import Answer, Promotion
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.patroni import Config, Document, Member
+from keel_postgresql.repair.primary import find_healthy
 
 ELECTION_SECONDS = 10
 """Patroni's own election ends within this time."""
@@ -31,6 +33,9 @@ def stand_for_election(host: Host, config: Config) -> None:
     if not is_vacant(members):
         return
     found, _ = survey.take(host, config, members)
+    if found.was_primary:
+        # Patroni elects the last primary by itself. If it does not, the record may be an old one.
+        found = replace(found, last=None)
     verdict = guard.judge(host, found)
     if verdict.answer is not Answer.YES:
         state.say(host, TOPIC, f"There is no primary. This host waits, because {verdict.reason}.")
@@ -59,8 +64,9 @@ def take_step(host: Host, config: Config, status: Document) -> None:
     handover.hand_over_if_full(host, config)
     if is_primary and patroni.has_lock(host, config.api):
         complete_record(host, config, status["timeline"])
-    if is_primary or status.get("replication_state") == "streaming":
-        record.consent(host).unlink(missing_ok=True)
+    # A standby also streams from a host that still waits for its promotion.
+    if record.consent(host).exists() and find_healthy(host, config):
+        record.consent(host).unlink()
 
 
 def tend(host: Host, config: Config) -> None:

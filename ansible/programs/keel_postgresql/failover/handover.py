@@ -62,7 +62,9 @@ def hand_over_if_full(host: Host, config: Config) -> None:
     successor = max(positions, key=lambda name: positions[name])
     state.say(host, TOPIC, f"This primary's disk is full. Handing over to {successor}.")
     # A switchover would require a standby of the quorum, which the standbys may have left.
-    if objection := patroni.order(host, config, "POST", "/failover", {"candidate": successor}):
+    objection = patroni.order(host, config, "POST", "/failover", {"candidate": successor})
+    # After 20 s, Patroni reports an unknown status, and goes on with the handover.
+    if objection and "status unknown" not in objection:
         state.say(host, TOPIC, f"The handover has failed, and will be repeated: {objection}")
     else:
         state.store(host, state.HANDED_OVER, host.monotonic())

@@ -13,7 +13,7 @@ Invariants:
      They do not need etcd, because commits continue without it.
 (H2) A standby counts only if it responds now, and the primary sends to it now. Patroni's list
      shows a dead host as streaming until its key expires.
-(H3) For the playbooks, etcd must also list a standby in the quorum. Patroni promotes no other.
+(H3) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no other.
 """
 
 from __future__ import annotations
