@@ -108,8 +108,8 @@ def long_query(database: Database) -> None:
     query = postgresql.Session(lab, name, target="postgres")
     query.ask("begin isolation level repeatable read; select count(*) from commits")
     postgresql.sql(lab, primary, "begin; lock table commits; commit")
-    cut = f"select pg_terminate_backend(pid) from pg_stat_replication where application_name = '{name}'"
-    postgresql.sql(lab, primary, cut)
+    sender = f"pg_stat_replication where application_name = '{name}'"
+    postgresql.sql(lab, primary, f"select pg_terminate_backend(pid) from {sender}")
     wait_for_line(database, name, "waits for a query")
     time.sleep(COPY_SECONDS)
     is_sound = faults.copies(lab, name) == copies and query.ask("select 'alive'") == "alive"
