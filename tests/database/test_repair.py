@@ -76,6 +76,38 @@ def test_data_that_no_other_standby_has_is_not_given_up_for_room(cluster):
     assert is_copying(broken)
 
 
+def test_data_that_cannot_be_put_aside_is_not_given_up(cluster):
+    _, other, broken = cluster.nodes
+    other.power_off()
+    broken.damage()
+    broken.host.programs["cp"] = lambda _: Done(status=1, errors="Too many links")
+    broken.run_timer(UNTIL_COPY + 5)
+    assert not is_copying(broken)
+    assert not any(broken.host.layout.old_data.iterdir())
+
+
+@pytest.mark.parametrize(("is_finished", "kept"), [(True, ["commit1"]), (False, [])])
+def test_only_an_unfinished_copy_is_given_up_without_another_standby(cluster, is_finished, kept):
+    _, other, broken = cluster.nodes
+    other.power_off()
+    broken.damage()
+    (broken.host.layout.data / "backup_label").touch()
+    if not is_finished:
+        (broken.host.layout.data / "global/pg_control").unlink()
+    broken.run_timer(UNTIL_COPY)
+    assert is_copying(broken)
+    assert kept_commits(broken) == kept
+
+
+def test_a_standby_that_has_just_caught_up_is_not_replaced(cluster):
+    standby = cluster.nodes[2]
+    standby.is_connected = False
+    standby.run_timer(UNTIL_COPY - 1)
+    cluster.clock.on_sleep.append(lambda: setattr(standby, "is_connected", True))
+    standby.run_timer()
+    assert standby.streams
+
+
 def test_a_copy_of_a_slow_candidate_does_not_confirm_that_candidate(cluster):
     primary, slow, broken = cluster.nodes
     cluster.commit(primary, broken)
