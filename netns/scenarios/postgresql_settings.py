@@ -140,8 +140,8 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
     output = laptop.play("postgresql", *with_password(laptop, MARK)).output
     report.expect(can_write(lab, MARK) and not can_write(lab, PASSWORD), "the password is new")
     report.expect(sql(lab, "show jit") == "on", "a setting that has left the inventory is reset")
-    for name in ("primary", "major_version"):
-        report.expect(f"set keel_postgresql_{name}" in output, f"another role's {name} is ignored")
+    for word in ("primary", "major_version"):
+        report.expect(f"set keel_postgresql_{word}" in output, f"another role's {word} is ignored")
     remote = "select * from dblink('service=own', 'select current_database()') as (name text)"
     through_service = sql(lab, f"create extension dblink; {remote}")
     report.expect(through_service == "template1", "the server uses a service of the user postgres")
