@@ -45,7 +45,7 @@ playbook_program() {
 }
 
 render() {
-    sed -e 's|{{ _keel_pg_header }}||; s|{{ _keel_pg_version }}|17|; s|{{ _keel_pg_library }}|/tmp|' \
+    sed -e 's|{{ _keel_pg_header }}||; s|{{ _keel_pg_version }}|17|' -e "s|{{ _keel_pg_library }}|$programs|" \
         -e "s|{{ _keel_pg_data }}|$data|" "$source/ansible/roles/postgresql/templates/$1"
 }
 
