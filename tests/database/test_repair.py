@@ -160,9 +160,10 @@ def test_a_missing_tablespace_is_named_and_costs_no_data(cluster):
     broken = cluster.nodes[2]
     cluster.tablespaces = ["/srv/fast disk"]
     broken.damage()
+    broken.run_timer(3)
+    assert "install -d -o postgres -g postgres -m 700 '/srv/fast disk'`" in broken.host.said[-1]
     broken.run_timer(2 * UNTIL_COPY)
     assert not is_copying(broken)
-    assert "install -d -o postgres -g postgres -m 700 '/srv/fast disk'`" in broken.host.said[-1]
 
 
 def test_five_copies_are_the_limit_for_a_week(cluster):

@@ -72,8 +72,6 @@ def copy_database(host: Host, primary: Primary) -> bool:
     data, log = host.layout.data, host.layout.wal
     if data.is_symlink() or log.is_symlink() or is_mounted(host, log):
         raise Refusal("a copy would move the data or pg_wal to another place")
-    if refusal := primary.missing_directories():
-        raise refusal
     standbys = primary.current_standbys()
     if primary.config.name in standbys:
         return False
