@@ -8,7 +8,7 @@ from netns.network.topology import Family, names
 from netns.scenario import Report
 from netns.steps import postgresql
 from netns.steps.laptop import LOG, PLAY_SECONDS, Laptop
-from netns.steps.postgresql_backup import PROGRAM, SftpStore
+from netns.steps.postgresql_backup import PASSPHRASE, PROGRAM, SftpStore
 
 A, B, C = EVERYONE = names(3)
 
@@ -28,7 +28,7 @@ def run(lab: Lab, report: Report) -> None:
     hosts = {name: laptop.host(name, public=True) for name in EVERYONE}
     laptop.write_inventory(hosts, keel_packages=laptop.copy_packages(), **store.variables())
     set_up_mesh(laptop)
-    set_up_database(laptop)
+    set_up_database(laptop, store)
 
 
 def set_up_mesh(laptop: Laptop) -> None:
@@ -46,9 +46,12 @@ def set_up_mesh(laptop: Laptop) -> None:
     report.expect("b: apt cannot read every source" in shown, "the dead source is only a warning")
 
 
-def set_up_database(laptop: Laptop) -> None:
+def set_up_database(laptop: Laptop, store: SftpStore) -> None:
     lab, report = laptop.lab, laptop.report
-    laptop.play("postgresql")
+    output = laptop.play("postgresql", "-vvv", "--diff").output
+    report.expect("A restore can go back to 2" in output, "the playbook ends with a backup")
+    key = store.variables()["postgresql_backup_ssh_key"].splitlines()[4]
+    report.expect(PASSPHRASE[:12] not in output and key not in output, "no secret shows")
     postgresql.sql(lab, A, "create table first (host text)")
     for name in EVERYONE:
         postgresql.sql(

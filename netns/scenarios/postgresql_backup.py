@@ -7,7 +7,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import postgresql, postgresql_backup as backup
+from netns.steps import postgresql, postgresql_backup as backup, postgresql_faults as faults
 from netns.steps.laptop import Laptop, Played
 from netns.steps.postgresql import AS_POSTGRES, PATRONICTL
 from netns.steps.postgresql_backup import COPY, CRITICAL, OK, PROGRAM, SftpStore
@@ -16,6 +16,9 @@ NAME = "postgresql_backup"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
+SAVED = faults.install
 
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)
@@ -24,36 +27,22 @@ QUEUE_MB = 32
 
 
 def run(lab: Lab, report: Report) -> None:
-    laptop, store = Laptop(lab, report), SftpStore(lab, STORE)
-    laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
-    write_inventory(laptop, store)
-    laptop.play("mesh")
-    faults = (
+    store = faults.set_up(lab, report, postgresql_backup_queue_mb=QUEUE_MB).store
+    laptop = Laptop(lab, report)
+    for step in (
+        another_run,
         dropped_table,
         interrupted_restore,
         damaged_backup,
         damaged_page,
         gap,
         all_machines_lost,
-    )
-    for step in (set_up, *faults, back_in_time):
+        back_in_time,
+    ):
         step(lab, report, laptop, store)
 
 
-def write_inventory(laptop: Laptop, store: SftpStore) -> None:
-    laptop.write_inventory(
-        {name: laptop.host(name, public=True) for name in HOSTS},
-        keel_spec={"etcd": {"election_ms": 1500}},
-        postgresql_backup_queue_mb=QUEUE_MB,
-        **store.variables(),
-    )
-
-
-def set_up(lab: Lab, report: Report, laptop: Laptop, store: SftpStore) -> None:
-    output = laptop.play("postgresql", "-vvv", "--diff").output
-    report.expect("A restore can go back to 2" in output, "the playbook ends with a backup")
-    key = store.variables()["postgresql_backup_ssh_key"].splitlines()[4]
-    report.expect(backup.PASSPHRASE[:12] not in output and key not in output, "no secret shows")
+def another_run(lab: Lab, report: Report, laptop: Laptop, _: SftpStore) -> None:
     report.expect(not laptop.play("postgresql").changed, "another run changes nothing")
     for name in HOSTS:
         checks = [f"postgresql-{which}" for which in backup.CHECKS]

@@ -23,6 +23,8 @@ NAME = "postgresql_failover"
 LINK = "20ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
 SAVED = faults.install
 
 ROWS = 100

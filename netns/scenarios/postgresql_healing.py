@@ -25,6 +25,8 @@ NAME = "postgresql_healing"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
 SAVED = faults.install
 
 OLD = f"{DATA}.old"
@@ -36,8 +38,9 @@ PASS = ["systemctl", "start", "postgresql-repair"]
 
 
 def run(lab: Lab, report: Report) -> None:
-    limits = {"max_slot_wal_keep_size": "16MB", "wal_keep_size": "16MB"}
-    database = faults.set_up(lab, report, postgresql_parameters=limits)
+    database = faults.set_up(lab, report)
+    limits = ["--pg", "max_slot_wal_keep_size=16MB", "--pg", "wal_keep_size=16MB"]
+    lab.exec(A, [*PATRONICTL, "edit-config", "--force", *limits])
     for step in (long_absence, both_broken, long_query, missing_tablespace, wrong_order, refusals):
         step(database)
 

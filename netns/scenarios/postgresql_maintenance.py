@@ -12,7 +12,12 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import postgresql, postgresql_maintenance as maintenance, repository
+from netns.steps import (
+    postgresql,
+    postgresql_faults as faults,
+    postgresql_maintenance as maintenance,
+    repository,
+)
 from netns.steps.laptop import PLAY_SECONDS, Laptop
 from netns.steps.postgresql import AS_POSTGRES, DATA, LOCAL_PORT, PATRONICTL
 from netns.steps.postgresql_maintenance import expect_check, type_hint
@@ -20,7 +25,10 @@ from netns.steps.postgresql_maintenance import expect_check, type_hint
 NAME = "postgresql_maintenance"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
-JOINED = True
+MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
+SAVED = faults.install
 
 A, B, C = EVERYONE = names(3)
 LOWER_LIMIT = 25
@@ -49,11 +57,8 @@ except psycopg2.OperationalError:
 
 
 def run(lab: Lab, report: Report) -> None:
+    faults.set_up(lab, report)
     laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
-    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
-    laptop.play("postgresql")
-    postgresql.create_table(lab, A)
     for step in (
         broken_standby,
         reboot,

@@ -13,15 +13,17 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, postgresql
-from netns.steps.laptop import Laptop
+from netns.steps import etcdcluster, postgresql, postgresql_faults as faults
 from netns.steps.postgresql import script_with, switch_over
 from netns.steps.postgresql_faults import patroni
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
-JOINED = True
+MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
+SAVED = faults.install
 
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")
@@ -33,11 +35,7 @@ DECISION = re.compile("promoted self to leader|i am not the healthiest node")
 
 
 def run(lab: Lab, report: Report) -> None:
-    laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
-    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
-    laptop.play("postgresql")
-    postgresql.create_table(lab, A)
+    faults.set_up(lab, report)
     switch_over(lab, EVERYONE, A)
     etcdcluster.wait_for_write(lab, A, "greeting", "old", PATIENCE_SECONDS)
     snapshot = re.findall(r"/var/\S+\.db", lab.exec(A, [*ETCD, "backup", "now"]).stdout)[0]

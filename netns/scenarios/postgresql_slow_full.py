@@ -25,6 +25,8 @@ NAME = "postgresql_slow_full"
 LINK = "5ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
 SAVED = faults.install
 
 DISK_MB = 1000

@@ -19,11 +19,11 @@ from functools import partial
 from netns.machines.appliance import NotRunning
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Family, Name, Nat
+from netns.network.topology import Name
 from netns.scenario import Report
 from netns.steps import postgresql, postgresql_backup as backup, postgresql_faults
 from netns.steps.postgresql import LOCAL_PORT
-from netns.steps.postgresql_faults import HOSTS, A, C, Database
+from netns.steps.postgresql_faults import HOSTS, A, Database
 from netns.storm import faults, history
 from netns.storm.bank import Bank
 
@@ -31,8 +31,8 @@ NAME = "postgresql_storm"
 LINK = "20ms,0ms,0%"
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
-FAMILY = Family.IPV4
-NAT = {C: Nat.MASQUERADE}
+FAMILY = postgresql_faults.FAMILY
+NAT = postgresql_faults.NAT
 SAVED = postgresql_faults.install
 
 MINUTES = float(os.environ.get("KEEL_STORM_MINUTES", "3"))

@@ -14,7 +14,7 @@ from typing import Any
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Name, names
+from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
 from netns.steps import postgresql
 from netns.steps.laptop import Laptop, Variables
@@ -23,6 +23,9 @@ from netns.steps.postgresql_backup import SftpStore
 
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)
+FAMILY = Family.IPV4
+NAT = {C: Nat.MASQUERADE}
+"""Scenarios share a saved database only if their networks are equal."""
 PARAMETERS = {"track_commit_timestamp": "on"}
 """The times of the commits say exactly which rows a restore must have."""
 WORK = {
