@@ -33,7 +33,7 @@ BOOTSTRAP_LOG = "var/lib/keel/etcd/formation.json"
 CLUSTER = "var/lib/keel/etcd/cluster.json"
 RECORD = "var/lib/keel/etcd/record"
 MARKER = "var/lib/keel-etcd/marker.json"
-DATA, SAVED = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.saved"
+DATA, SET_ASIDE = "/var/lib/keel-etcd/data", "/var/lib/keel-etcd.saved"
 REMEDY = "restore it and run `keel mesh etcd tend`"
 LATER = "+3h"
 TWO_HOURS = timedelta(hours=2)
@@ -157,7 +157,7 @@ def wiped(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_write(lab, A, "precious", "kept", PATIENCE_SECONDS)
     before = etcdcluster.cluster(lab, A).identity
     for name in (A, B):
-        etcdcluster.restart_around(lab, name, f"mv {DATA} {SAVED}")
+        etcdcluster.restart_around(lab, name, f"mv {DATA} {SET_ASIDE}")
     for name in (A, B):
         lab.wait(partial(tend_fails, lab, name), PATIENCE_SECONDS, f"{name}'s tend to fail")
     for name in (A, B):
@@ -169,7 +169,7 @@ def wiped(lab: Lab, report: Report) -> None:
     write = etcdcluster.etcdctl(lab, C, "put", "lost", "quorum", check=False)
     report.expect(write.returncode != 0, "a write fails, as there is no quorum and no new cluster")
     for name in (A, B):
-        restore = f"rm -rf {DATA}; mv {SAVED} {DATA}"
+        restore = f"rm -rf {DATA}; mv {SET_ASIDE} {DATA}"
         lab.exec(name, etcdcluster.without_passes("sh", "-euc", restore))
     etcdcluster.wait_for_voters(lab, EVERYONE)
     same = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "back").identity == before
