@@ -60,14 +60,12 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 	$(MAKE) --jobs=4 --output-sync=target test etcd-test images-quick lint packages
 	netns/check --quick
 
-# image-test takes longest, so it runs in parallel with all the others.
-.PHONY: check-rest check-rest-lab
+# The scenarios have the machine to themselves. Other work would prolong them, and their appliances
+# use CPU time for as long as they run.
+.PHONY: check-rest
 check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
-	$(MAKE) --jobs=6 image-test check-rest-lab
-
-check-rest-lab:
-	$(MAKE) --output-sync=target \
-		images-rest lint-certificates lint-alerts lint-ansible lab-test database-test page-test sequences
+	$(MAKE) --jobs=4 --output-sync=target image-test database-test lab-test images-rest \
+		lint-certificates lint-alerts lint-ansible page-test sequences
 	netns/check --rest
 
 .PHONY: check-all

@@ -4,6 +4,7 @@ A scenario is a module in `netns/scenarios/` that defines:
 
     NAME = "lab_itself"            the name in required.txt
     LINK = "125ms,12.5ms,1%"       the delay, jitter and loss in each direction
+    HEAVY = False                  optional; True if the scenario keeps a whole core busy
     MEMBERS = 3                    optional, like MODE, FAMILY and IMAGE (see Lab.up)
     NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
     PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
@@ -88,6 +89,7 @@ class Scenario:
     saved: Callable[[Lab, Report], None] | None = None
     nat: Mapping[Name, Nat] = field(default_factory=dict)
     packaged_spec: bool = False
+    is_heavy: bool = False
     upgraded: tuple[Name, ...] = ()
 
 
@@ -133,6 +135,7 @@ def load(module: str) -> list[Scenario]:
         saved=getattr(found, "SAVED", None),
         nat=getattr(found, "NAT", {}),
         packaged_spec=getattr(found, "PACKAGED_SPEC", False),
+        is_heavy=getattr(found, "HEAVY", False),
     )
     if upgraded := getattr(found, "MIXED", ()):
         name = f"{plain.name}_mixed"

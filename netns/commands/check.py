@@ -7,6 +7,8 @@ Invariants:
      required.txt. Each scenario is in exactly one suite, so the suites together run all.
 (C3) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
      If the load distorts the standard link, the measurement before the scenario detects that.
+     A heavy scenario counts twice. Appliances use CPU time even while they wait, so a run with too
+     many scenarios at once takes longer in all.
 (C4) A scenario whose process dies or hangs has failed. The other scenarios continue, and the table
      is still printed. The reasons follow the table, because often only the end of a log is kept.
 (C5) If the sources lack an earlier release, a scenario that needs that release is left out, and
@@ -24,8 +26,8 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from functools import partial
 from multiprocessing.connection import Connection
@@ -51,6 +53,7 @@ from netns.steps import memory, mesh, releases
 TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
+HEAVY_PLACES = 2
 # The database's longest scenarios take nearly an hour beside others, on two slow cores.
 LONGEST_SECONDS = 16 * PATIENCE_SECONDS
 WHY_CHARS = 600
@@ -203,14 +206,42 @@ def run_all(
     run = os.getpid()
     work = work or partial(_run_named, seed=seed)
     each = partial(_run_apart, run=run, work=work, clean=clean or _take_down)
-    pool = ThreadPoolExecutor(at_once)
     try:
-        return list(pool.map(each, scenarios))
+        return in_turns(each, scenarios, at_once)
     finally:
-        pool.shutdown(cancel_futures=True)
         for name in {snapshot_name(one, run) for one in scenarios}:
             forget_snapshot(name)
             image.remove_lock(name)
+
+
+def in_turns(
+    each: Callable[[Scenario], Result], scenarios: Sequence[Scenario], at_once: int
+) -> list[Result]:
+    """Start the first scenario that has room, until all have run. The results keep their order."""
+    started: dict[str, Future[Result]] = {}
+    running: dict[Future[Result], Scenario] = {}
+    with ThreadPoolExecutor(at_once) as pool:
+        while len(started) < len(scenarios):
+            waiting = [one for one in scenarios if one.name not in started]
+            if chosen := next_to_start(waiting, running.values(), at_once):
+                started[chosen.name] = pool.submit(each, chosen)
+                running[started[chosen.name]] = chosen
+                continue
+            for ended in wait(running, return_when=FIRST_COMPLETED).done:
+                del running[ended]
+    return [started[one.name].result() for one in scenarios]
+
+
+def next_to_start(
+    waiting: Sequence[Scenario], running: Collection[Scenario], at_once: int
+) -> Scenario | None:
+    """Return the first scenario that fits beside the running ones (C3). Any scenario fits alone."""
+
+    def places(scenario: Scenario) -> int:
+        return HEAVY_PLACES if scenario.is_heavy else 1
+
+    free = at_once - sum(map(places, running))
+    return next((one for one in waiting if not running or places(one) <= free), None)
 
 
 def _run_apart(
@@ -347,7 +378,7 @@ def arguments(
         description="Run the lab's scenarios, and print a table of the results. Requires root."
         " The default is all scenarios of `make check-all`.",
         epilog="KEEL_SCENARIOS_AT_ONCE sets how many scenarios run in parallel"
-        f" (default: {AT_ONCE}).",
+        f" (default: {AT_ONCE}). A scenario with Ansible or PostgreSQL counts as {HEAVY_PLACES}.",
     )
     parser.add_argument("names", metavar="NAME", nargs="*", help="run only these scenarios")
     one_part = parser.add_mutually_exclusive_group()
@@ -407,7 +438,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     build_images(runnable)
     if asked.images:
         return 0
-    at_once = max(1, min(len(runnable), int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE))))
+    at_once = max(1, int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
     begun = time.monotonic()
     results = [*run_all(runnable, at_once=at_once, seed=asked.seed), *left_out]
     if not asked.names:
@@ -417,6 +448,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         took = time.monotonic() - begun
         cpu = sum(result.cpu for result in results)
         sys.stdout.write(
-            f"Took {took:.0f} s and {cpu:.0f} s of CPU time, with {at_once} at a time.\n"
+            f"Took {took:.0f} s and {cpu:.0f} s of CPU time, with up to {at_once} at a time.\n"
         )
     return exit_status(results, os.environ)

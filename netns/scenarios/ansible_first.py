@@ -14,6 +14,7 @@ A, B, C = EVERYONE = names(3)
 
 NAME = "ansible_first"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = "bare"
 FAMILY = Family.IPV4
 

@@ -19,6 +19,7 @@ A, B, C, D = names(4)
 
 NAME = "ansible_mesh"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {C: Nat.MASQUERADE, D: Nat.MASQUERADE}

@@ -13,6 +13,7 @@ A, B, C, D = EVERYONE = names(4)
 
 NAME = "ansible_sites"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 4
 FAMILY = Family.IPV4
 PACKAGED_SPEC = True

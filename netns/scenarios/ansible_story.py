@@ -19,6 +19,7 @@ A, B, C, D = names(4)
 
 NAME = "ansible_story"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 4
 IMAGE = "bare"
 FAMILY = Family.IPV4

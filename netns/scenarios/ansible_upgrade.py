@@ -16,6 +16,7 @@ from netns.steps.writer import Writer
 
 NAME = "ansible_upgrade"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 4
 IMAGE = sources.PREVIOUS.image
 

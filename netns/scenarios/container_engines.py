@@ -38,6 +38,7 @@ A, B, C = EVERYONE = names(3)
 
 NAME = "container_engines"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 IMAGE = "engines"

@@ -20,6 +20,7 @@ from netns.steps.postgresql import CONFIG, DATA, PATRONICTL, Writer, erase, scri
 
 NAME = "postgresql"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 JOINED = True
 
 A, B, C = EVERYONE = names(3)

@@ -14,6 +14,7 @@ from netns.steps.postgresql_backup import COPY, CRITICAL, OK, PROGRAM, SftpStore
 
 NAME = "postgresql_backup"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

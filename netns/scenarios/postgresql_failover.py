@@ -21,6 +21,7 @@ from netns.steps.postgresql_maintenance import expect_check
 
 NAME = "postgresql_failover"
 LINK = "20ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

@@ -23,6 +23,7 @@ from netns.steps.postgresql_maintenance import break_standby, expect_check, type
 
 NAME = "postgresql_healing"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

@@ -27,6 +27,7 @@ HOSTS = (A, B, C)
 
 NAME = "postgresql_import"
 LINK = "2ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = Family.IPV4

@@ -24,6 +24,7 @@ from netns.steps.postgresql_maintenance import expect_check, type_hint
 
 NAME = "postgresql_maintenance"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

@@ -17,6 +17,7 @@ from netns.steps.postgresql import AS_POSTGRES, LOCAL_PORT
 
 NAME = "postgresql_major"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 5
 

@@ -20,6 +20,7 @@ from netns.steps.postgresql import LOCAL_PORT, PATRONICTL, Session, Writer
 
 NAME = "postgresql_port"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 5
 IMAGE = "patroni"
 

@@ -19,6 +19,7 @@ from netns.steps.postgresql_faults import patroni
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

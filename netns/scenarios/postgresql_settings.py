@@ -21,6 +21,7 @@ from netns.steps.postgresql import AS_POSTGRES, CONFIG, PATRONICTL, Session
 
 NAME = "postgresql_settings"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 JOINED = True
 

@@ -23,6 +23,7 @@ from netns.steps.postgresql_maintenance import expect_check
 
 NAME = "postgresql_slow_full"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = faults.FAMILY

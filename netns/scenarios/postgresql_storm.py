@@ -29,6 +29,7 @@ from netns.storm.bank import Bank
 
 NAME = "postgresql_storm"
 LINK = "20ms,0ms,0%"
+HEAVY = True
 IMAGE = postgresql.INSTALLED
 MEMBERS = 4
 FAMILY = postgresql_faults.FAMILY

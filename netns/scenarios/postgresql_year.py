@@ -26,6 +26,7 @@ from netns.steps.postgresql import Writer
 
 NAME = "postgresql_year"
 LINK = "5ms,0ms,0%"
+HEAVY = True
 MEMBERS = 4
 IMAGE = sources.PREVIOUS.image
 

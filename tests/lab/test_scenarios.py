@@ -8,6 +8,7 @@ from netns.commands.check import (
     Result,
     exit_status,
     mismatches,
+    next_to_start,
     reason,
     run_all,
     run_in_child,
@@ -99,6 +100,12 @@ def test_scenarios_share_a_snapshot_across_links_but_not_across_preparations():
     assert snapshot_name(storm, 1) not in {snapshot_name(one, 1) for one in others}
 
 
+def test_every_saved_database_is_the_one_that_the_storm_installs():
+    (storm,) = load("postgresql_storm")
+    snapshots = {snapshot_name(one, 1) for one in discover() if one.saved}
+    assert snapshots == {snapshot_name(storm, 1)}
+
+
 def test_the_reason_for_a_failure_names_the_line_and_is_truncated():
     try:
         Report("mesh_join").expect(False, "a and b see each other " + 1000 * ".")
@@ -136,6 +143,24 @@ def never_ends(*_):
 )
 def test_run_in_child_reports_how_the_process_ended(work, seconds, expected):
     assert run_in_child(work, "one", 1, seconds) == expected
+
+
+@cases(
+    "waiting, running, at_once, expected",
+    {
+        "in the given order": ("Heavy light", "", 5, "Heavy"),
+        "a second heavy one": ("Heavy light", "One", 5, "Heavy"),
+        "a light one passes a third heavy one": ("Heavy light", "One Two", 5, "light"),
+        "no room": ("Heavy light", "One Two three", 5, None),
+        "a heavy one alone": ("Heavy", "", 1, "Heavy"),
+    },
+)
+def test_a_heavy_scenario_counts_twice(waiting, running, at_once, expected):
+    def scenarios(text):
+        return [replace(discover()[0], name=name, is_heavy=name.istitle()) for name in text.split()]
+
+    chosen = next_to_start(scenarios(waiting), scenarios(running), at_once)
+    assert (chosen and chosen.name) == expected
 
 
 def test_a_scenario_whose_process_dies_fails_and_the_others_continue():
