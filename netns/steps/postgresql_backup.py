@@ -150,7 +150,9 @@ def write_log(lab: Lab, name: Name, segments: int) -> None:
 
 def wait_until_archived(lab: Lab, name: Name) -> float:
     """Wait until the primary has archived the commits so far by itself. Return the seconds."""
-    segment = postgresql.sql(lab, name, "select pg_walfile_name(pg_current_wal_lsn() - 1)")
+    # archive_timeout ignores a segment with only housekeeping records, so this query commits.
+    newest = "select pg_walfile_name(pg_current_wal_lsn() - 1), pg_current_xact_id()"
+    segment, _ = postgresql.sql(lab, name, newest).split("|")
     query = f"select left(last_archived_wal, 24) >= '{segment}' and last_archived_wal !~ 'history'"
     query += " from pg_stat_archiver"
     return lab.wait(lambda: postgresql.sql(lab, name, query) == "t", PATIENCE_SECONDS, "archiving")
