@@ -39,6 +39,21 @@ def test_the_verification_never_calls_a_lost_backup_sound(a, repository, places)
         assert not set(labels) & set(repository.listed)
 
 
+@pytest.mark.parametrize("place", [0, 1])
+def test_the_verification_reports_an_emptied_directory_until_its_files_are_back(
+    a, repository, place
+):
+    a.do("backup", "--full")
+    label = list(repository.listed)[place]
+    files, repository.directories[label] = repository.directories[label], set()
+    assert f"has lost the backup {label}" in a.run("verify").text
+    an_hour_later(a)
+    assert failing(a) == LOSS
+    repository.directories[label] = files
+    an_hour_later(a)
+    assert failing(a) == {}
+
+
 def test_every_host_reports_a_loss_within_an_hour_without_a_verification(a, b, repository):
     a.do("backup")
     a.do("backup")
@@ -75,12 +90,15 @@ def test_the_next_backup_is_a_full_one_if_its_base_is_lost(a, repository, is_emp
     assert failing(a) == LOSS
 
 
-def test_a_restore_starts_from_a_backup_that_is_left(a, repository):
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_restore_starts_from_a_backup_that_is_left(a, repository, is_emptied):
     a.write("second")
     a.do("backup", "--full")
     a.write("third")
     a.do("backup")
-    lose(repository, 1)
+    (label,) = lose(repository, 1)
+    if is_emptied:
+        repository.directories[label] = set()
     assert restored(a) == ["first", "second", "third"]
 
 

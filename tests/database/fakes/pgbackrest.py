@@ -183,7 +183,8 @@ class PgBackRest:
 
     def _verify_backup(self, label: str) -> str:
         if not self.repository.has_manifest(label):
-            return "manifest missing"
+            is_newest = label == max(self.repository.directories)
+            return "in-progress" if is_newest else "manifest missing"
         if label in self.repository.damaged:
             self._log("INFO", f"invalid checksum '{label}/bundle/1'")
             return "invalid"

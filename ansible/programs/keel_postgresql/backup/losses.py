@@ -35,6 +35,7 @@ def survey(host: Host, *, is_thorough: bool = False) -> Survey:
     """Read the repository's backups. Raises Failure.
 
     A thorough survey also finds emptied directories, at the cost of one listing for each backup.
+    Any other survey looks only into the directories that this host has noted as lost.
     """
     catalog = pgbackrest.catalog(host)
     gone = absent(host, catalog.backups, is_thorough=is_thorough)
@@ -49,9 +50,9 @@ def survey(host: Host, *, is_thorough: bool = False) -> Survey:
 def absent(host: Host, backups: Sequence[Backup], *, is_thorough: bool) -> set[str]:
     labels = {one.label for one in backups}
     present = labels & pgbackrest.names_in(host, BACKUPS) if labels else set()
-    if is_thorough:
-        present = {label for label in present if pgbackrest.has_manifest(host, label)}
-    return labels - present
+    suspects = present if is_thorough else present.intersection(noted(host))
+    emptied = {label for label in suspects if not pgbackrest.has_manifest(host, label)}
+    return (labels - present) | emptied
 
 
 def note(host: Host, found: Survey) -> None:

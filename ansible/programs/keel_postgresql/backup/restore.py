@@ -109,7 +109,7 @@ def require_own(directory: Path) -> None:
 def recover(host: Host, name: str, target: datetime | None) -> str:
     """Restore a backup, replay the log, and leave the server running. Raises Failure."""
     directory = paths.copy(host, name)
-    catalog = transfer.repeat(host, lambda: losses.survey(host).catalog)
+    catalog = transfer.repeat(host, lambda: losses.survey(host, is_thorough=True).catalog)
     histories = transfer.repeat(host, lambda: archive.read_histories(host))
     backup, timeline = archive.choose(catalog.backups, histories, target)
     if backup.has_damaged_pages and name != TEST:

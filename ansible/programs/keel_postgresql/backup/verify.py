@@ -2,7 +2,8 @@
 
 Invariants:
 * The repository is sound only if pgBackRest says so. Its exit status is 0 for most damage.
-* It is never sound while a backup is lost. pgBackRest reads only the directories that exist.
+* It is never sound while a backup is lost. pgBackRest reads only the directories that exist, and
+  takes the newest one for a running backup if that directory is empty.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def examine(host: Host) -> Result:
         # On a dead SFTP connection, pgBackRest reports files as missing.
         confirmed = set(transfer.repeat(host, lambda: damaged_parts(host)))
         damaged = [part for part in damaged if part in confirmed]
-    losses.note(host, transfer.repeat(host, lambda: losses.survey(host)))
+    losses.note(host, transfer.repeat(host, lambda: losses.survey(host, is_thorough=True)))
     lost = losses.noted(host)
     damaged = [part for part in damaged if part not in lost]
     if damaged:
