@@ -68,3 +68,8 @@ def test_the_status_says_whether_another_attempt_can_help(tmp_path, server, stat
     with pytest.raises(Failure) as caught:
         run(tmp_path, server)
     assert caught.value.status == status
+
+
+def test_a_host_that_waits_for_its_promotion_is_no_primary_even_without_changes(tmp_path):
+    with pytest.raises(objects.Unavailable, match="standby"):
+        run(tmp_path, RoleServer(is_standby=True), users=[], databases=[])

@@ -37,6 +37,8 @@ class RoleServer:
 
     def __call__(self, address: Mapping[str, str]) -> Query:
         self.address = address
+        if self.is_standby and address.get("target_session_attrs") == "primary":
+            raise SqlError("connection to server failed: server is in hot standby mode")
         return self.query
 
     def query(self, statement: str, *values: object) -> list[Row]:

@@ -107,6 +107,8 @@ def connect(host: Host, request: Mapping[str, Any]) -> AbstractContextManager[Se
             "host": "127.0.0.1",
             "port": str(request["port"]),
             "require_auth": "scram-sha-256",
+            # The port also leads to a standby that has the lock, and waits for its promotion.
+            "target_session_attrs": "primary",
         }
     return host.connect(
         seconds=STATEMENT_SECONDS,
