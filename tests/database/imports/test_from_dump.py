@@ -167,3 +167,9 @@ def test_a_monitor_does_not_prevent_the_rename(primary):
 def test_the_rename_waits_for_a_standby(primary):
     primary.run(*primary.dump())
     assert primary.cluster.confirmed == {"shop"}
+
+
+def test_the_results_of_a_plain_dump_s_queries_are_not_kept_in_memory(primary):
+    primary.run(*primary.plain(recorded("shop.sql")))
+    (load,) = (call for call in primary.host.calls if call.argv[0] == "psql" and call.stdin)
+    assert load.option("output") == "/dev/null"

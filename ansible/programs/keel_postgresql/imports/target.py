@@ -3,7 +3,8 @@
 Invariants:
 * The dump goes into a database of its own. One rename publishes it, and fails if the name is taken.
 * No database except that unfinished one is ever dropped.
-* A database is published only with every table and every row of the dump.
+* A database is published only with every row that the dump has in a COPY. The exceptions are the
+  tables of extensions, and dumps that name no schemas.
 * The rename waits for a standby, which then has the whole database.
 """
 
@@ -26,7 +27,8 @@ SHOWN_TABLES = 10
 TABLES_PER_QUERY = 100
 CLOSED_PUBLIC_VERSION = 15
 """Before this version, all users could create objects in the schema public by default."""
-PSQL = ("psql", "-Xqw", "--set=ON_ERROR_STOP=1")
+# A plain dump runs several queries for each large object, and their results would stay in memory.
+PSQL = ("psql", "-Xqw", "--set=ON_ERROR_STOP=1", "--output=/dev/null")
 SESSION = (
     # These override the settings that the database brings along.
     *("search_path=pg_catalog", "role=none", "default_transaction_read_only=off"),
