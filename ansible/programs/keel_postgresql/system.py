@@ -121,7 +121,7 @@ class System:
             stdout=stdout,
             stderr=stderr,
             cwd="/",
-            env={"PATH": path, "LC_ALL": "C.UTF-8", "TZ": "UTC", "PGTZ": "UTC", **(more or {})},
+            env={"PATH": path, "LC_ALL": "C.UTF-8", "TZ": "UTC", **(more or {})},
         )
 
     def processes(self, unit: str) -> list[Process]:
