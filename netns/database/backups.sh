@@ -203,6 +203,11 @@ lost_backups() {
     rm /var/lib/keel-postgresql-backup/*.json
     fails_with "has lost the backup $lost and 1 more" keel-postgresql-backup verify
 
+    # pgBackRest takes the newest backup for a running one if its directory is empty.
+    emptied=$(realpath /mnt/backup/backup/keel/latest)
+    find "$emptied" -type f -delete
+    fails_with "has lost the backup $(basename "$emptied")" keel-postgresql-backup verify
+
     rm -r /mnt/backup/backup/keel/*F
     fails_with 'has lost the backup' keel-postgresql-backup verify
     keel-postgresql-backup backup
