@@ -7,8 +7,8 @@ Invariants:
      required.txt. Each scenario is in exactly one suite, so the suites together run all.
 (C3) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
      If the load distorts the standard link, the measurement before the scenario detects that.
-     A heavy scenario counts twice. Appliances use CPU time even while they wait, so a run with too
-     many scenarios at once takes longer in all.
+     A heavy scenario counts as several. Appliances use CPU time even while they wait, so a run with
+     too many scenarios at once takes longer in all.
 (C4) A scenario whose process dies or hangs has failed. The other scenarios continue, and the table
      is still printed. The reasons follow the table, because often only the end of a log is kept.
 (C5) If the sources lack an earlier release, a scenario that needs that release is left out, and
@@ -53,7 +53,7 @@ from netns.steps import memory, mesh, releases
 TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
-HEAVY_PLACES = 2
+HEAVY_PLACES = 3  # Two databases at once can overload two slow cores until systemd times out.
 # The database's longest scenarios take nearly an hour beside others, on two slow cores.
 LONGEST_SECONDS = 16 * PATIENCE_SECONDS
 WHY_CHARS = 600

@@ -100,7 +100,7 @@ def test_scenarios_share_a_snapshot_across_links_but_not_across_preparations():
     assert snapshot_name(storm, 1) not in {snapshot_name(one, 1) for one in others}
 
 
-def test_every_saved_database_is_the_one_that_the_storm_installs():
+def test_all_scenarios_with_a_saved_database_can_share_it():
     (storm,) = load("postgresql_storm")
     snapshots = {snapshot_name(one, 1) for one in discover() if one.saved}
     assert snapshots == {snapshot_name(storm, 1)}
@@ -149,15 +149,17 @@ def test_run_in_child_reports_how_the_process_ended(work, seconds, expected):
     "waiting, running, at_once, expected",
     {
         "in the given order": ("Heavy light", "", 5, "Heavy"),
-        "a second heavy one": ("Heavy light", "One", 5, "Heavy"),
-        "a light one passes a third heavy one": ("Heavy light", "One Two", 5, "light"),
-        "no room": ("Heavy light", "One Two three", 5, None),
+        "a light one passes a second heavy one": ("Heavy light", "One", 5, "light"),
+        "a larger machine": ("Heavy light", "One", 6, "Heavy"),
+        "no room": ("Heavy light", "One two three", 5, None),
         "a heavy one alone": ("Heavy", "", 1, "Heavy"),
     },
 )
-def test_a_heavy_scenario_counts_twice(waiting, running, at_once, expected):
+def test_a_heavy_scenario_takes_several_places(waiting, running, at_once, expected):
+    (model,) = load("mesh_join")
+
     def scenarios(text):
-        return [replace(discover()[0], name=name, is_heavy=name.istitle()) for name in text.split()]
+        return [replace(model, name=name, is_heavy=name.istitle()) for name in text.split()]
 
     chosen = next_to_start(scenarios(waiting), scenarios(running), at_once)
     assert (chosen and chosen.name) == expected
