@@ -214,6 +214,19 @@ lost_backups() {
     fails_with 'has lost the backup' "$check"
 }
 
+new_tablespace() {
+    use_directory
+    install -d -o postgres -m 700 /tmp/fast
+    sql "create tablespace fast location '/tmp/fast'"
+    sql 'drop tablespace fast'
+    rm -r /tmp/fast # On a host, the copy's unit cannot write there.
+    sql 'insert into orders values (2)'
+    keel-postgresql-backup flush
+    fails_with 'cannot replay CREATE TABLESPACE' recover latest
+    keel-postgresql-backup backup
+    expect_orders 2 latest
+}
+
 clock_ahead() {
     use_directory
     keel-postgresql-backup backup --full

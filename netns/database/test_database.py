@@ -13,7 +13,7 @@ STORIES = {
         *("s3_repository", "damaged_directory", "full_directory", "dropped_log", "lost_lock"),
         *("many_tables", "dropped_connections", "damaged_page", "older_backups", "clock_ahead"),
         *("first_run", "missing_extension", "new_passwords", "default_role", "lost_backups"),
-        "full_primary",
+        *("full_primary", "new_tablespace"),
     ),
     "imports": (
         "import_from_server",

@@ -137,6 +137,7 @@ def missing_tablespace(database: Database) -> None:
     expect_new_row(database, "tablespace")
     report.expect(faults.copies(lab, name) == copies, f"{name} streams without a copy")
     postgresql.sql(lab, primary, "drop tablespace fast")
+    lab.exec(primary, [backup.PROGRAM, "backup"])  # No restore can replay the creation.
 
 
 def wait_for_timeline(database: Database, name: Name, timeline: int) -> None:

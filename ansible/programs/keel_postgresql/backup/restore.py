@@ -272,6 +272,11 @@ def explain(log: str) -> str:
             f"{last_commit(log) or 'the end of the backup'}. Hint: give an earlier time, a time "
             f"after the next backup in `{PROGRAM} list`, or no time for the newest state."
         )
+    if "for Tablespace/CREATE" in log:
+        return (
+            f"A restore cannot replay CREATE TABLESPACE. Hint: run `{PROGRAM} backup` on the "
+            "primary, and restore a time after that backup, or a time before that statement."
+        )
     errors = re.findall(r"(?:ERROR|FATAL|PANIC): +(.*)", log)
     return f"PostgreSQL could not recover the backup: {'; '.join(errors[-3:]) or log[-500:]}"
 
