@@ -33,6 +33,10 @@ database-test: image-deps venv ## test backups, imports and repairs with real Po
 image-test: image-deps ## run `lives`, `slow` and `fuzz` with Debian 13's Python
 	netns/imagetest
 
+.PHONY: image-test-third
+image-test-third: image-deps
+	netns/imagetest --third
+
 .PHONY: image-coverage
 image-coverage: image-deps ## run `test` and `lives` with Debian 13's Python, and check the coverage
 	netns/imagetest --coverage
@@ -60,13 +64,19 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 	$(MAKE) --jobs=4 --output-sync=target test etcd-test images-quick lint packages
 	netns/check --quick
 
-# The scenarios have the machine to themselves. Other work would prolong them, and their appliances
-# use CPU time for as long as they run.
-.PHONY: check-rest
+# The other checks run one after the other beside the scenarios. More of them at once would prolong
+# the scenarios, whose appliances use CPU time for as long as they run.
+.PHONY: check-rest scenarios-rest beside-scenarios
 check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
-	$(MAKE) --jobs=4 --output-sync=target image-test database-test lab-test images-rest \
-		lint-certificates lint-alerts lint-ansible page-test sequences
+	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
+	$(MAKE) --jobs=2 scenarios-rest beside-scenarios
+
+scenarios-rest:
 	netns/check --rest
+
+beside-scenarios:
+	$(MAKE) --jobs=1 database-test page-test lint-certificates lint-alerts sequences
+	nice $(MAKE) image-test-third
 
 .PHONY: check-all
 check-all: ## run `make check` and then `make check-rest`, as CI does

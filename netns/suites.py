@@ -32,6 +32,11 @@ def selected_shard() -> int:
     return int(SELECTED.read_text())
 
 
+def third_of(shard: int) -> int:
+    """Return which third of the slower tests on fakes runs with this shard."""
+    return (shard - 1) % 3 + 1
+
+
 def longest_first(suites: Suites, chosen: Iterable[str]) -> list[str]:
     """Return the scenarios of these suites, so that a run ends with the short ones."""
     seconds = {name: took for suite in chosen for name, took in suites[suite].items()}

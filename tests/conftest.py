@@ -3,7 +3,9 @@
 import gc
 import os
 import tempfile
+import zlib
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -41,15 +43,28 @@ gc.set_threshold(50_000)
 NOT_QUICK = frozenset({"lives", "programs", "slow", "fuzz", "long", "exhaustive"})
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    text = "run only this third of the selected tests; CI takes another third with each shard"
+    parser.addoption("--third", type=int, choices=(1, 2, 3), help=text)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep the quick tests, and those that the command line selects by file, name or marker.
 
     A directory does not count as a selection, because all tests of `tests/flow` take hours.
     """
-    if config.option.markexpr or config.option.keyword:
-        return
-    config.hook.pytest_deselected(items=[item for item in items if not _is_quick_or_named(item)])
-    items[:] = filter(_is_quick_or_named, items)
+    if not (config.option.markexpr or config.option.keyword):
+        _keep(config, items, _is_quick_or_named)
+    if third := config.getoption("third", None):
+        # A hash keeps a test in its third when other tests are added.
+        _keep(config, items, lambda item: zlib.crc32(item.nodeid.encode()) % 3 + 1 == third)
+
+
+def _keep(
+    config: pytest.Config, items: list[pytest.Item], is_wanted: Callable[[pytest.Item], bool]
+) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if not is_wanted(item)])
+    items[:] = filter(is_wanted, items)
 
 
 def _is_quick_or_named(item: pytest.Item) -> bool:

@@ -13,6 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from netns import suites
 from netns.images import image, sources
 from netns.images.sandbox import SandboxFailed, run_in_layers
 
@@ -25,7 +26,7 @@ pytest="python3 -m pytest -n 2 --dist worksteal"
 SLOWER_TESTS = """
 python3 -m tests.etcdpki.linters --out /tmp/pki-lint --need openssl zlint
 $pytest -m "not tools and (slow or fuzz or ((lives or programs) and not (long or exhaustive)))" \\
-    --durations=20 tests
+    --durations=20 {options} tests
 """
 COVERAGE = """
 COVERAGE_CORE=sysmon $pytest --cov --cov-config=tests/coveragerc \\
@@ -38,7 +39,11 @@ def main() -> int:
     """Return 0 if all tests passed."""
     parser = argparse.ArgumentParser(prog="netns/imagetest", description=__doc__)
     parser.add_argument("--coverage", action="store_true", help="check the line coverage")
-    script = PREPARE + (COVERAGE if parser.parse_args().coverage else SLOWER_TESTS)
+    text = "run only the third of the slower tests that belongs to the shard in .ci/shard"
+    parser.add_argument("--third", action="store_true", help=text)
+    asked = parser.parse_args()
+    options = f"--third={suites.third_of(suites.selected_shard())}" if asked.third else ""
+    script = PREPARE + (COVERAGE if asked.coverage else SLOWER_TESTS.format(options=options))
     if os.geteuid() != 0:
         sys.stderr.write("netns/imagetest: error: the lab requires root\n")
         return 77

@@ -42,6 +42,11 @@ def test_the_shards_are_numbered_from_one_and_one_is_selected():
     assert suites.selected_shard() in SHARDS
 
 
+def test_every_third_of_the_slower_tests_has_its_turn_in_any_three_shards_in_a_row():
+    thirds = [suites.third_of(shard) for shard in SHARDS] * 2
+    assert all(sorted(thirds[start : start + 3]) == [1, 2, 3] for start in range(len(SHARDS)))
+
+
 def test_the_shards_have_recorded_times_and_are_balanced():
     assert [name for one in SHARDS.values() for name, took in LISTED[one].items() if not took] == []
     totals = {one: sum(LISTED[one].values()) for one in SHARDS.values()}
