@@ -24,6 +24,7 @@ REPOSITORY = Path(keel.__file__).parent.parent
 SYSTEMD = REPOSITORY / "systemd"
 SERVICES = sorted(SYSTEMD.glob("*.service"))
 UNITS = sorted([*SERVICES, *SYSTEMD.glob("*.socket"), *SYSTEMD.glob("*.timer")])
+WAIT = SYSTEMD / "keel-mesh-wait.service"
 LIBEXEC = {path.name for path in (REPOSITORY / "debian" / "libexec").iterdir()}
 
 KEEL_LIMIT = 30
@@ -125,7 +126,7 @@ def test_a_service_starts_an_existing_program(path):
     elif program.startswith("/usr/libexec/keel/"):
         assert program.rpartition("/")[2] in LIBEXEC
     else:
-        assert program == "/usr/bin/wireguard-go"
+        assert program in ("/usr/bin/wireguard-go", "-/usr/bin/timeout")
 
 
 @pytest.mark.parametrize(
@@ -182,7 +183,7 @@ def test_no_unit_is_bound_to_a_unit_of_another_package(path):
     keys = section(path, "Unit")
     bound = ("PartOf", "StopPropagatedFrom", "BindsTo", "Requires", "Requisite")
     others = [name for key in bound for names in keys.get(key, []) for name in names.split()]
-    assert all(name.startswith("keel-") for name in others)
+    assert all(name.startswith("keel-") or name == "sysinit.target" for name in others)
 
 
 @pytest.mark.parametrize("path", SERVICES, ids=lambda path: path.name)
@@ -194,8 +195,34 @@ def test_the_state_directory_may_be_a_link_to_another_disk(path):
 def test_services_that_touch_the_machine_wait_for_a_mesh():
     genesis = str(Paths().genesis)
     for path in SERVICES:
-        if path.name != "keel-wireguard@.service":
+        if path.name not in ("keel-wireguard@.service", WAIT.name):
             assert genesis in section(path, "Unit")["ConditionPathExists"], path.name
+
+
+def units_in(path, key):
+    return {name for names in section(path, "Unit").get(key, []) for name in names.split()}
+
+
+def test_ordinary_services_wait_for_the_mesh_but_not_for_long():
+    """netns/scenarios/boot.py tests the effect in the lab."""
+    assert WAIT.name in units_in(SYSTEMD / "keel-mesh.service", "Wants")
+    assert "basic.target" in units_in(WAIT, "Before")
+    (start,) = section(WAIT, "Service")["ExecStart"]
+    assert re.fullmatch(r"-/usr/bin/timeout \S+ 45 /usr/bin/systemctl .* keel-mesh.service", start)
+    assert units_in(WAIT, "After") == {"sysinit.target"}
+
+
+@pytest.mark.parametrize("path", [path for path in UNITS if path != WAIT], ids=lambda p: p.name)
+def test_no_other_unit_can_delay_the_boot(path):
+    assert units_in(path, "Before") <= {"shutdown.target", "etcd.service"}
+
+
+@pytest.mark.parametrize("unit", [WAIT.name, "keel-mesh.service", "keel-wireguard@.service"])
+def test_the_units_that_the_boot_waits_for_need_neither_other_services_nor_the_network(unit):
+    path = SYSTEMD / unit
+    assert section(path, "Unit")["DefaultDependencies"] == ["no"]
+    assert units_in(path, "After") - {"nftables.service"} == {"sysinit.target"}
+    assert "shutdown.target" in units_in(path, "Conflicts") & units_in(path, "Before")
 
 
 def test_the_etcd_services_need_the_overlay_or_a_request_to_relay_or_monitoring():

@@ -38,14 +38,15 @@ def mesh_up(host: Host, spec: Spec) -> None:
         host.console.say(f"{undone} was undone, because it was not confirmed")
     if host.dry_run:
         host.begin(_plan_mesh_up(host, spec))
+    # cloud-init may have rewritten the file during the boot. The names come first, because a web
+    # server that lacks one name serves none of its sites, and the interface may fail to come up.
+    hosts_file.update(host, spec, store.require(host))
     with store.locked(host):
         if host.wireguard.show(spec.network.wireguard.interface) is None:
             catch_up.mark_behind(host)
         commit_confirm.apply_state(host, spec)
         if last_pass.age(host, host.paths.tended) == math.inf:
             last_pass.note_tend(host)  # a container's monotonic clock does not start at zero
-    # cloud-init may have rewritten the file during the boot.
-    hosts_file.update(host, spec, store.require(host))
 
 
 def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
@@ -54,6 +55,7 @@ def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
     signs = not was_down and bool(self_record.due(host, net_settings.in_force(host, spec), node))
     catch_up_first = "refuse requests about etcd until this node has synced with another member"
     return Plan.of(
+        hosts_file.plan(host, spec, node),
         (was_down, "ask-first", "this node", catch_up_first),
         tunnel.plan(host, spec, node, load_invites(host)),
         (
@@ -62,5 +64,4 @@ def _plan_mesh_up(host: Host, spec: Spec) -> Plan:
             "this node",
             "update the record that this node publishes about itself",
         ),
-        hosts_file.plan(host, spec, node),
     )

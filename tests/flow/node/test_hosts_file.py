@@ -73,6 +73,13 @@ def test_a_file_that_was_rewritten_gets_the_block_again_at_the_boot(world):
     assert resolved(world, "b") == expected(world, "b", "ab")
 
 
+def test_the_names_return_although_the_interface_does_not_come_up(world):
+    hosts(world, "b").write_bytes(PRINTER)
+    world.net.nodes["b"].wireguard.taken.add("keel0")
+    assert typed(world, "b", "mesh up")[0] != Exit.DONE
+    assert resolved(world, "b") == expected(world, "b", "ab")
+
+
 def test_a_missing_file_is_not_created(world):
     hosts(world, "a").unlink()
     world.sync("a")
