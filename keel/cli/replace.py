@@ -193,6 +193,13 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
         ]
         lines.append("For a program on another machine, use --out DIR instead of --owner USER.")
         yield "\n".join(lines)
+    # Members announce their IPv4 range, which guests need, but not their bridges.
+    if with_ipv4 := join_names(member.display for member in found.dead if member.ipv4_range):
+        yield _paragraph(
+            f"Any guests and containers of {with_ipv4} stay cut off until you set them up on the"
+            " new machine. keel copies neither network.bridges nor /etc/wireguard.",
+            'See "Replace the member" in docs/guests.md.',
+        )
     if found.outdated_copy is not None:
         yield (
             f"The copy of the signer's files is from {codec.time_text(found.outdated_copy.time)},"

@@ -156,6 +156,14 @@ def test_the_address_outlasts_a_new_key_a_broken_spec_and_a_reboot(world):
     assert allowed(world, "a", "b") == [own(world, "b")] == [address]
 
 
+@pytest.mark.parametrize(("dead", "may_have_guests"), [("b", True), ("c", False)])
+def test_a_replacement_mentions_the_guests_of_a_member_with_ipv4(world, dead, may_have_guests):
+    world.off(dead)
+    world.timers("a", seconds=60, rounds=2)
+    cautions = document(world, "a", f"mesh replace {dead} --dry-run")[1]["cautions"]
+    assert any("docs/guests.md" in caution for caution in cautions) == may_have_guests
+
+
 @pytest.mark.lives
 def test_the_successor_of_a_relay_gets_its_address_when_the_dead_member_is_removed(tmp_path):
     world = relay_kit.reconnected(tmp_path)
