@@ -27,6 +27,15 @@ class Machine(Protocol):
     def firewall_tables(self) -> tuple[str, ...] | None:
         """The family and name of each table, as in `inet keel`. None if nftables cannot be read."""
 
+    def has_legacy_firewall(self) -> bool:
+        """Whether iptables-legacy has a table that may filter. `firewall_rules` lacks its rules."""
+
+    def forwarding_off(self, interfaces: Sequence[str], version: int) -> tuple[str, ...]:
+        """The sysctls that are 0, but must be 1 to forward this IP version between interfaces."""
+
+    def can_close_connections(self) -> bool:
+        """Whether `ss -K` works. That needs a kernel with CONFIG_INET_DIAG_DESTROY."""
+
     def count_packets(
         self, flows: Sequence[Flow], during: Callable[[], None]
     ) -> Mapping[Flow, Count]:

@@ -78,6 +78,9 @@ class WireGuard(Protocol):
         and its network. Any other IPv4 /32 is then removed.
         """
 
+    def interfaces(self) -> tuple[str, ...]:
+        """The names of all WireGuard interfaces, including those that keel does not manage."""
+
     def peers(self, interface: str) -> tuple[WgPeerState, ...]:
         """The peers, or nothing if the interface does not exist. This is cheaper than `show`."""
 
@@ -89,7 +92,7 @@ class WireGuard(Protocol):
     def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
         """Change only a peer's endpoint. If the peer does not exist, WireGuard adds it."""
 
-    def send_ping(self, address: IPv6Address, port: int | None = None) -> None:
+    def send_ping(self, address: IPv4Address | IPv6Address, port: int | None = None) -> None:
         """Send one packet to which the member at this overlay address responds. Does not wait.
 
         The packet goes to this TCP port, or else to the channel.

@@ -106,6 +106,31 @@ class LinuxMachine:
         lines = done.stdout.decode("utf-8", "replace").splitlines()
         return None if done.returncode else tuple(line.removeprefix("table ") for line in lines)
 
+    def has_legacy_firewall(self) -> bool:
+        """These files exist only while the modules of iptables-legacy are loaded."""
+        tables: list[str] = []
+        for name in ("ip_tables_names", "ip6_tables_names"):
+            with contextlib.suppress(OSError):
+                tables += (self._root / "proc/net" / name).read_text().split()
+        return any(table != "nat" for table in tables)
+
+    def forwarding_off(self, interfaces: Sequence[str], version: int) -> tuple[str, ...]:
+        """IPv4 has a switch for each incoming interface, and IPv6 has one for the machine."""
+        off = []
+        for name in interfaces if version == 4 else ("all",):
+            switch = self._root / f"proc/sys/net/ipv{version}/conf/{name}/forwarding"
+            with disk_errors(switch):
+                if switch.read_text().strip() == "0":
+                    off.append(f"net.ipv{version}.conf.{name.replace('.', '/')}.forwarding")
+        return tuple(off)
+
+    def can_close_connections(self) -> bool:
+        """Try it on a socket of this process, because `ss` reports no error if it cannot."""
+        with socket.create_server(("127.0.0.1", 0)) as own:
+            address = f"127.0.0.1:{own.getsockname()[1]}"
+            self._proc.run(["ss", "-K", "-H", "-n", "-t", "-l", "src", address], check=False)
+            return not own.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
+
     def count_packets(
         self, flows: Sequence[Flow], during: Callable[[], None]
     ) -> Mapping[Flow, Count]:

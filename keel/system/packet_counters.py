@@ -6,6 +6,7 @@ table stays until the next count or the next boot.
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from ipaddress import IPv4Address
 
 from keel.ports import Processes
 from keel.ports.packets import Count, Flow
@@ -58,7 +59,9 @@ def _match(flow: Flow) -> str:
         words.append(f"{'ip' if flow.remote.version == 4 else 'ip6'} {address} {flow.remote}")
     words.append(f"{flow.protocol} {'sport' if flow.is_source_port else 'dport'} {flow.port}")
     if flow.protocol == "tcp":
-        words.append("tcp flags & syn == syn")
+        is_ipv4_reply = flow.is_source_port and isinstance(flow.remote, IPv4Address)
+        # keel has no IPv4 port, so that reply is a reset.
+        words.append("tcp flags & (syn | rst) != 0" if is_ipv4_reply else "tcp flags & syn == syn")
     return " ".join(words)
 
 

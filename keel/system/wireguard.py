@@ -81,6 +81,10 @@ class WireGuardTools:
         link = self._link(interface)
         return None if link is None else self._device(interface, link)
 
+    def interfaces(self) -> tuple[str, ...]:
+        listed = self._proc.run(["wg", "show", "interfaces"], check=False).stdout
+        return tuple(listed.decode("utf-8", "replace").split())
+
     def peers(self, interface: str) -> tuple[WgPeerState, ...]:
         done = self._proc.run(["wg", "show", interface, "dump"], check=False)
         return () if done.returncode else parse_dump(done.stdout.decode("utf-8", "replace"))[2]
@@ -93,8 +97,7 @@ class WireGuardTools:
         Only an interface that carries one of the addresses is read. So an unrelated tunnel whose
         process hangs cannot stop the status or the sync.
         """
-        listed = self._proc.run(["wg", "show", "interfaces"], check=False).stdout
-        others = set(listed.decode("utf-8", "replace").split()) - {interface}
+        others = set(self.interfaces()) - {interface}
         peers_of = functools.cache(self.peers)
         found = {}
         for address in addresses if others else ():
@@ -210,13 +213,14 @@ class WireGuardTools:
     def set_endpoint(self, interface: str, key: WgKey, endpoint: Endpoint) -> None:
         self._proc.run(["wg", "set", interface, "peer", key, "endpoint", str(endpoint)])
 
-    def send_ping(self, address: IPv6Address, port: int | None = None) -> None:
+    def send_ping(self, address: IPv4Address | IPv6Address, port: int | None = None) -> None:
         """Send the first packet of a TCP connection to the channel, and close the socket.
 
         The channel's port is the one port that every member's firewall allows. The member's kernel
         responds, and this kernel then resets the connection. So the channel sees nothing of it.
         """
-        with contextlib.suppress(OSError), socket.socket(socket.AF_INET6) as tcp:
+        family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+        with contextlib.suppress(OSError), socket.socket(family) as tcp:
             tcp.setblocking(False)
             tcp.connect_ex((str(address), port or self._ping_port))
 

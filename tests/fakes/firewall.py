@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from functools import partial
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv6Address
 
 from keel.ports.packets import Flow
 from keel.types import RELAY_NETWORK, Endpoint
@@ -12,7 +12,9 @@ from tests.fakes.wireguard import Device
 Crossing = tuple[FakeNode, Flow]
 
 
-def tcp(hook: str, port: int, interface: str, remote: IPv6Address | None, *, reply: bool) -> Flow:
+def tcp(
+    hook: str, port: int, interface: str, remote: IPv4Address | IPv6Address | None, *, reply: bool
+) -> Flow:
     flow = partial(Flow, protocol="tcp", port=port, interface=interface, remote=remote)
     return flow(hook=hook, is_source_port=reply)
 

@@ -266,6 +266,9 @@ class FakeMachine:
     firewall: str = "table inet keel {\n}\ntable netdev keel {\n}\n"
     dropped: list[dict[str, object]] = field(default_factory=list)
     """The firewall drops each flow whose fields have all the values of one entry."""
+    legacy_firewall: bool = False
+    forwards: set[int] = field(default_factory=lambda: {4, 6})  # IP versions
+    closes_connections: bool = True
     counts: dict[Flow, Count] = field(default_factory=dict)
     listening_on_ipv4: dict[int, str] = field(default_factory=dict)
     listening: dict[int, tuple[IPv6Address, str, int]] = field(default_factory=dict)
@@ -288,6 +291,16 @@ class FakeMachine:
 
     def firewall_tables(self) -> tuple[str, ...] | None:
         return tuple(re.findall(r"(?m)^table (\S+ \S+)", self.firewall))
+
+    def has_legacy_firewall(self) -> bool:
+        return self.legacy_firewall
+
+    def forwarding_off(self, interfaces: Sequence[str], version: int) -> tuple[str, ...]:
+        names = () if version in self.forwards else interfaces if version == 4 else ("all",)
+        return tuple(f"net.ipv{version}.conf.{name}.forwarding" for name in names)
+
+    def can_close_connections(self) -> bool:
+        return self.closes_connections
 
     def count_packets(self, flows: Sequence[Flow], during: Callable[[], None]) -> dict[Flow, Count]:
         self.counts = dict.fromkeys(flows, Count())

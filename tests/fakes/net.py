@@ -391,9 +391,14 @@ class FakeNet:
                             )
                             self.clock.after(RESPONSE_SECONDS, response)
 
-    def _send_probe(self, near: FakeNode, address: IPv6Address, port: int) -> None:
+    def _send_probe(self, near: FakeNode, address: IPv4Address | IPv6Address, port: int) -> None:
         """The first packet of a connection and its reply pass the firewalls of both ends."""
-        if address.is_loopback:
+        if isinstance(address, IPv4Address):
+            for device in near.wireguard.devices.values():
+                for peer in device.peers.values():
+                    if _allows(peer, address) and (session := self._far_end(near, device, peer)):
+                        firewall.carry(_ipv4_crossings(session, port))
+        elif address.is_loopback:
             firewall.carry(firewall.on_loopback(near, address, port))
         elif session := self._session(near, address):
             firewall.carry(_crossings(session, port))
@@ -517,6 +522,15 @@ def _crossings(session: _Session, port: int) -> Iterator[firewall.Crossing]:
         yield way.near, firewall.udp("output", near, way.near_peer.endpoint)
         yield way.far, firewall.udp("input", far, way.far_peer.endpoint)
         yield way.far, firewall.tcp("input", port, far.name, near.address, reply=reply)
+
+
+def _ipv4_crossings(session: _Session, port: int) -> Iterator[firewall.Crossing]:
+    for way, reply in ((session, False), (session.reversed(), True)):
+        near, far = way.near_device, way.far_device
+        if near.ipv4 is None or far.ipv4 is None or not _allows(way.far_peer, near.ipv4.ip):
+            return
+        yield way.near, firewall.tcp("output", port, near.name, far.ipv4.ip, reply=reply)
+        yield way.far, firewall.tcp("input", port, far.name, near.ipv4.ip, reply=reply)
 
 
 def _agrees(session: _Session) -> bool:

@@ -86,13 +86,15 @@ class FakeWireGuard:
         """Names of existing interfaces that are not WireGuard interfaces."""
         self.other_tunnels: set[str] = set()
         """Names of TUN devices of other programs, such as OpenVPN, on which `wg` fails."""
+        self.unmanaged: set[str] = set()
+        """Names of WireGuard interfaces that keel does not manage."""
         self.ports_taken: set[int] = set()
         self.is_supported = True
         self.fragmented = 0
         self.on_ping: Callable[[IPv6Address], None] | None = None
         """The network, which carries the pings."""
         self.is_connected: Callable[[IPv6Address], bool] | None = None
-        self.on_probe: Callable[[IPv6Address, int], None] | None = None
+        self.on_probe: Callable[[IPv4Address | IPv6Address, int], None] | None = None
         self.on_datagram: Callable[[Endpoint], None] | None = None
         self.wg0_peers: tuple[WgPeerState, ...] = ()
         """The peers of another interface, into which their allowed addresses are routed."""
@@ -136,6 +138,9 @@ class FakeWireGuard:
         device.relay_address = relay_address or device.relay_address
         device.ipv4 = ipv4 if relay_address else device.ipv4
 
+    def interfaces(self) -> tuple[str, ...]:
+        return (*self.devices, *self.unmanaged)
+
     def peers(self, interface: str) -> tuple[WgPeerState, ...]:
         device = self.devices.get(interface)
         return device.shown().peers if device is not None else ()
@@ -152,10 +157,10 @@ class FakeWireGuard:
         self.effects.happen(f"wg endpoint {interface} {key} {endpoint}")
         peers[key].endpoint = endpoint
 
-    def send_ping(self, address: IPv6Address, port: int | None = None) -> None:
+    def send_ping(self, address: IPv4Address | IPv6Address, port: int | None = None) -> None:
         if port is not None and self.on_probe is not None:
             self.on_probe(address, port)
-        elif self.on_ping is not None:
+        elif self.on_ping is not None and isinstance(address, IPv6Address):
             self.on_ping(address)
 
     def responding(self, addresses: Collection[IPv6Address]) -> frozenset[IPv6Address]:

@@ -88,3 +88,27 @@ def test_proxy_variables_are_read_from_every_place(tmp_path, monkeypatch):
     assert places["/etc/environment"] == {"https_proxy": "http://p", "NO_PROXY": "a, b"}
     assert places["systemd's environment"] == {"no_proxy": "*"}
     assert places["this shell"]["ALL_PROXY"] == "socks5://q"
+
+
+def test_an_ss_that_closes_nothing_and_reports_no_error_is_noticed():
+    proc = FakeProc()
+    assert not LinuxMachine(proc, SystemClock()).can_close_connections()
+    (call,) = proc.calls
+    assert call.argv[-2] == "src"
+    assert call.argv[-1].startswith("127.0.0.1:")
+
+
+def test_forwarding_is_read_for_each_interface(tmp_path):
+    for name, value in {"ipv4/conf/br.7": 0, "ipv4/conf/keel0": 1, "ipv6/conf/all": 0}.items():
+        (tmp_path / "proc/sys/net" / name).mkdir(parents=True)
+        (tmp_path / "proc/sys/net" / name / "forwarding").write_text(f"{value}\n")
+    machine = LinuxMachine(FakeProc(), SystemClock(), root=tmp_path)
+    assert machine.forwarding_off(("br.7", "keel0"), 4) == ("net.ipv4.conf.br/7.forwarding",)
+    assert machine.forwarding_off(("br.7", "keel0"), 6) == ("net.ipv6.conf.all.forwarding",)
+
+
+@pytest.mark.parametrize(("tables", "filters"), [("", False), ("nat", False), ("filter", True)])
+def test_the_tables_of_iptables_legacy_are_noticed(tmp_path, tables, filters):
+    (tmp_path / "proc/net").mkdir(parents=True)
+    (tmp_path / "proc/net/ip_tables_names").write_text(tables)
+    assert LinuxMachine(FakeProc(), SystemClock(), root=tmp_path).has_legacy_firewall() == filters

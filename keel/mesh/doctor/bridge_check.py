@@ -1,40 +1,136 @@
-"""Says which bridges keel forwards for, and which rule blocks the others. Pure.
+"""Checks each step of the way from a bridge or a guests' interface to the mesh. Pure.
+
+keel cannot send a packet from a container or a guest. So the result is "ok" only if keel's rules
+admit every bridge, the kernel forwards, and no other firewall sees the packets.
 
 An unlisted bridge is no finding, because only the operator knows which containers need the mesh.
-The status adds the warning for a bridge that seems to be renamed or mistyped.
+The status adds the warning for a bridge that seems to be renamed or mistyped. An unlisted WireGuard
+interface is a finding only if it is named as in docs/guests.md, because it may be any other VPN.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec import Struct
+
+from keel.mesh.doctor import firewall_remedies, nft_rules
 from keel.mesh.doctor.findings import SEE_BELOW, Check
+from keel.mesh.doctor.firewall_remedies import Match
+from keel.mesh.doctor.nft_rules import Packet, Table
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Topic
-from keel.mesh.wireguard.bridge_survey import Bridges
+from keel.mesh.monitoring.problems.problem import Problem, Topic
+from keel.mesh.wireguard.bridge_survey import BLOCKING_CHAIN, Bridges
+from keel.record_types import replace
+
+GUESTS = "guest"  # the beginning of the name of an interface for guests
+HOOKS = ("prerouting", "input", "forward", "postrouting")
+KEEP_ROUTE = (
+    "If the kernel gets its IPv6 route from router advertisements, set accept_ra to 2 on that"
+    " interface first, because forwarding removes the route otherwise"
+)
 
 
-def check(bridges: Bridges, faults: Mapping[str, str | None]) -> Check | None:
-    """Return None on a machine without any bridge.
+class Way(Struct, frozen=True, kw_only=True):
+    """The facts about one listed interface."""
 
-    `faults` says why a listed interface is unsuitable. `keel spec apply` refuses such an interface,
-    but it may have appeared or changed later.
-    """
-    if findings := tuple(
-        finding(Code.BRIDGE_LAN, f"network.bridges lists {name}, which {fault}", subject=name)
-        for name, fault in faults.items()
-        if fault
-    ):
+    fault: str | None
+    """Why the interface is unsuitable. `keel spec apply` refuses such an interface, but it may have
+    appeared or changed later."""
+    versions: Sequence[int]  # the IP versions that both the interface and the mesh have
+    forwarding_off: Sequence[str]  # the names of sysctls
+
+
+class Facts(Struct, frozen=True, kw_only=True):
+    interface: str  # the mesh's
+    bridges: Bridges
+    ways: Mapping[str, Way]
+    tunnels: Sequence[str]  # the unlisted WireGuard interfaces that could be listed
+    tables: Sequence[Table]  # those of other programs
+    has_legacy_firewall: bool
+
+
+def check(facts: Facts) -> Check | None:
+    """Return None on a machine without any bridge."""
+    if findings := tuple(_findings(facts)):
         return Check(Topic.BRIDGES, SEE_BELOW, findings)
-    facts = []
-    if bridges.present:
-        facts.append(f"keel's rules admit {join_names(bridges.present)}")
-    if bridges.missing:
-        facts.append(f"this machine has no {join_names(bridges.missing)}")
-    if bridges.unlisted:
-        facts.append(f"{bridges.blocking_rule} (not in network.bridges)")
-    if not facts:
+    admitted = [f"keel's rules admit {join_names(facts.ways)}"] if facts.ways else []
+    doubts = list(_doubts(facts))
+    if not admitted and not doubts:
         return None
-    return Check(
-        Topic.BRIDGES, "; ".join(facts), is_known=not (bridges.missing or bridges.unlisted)
+    return Check(Topic.BRIDGES, "; ".join(admitted + doubts), is_known=not doubts)
+
+
+def _findings(facts: Facts) -> Iterator[Problem]:
+    for name, way in facts.ways.items():
+        if way.fault:
+            evidence = f"network.bridges lists {name}, which {way.fault}"
+            yield finding(Code.BRIDGE_LAN, evidence, subject=name)
+            continue
+        if name.startswith(GUESTS) and not way.versions:
+            evidence = f"{name} has only IPv4, and this node has no IPv4 address in the mesh"
+            cure = "on every member, set network.ipv4_range"
+            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=cure)
+        if way.forwarding_off:
+            yield _forwarding_finding(name, way.forwarding_off)
+        yield from _firewall_findings(facts, name, way)
+    for name in facts.tunnels:
+        if name.startswith(GUESTS):
+            evidence = f"{name} is a WireGuard interface, and is not in network.bridges"
+            cure = f"add {name} to network.bridges"
+            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=cure)
+
+
+def _forwarding_finding(name: str, settings: Sequence[str]) -> Problem:
+    found = finding(
+        Code.FORWARDING_OFF,
+        *(f"{setting} is 0" for setting in settings),
+        subject=name,
+        detail=" ".join(f"{setting}=1" for setting in settings),
     )
+    has_ipv6 = any(setting.startswith("net.ipv6.") for setting in settings)
+    return replace(found, remedy=f"{found.remedy}. {KEEP_ROUTE}") if has_ipv6 else found
+
+
+def _firewall_findings(facts: Facts, name: str, way: Way) -> Iterator[Problem]:
+    """A firewall that admits a single port is no finding."""
+    mesh = facts.interface
+    packet = Packet(
+        hook="forward", version=4, protocol="tcp", port=None, interface=name, forwarded_to=mesh
+    )
+    packets = (replace(packet, version=version) for version in way.versions)
+    if drops := [drop for each in packets if (drop := nft_rules.find_drop(facts.tables, each))]:
+        match = replace(_forwarded(name, mesh), back=_forwarded(mesh, name))
+        yield finding(
+            Code.FIREWALL_FORWARD,
+            *dict.fromkeys(f"{drop.place}: {drop.rule}" for drop in drops),
+            subject=name,
+            remedy=firewall_remedies.remedy(drops, match, ufw_drops_ipv6=False),
+        )
+
+
+def _forwarded(source: str, target: str) -> Match:
+    return Match(
+        nft=f"iifname {source} oifname {target}",
+        iptables=f"-i {source} -o {target}",
+        ufw=f"in on {source} out on {target}",
+        firewalld=f"--zone=trusted --add-interface={source}",
+    )
+
+
+def _doubts(facts: Facts) -> Iterator[str]:
+    """Yield each reason why the result is not "ok", although it has no finding."""
+    if facts.bridges.missing:
+        yield f"this machine has no {join_names(facts.bridges.missing)}"
+    if unlisted := (*facts.bridges.unlisted, *facts.tunnels):
+        yield f"{BLOCKING_CHAIN} blocks {join_names(unlisted)} (not in network.bridges)"
+    if stranded := [name for name, way in facts.ways.items() if not way.versions]:
+        yield f"without network.ipv4_range, the mesh has no address for {join_names(stranded)}"
+    versions = {version for way in facts.ways.values() for version in way.versions}
+    has_filter = any(
+        nft_rules.possible_drops(facts.tables, hook, version)
+        for hook in HOOKS
+        for version in versions
+    )
+    if versions and (has_filter or facts.has_legacy_firewall):
+        yield "found no drop, but cannot send a bridge's packets through this host's firewall"

@@ -2,13 +2,15 @@
 
 Invariants:
 (D1) The examination changes nothing. The disk is measured with an unnamed file, and packets are
-     counted with a temporary nftables table that has no verdicts.
+     counted with a temporary nftables table that has no verdicts. The only socket that it closes
+     is its own.
 (D2) The examination sends packets only to members of the mesh, and none before a join.
 (D3) An error in one check becomes a finding, and the other checks still run.
 """
 
 from collections.abc import Callable, Iterable
 from functools import cached_property
+from ipaddress import IPv4Address
 from itertools import islice
 
 from msgspec import Struct
@@ -18,6 +20,7 @@ from keel.errors import KeelError, PortTaken
 from keel.mesh.channel.worker_api import DiskCheck
 from keel.mesh.doctor import (
     bridge_check,
+    bridge_facts,
     etcd_option_checks,
     findings,
     firewall_check,
@@ -45,14 +48,21 @@ from keel.mesh.monitoring.observing import status
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
-from keel.mesh.node import clock_check, etcd_proxy, self_record, spec_file, store, units
+from keel.mesh.node import (
+    clock_check,
+    etcd_proxy,
+    net_settings,
+    self_record,
+    spec_file,
+    store,
+    units,
+)
 from keel.mesh.node.store import Node
 from keel.mesh.node.unit_states import MASKED, unmask_hint
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
-from keel.mesh.wireguard import access_checks, bridge_survey
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
@@ -103,6 +113,7 @@ class _Examination:
         self._run(Topic.PROXY, self._proxy)
         if self.runs_etcd:
             self._run(Topic.MEMORY, self._memory)
+            self._run(Topic.SOCKETS, self._sockets)
             self._run(Topic.FOREIGN_ETCD, self._foreign_etcd)
         if self.mesh and self.mesh.removed:  # The warnings of these two checks are left out.
             del self.checks[Topic.STATUS], self.checks[Topic.UNITS]
@@ -276,6 +287,7 @@ class _Examination:
             loopback_ports=(CLIENT_PORT,) if self.runs_etcd else (),
             has_ipv4_loopback=self.spec.etcd.ipv4_loopback is Switch.ON,
             members={report.member.display: report.member.address for report in reports},
+            ipv4_members=self._ipv4_members(),
         )
         host = self.host
         can_test = self.device and reports and not (self.mesh and self.mesh.removed)
@@ -284,15 +296,21 @@ class _Examination:
         rules = host.machine.firewall_rules()
         return firewall_check.check(rules, ufw.decode("utf-8", "replace"), counts, needs)
 
+    def _ipv4_members(self) -> dict[str, IPv4Address]:
+        """Only the range in force is routed into the mesh (D2)."""
+        if self.mesh is None:
+            return {}
+        node = self.mesh.node
+        network = net_settings.in_force(self.host, self.spec).network.ipv4_range
+        ipv4 = ipv4_addresses.usable(node.mesh, node.view, node.key, network)
+        return {one.display: ipv4[one.key] for one in store.others(node) if one.key in ipv4}
+
     def _bridges(self) -> Check | None:
-        """Without the interface, or without both settings, keel has no rules for bridges."""
-        network = self.spec.network
-        if self.device is None or not (network.ipv4_range or network.bridges):
+        """Without the interface, keel has no rules for bridges."""
+        if self.device is None:
             return None
-        interfaces = self.host.links().interfaces()
-        bridges = bridge_survey.survey(network.bridges, interfaces)
-        faults = {name: access_checks.bridge_fault(self.host, name) for name in bridges.present}
-        return bridge_check.check(bridges, faults)
+        network = net_settings.in_force(self.host, self.spec).network
+        return bridge_check.check(bridge_facts.observe(self.host, network))
 
     def _disk(self) -> Check:
         host = self.host
@@ -303,6 +321,11 @@ class _Examination:
 
     def _memory(self) -> Check:
         return machine_checks.memory(self.host.machine.memory_bytes(), self.spec.etcd.quota_mb)
+
+    def _sockets(self) -> Check | None:
+        if self.host.machine.can_close_connections():
+            return None
+        return machine_checks.kept_sockets(self.spec.network.tcp_bound)
 
     def _units(self) -> Check:
         """On a member the status has the findings. Before a join, only a mask is a problem."""

@@ -7,11 +7,12 @@ a join.
 Invariants:
 (W1) The result is "ok" only if packets of every needed kind have passed, and a new connection from
      every member to every port. A member's replies do not count, because they pass by another rule.
+     Over IPv4, where the services are the operator's, a reply from every member must have passed.
 (W2) A finding rests on counted packets that were all dropped, or on a drop that is certain.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv4Network, IPv6Address
 
 from msgspec import Struct
 
@@ -30,6 +31,7 @@ from keel.record_types import replace
 OWN_TABLES = ("keel", "keel-counters")
 DIRECTIONS = {"input": "incoming", "output": "outgoing"}
 WAYS = {"input": "in", "output": "out"}
+TAILSCALE = IPv4Network("100.64.0.0/10")
 
 
 class Needs(Struct, frozen=True, kw_only=True):
@@ -43,6 +45,7 @@ class Needs(Struct, frozen=True, kw_only=True):
     loopback_ports: Sequence[int]
     has_ipv4_loopback: bool = False  # keel sends nothing there, so only the rules are read.
     members: Mapping[str, IPv6Address]  # the other members' addresses, by name
+    ipv4_members: Mapping[str, IPv4Address] = {}  # those that share this node's IPv4 range
 
 
 class Firewall(Struct, frozen=True, kw_only=True):
@@ -71,21 +74,30 @@ class _Loss(Struct, frozen=True):
         return bool(self.drops or self.counts)
 
 
+def foreign_tables(ruleset: str) -> list[Table]:
+    return [table for table in nft_rules.parse(ruleset) if table.name not in OWN_TABLES]
+
+
 def check(ruleset: str, ufw_settings: str, counts: Mapping[Flow, Count], needs: Needs) -> Check:
-    tables = [table for table in nft_rules.parse(ruleset) if table.name not in OWN_TABLES]
+    tables = foreign_tables(ruleset)
     ufw_drops_ipv6 = firewall_remedies.ufw_lacks_ipv6(tables, ufw_settings)
-    firewall = Firewall(tables=tables, counts=counts, ufw_drops_ipv6=ufw_drops_ipv6)
+    # The mesh's IPv4 must neither prove nor disprove anything about keel's own connections.
+    ipv4_flows = _ipv4_flows(needs, "input") + _ipv4_flows(needs, "output")
+    own = {flow: count for flow, count in counts.items() if flow not in ipv4_flows}
+    firewall = Firewall(tables=tables, counts=own, ufw_drops_ipv6=ufw_drops_ipv6)
+    ipv4 = replace(firewall, counts=counts)
     findings = [
         finding
         for judge in (_udp_findings, _tcp_findings, _loopback_findings)
         for hook in DIRECTIONS
         for finding in judge(firewall, needs, hook)
     ]
+    findings += _ipv4_findings(ipv4, needs)
     if findings:
         # One setting of ufw explains all these findings, so its hint is shown only once.
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
-    if untested := _untested(firewall, needs):
+    if untested := _untested(firewall, needs) or _untested_ipv4(ipv4, needs):
         return Check(Topic.FIREWALL, f"found no drop, but {untested}", is_known=False)
     return Check(Topic.FIREWALL, "packets to and from the other members have passed")
 
@@ -111,6 +123,23 @@ def _untested(firewall: Firewall, needs: Needs) -> str:
             needed[f"connection from {name} to port {port}"] = replace(kind, remote=address)
     missing = (text for text, kind in needed.items() if not firewall.has_passed(kind))
     return next((f"saw no {text}" for text in missing), "")
+
+
+def _untested_ipv4(firewall: Firewall, needs: Needs) -> str:
+    replies = zip(needs.ipv4_members, _ipv4_flows(needs, "input"), strict=True)
+    silent = [name for name, flow in replies if not firewall.has_passed(flow)]
+    return f"saw no IPv4 packet from {join_names(silent)}" if silent else ""
+
+
+def ipv4_flow(hook: str, interface: str, member: IPv4Address) -> Flow:
+    """Every firewall admits the channel's port. That port has no IPv4, so the reply is a reset."""
+    return replace(
+        _tcp_kind(hook, CHANNEL_PORT, interface, is_reply=hook == "input"), remote=member
+    )
+
+
+def _ipv4_flows(needs: Needs, hook: str) -> list[Flow]:
+    return [ipv4_flow(hook, needs.interface, address) for address in needs.ipv4_members.values()]
 
 
 def _udp_kind(needs: Needs, hook: str, interface: str | None) -> Flow:
@@ -181,14 +210,44 @@ def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
         )
     replies = [_tcp_kind(hook, port, interface, is_reply=True) for port in needs.tcp_ports]
     if loss := _loss(firewall, replies, ()):
-        match = Match(
-            nft=f"{on_interface} ct state established,related",
-            iptables=f"-{way[0]} {interface} -m conntrack --ctstate ESTABLISHED,RELATED",
-            ufw=f"{way} on {interface}",
-            firewalld=_trust(interface, hook),
-        )
         traffic = f"{DIRECTIONS[hook]} replies to TCP connections on {interface}"
-        yield _finding(firewall, Code.FIREWALL_MESH, traffic, loss, match)
+        yield _finding(firewall, Code.FIREWALL_MESH, traffic, loss, _replies(interface, hook))
+
+
+def _replies(interface: str, hook: str) -> Match:
+    way = WAYS[hook]
+    return Match(
+        nft=f"{way[0]}ifname {interface} ct state established,related",
+        iptables=f"-{way[0]} {interface} -m conntrack --ctstate ESTABLISHED,RELATED",
+        ufw=f"{way} on {interface}",
+        firewalld=_trust(interface, hook),
+    )
+
+
+def _ipv4_findings(firewall: Firewall, needs: Needs) -> Iterator[Problem]:
+    """The rules are read too, because no reply comes from a member that has the same filter."""
+    interface = needs.interface
+    if loss := _loss(firewall, _ipv4_flows(needs, "output"), ()):
+        match = Match(
+            nft=f"oifname {interface} meta nfproto ipv4",
+            iptables=f"-o {interface}",
+            ufw=f"out on {interface}",
+        )
+        traffic = f"outgoing IPv4 packets on {interface}"
+        yield _finding(firewall, Code.FIREWALL_IPV4, traffic, loss, match)
+    sources = needs.ipv4_members.values()
+    first = Packet(hook="input", version=4, protocol="tcp", port=None, interface=interface)
+    requests = [replace(first, source=source) for source in sources]
+    replies = [replace(packet, state="established") for packet in requests]
+    loss = _loss(firewall, _ipv4_flows(needs, "input"), replies)
+    # The operator may close every IPv4 port on purpose, but hardly by the members' addresses.
+    drops = (*loss.drops, *_loss(firewall, (), requests).drops)
+    by_source = [drop for drop in drops if "ip saddr" in drop.rule]
+    if loss := _Loss(by_source or loss.drops, loss.counts):
+        traffic = f"incoming IPv4 packets on {interface}"
+        found = _finding(firewall, Code.FIREWALL_IPV4, traffic, loss, _replies(interface, "input"))
+        is_range = by_source or (loss.counts and any(source in TAILSCALE for source in sources))
+        yield replace(found, remedy=firewall_remedies.OTHER_RANGE) if is_range else found
 
 
 def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
@@ -247,10 +306,7 @@ def _version(flow: Flow) -> int:
 
 
 def _finding(firewall: Firewall, code: Code, traffic: str, loss: _Loss, match: Match) -> Problem:
-    places = (
-        f"nftables chain {drop.table.family} {drop.table.name} {drop.chain}: {drop.rule}"
-        for drop in loss.drops
-    )
+    places = (f"{drop.place}: {drop.rule}" for drop in loss.drops)
     return finding(
         code,
         *_describe_counts(loss.counts),

@@ -15,6 +15,11 @@ ENABLE_IPV6 = (
     " its tunnel. Run `sed -i 's/^IPV6=.*/IPV6=yes/' /etc/default/ufw && ufw reload`. Then run"
     " `keel mesh doctor` again"
 )
+OTHER_RANGE = (
+    "the firewall rejects the source addresses of network.ipv4_range, as Tailscale does with"
+    " 100.64.0.0/10. Set another range, such as 10.77.0.0/16, in /etc/keel/spec.yaml on every"
+    " member, and run `keel spec apply` there"
+)
 
 
 class Match(Struct, frozen=True, kw_only=True):
@@ -24,6 +29,7 @@ class Match(Struct, frozen=True, kw_only=True):
     iptables: str
     ufw: str
     firewalld: str = ""
+    back: "Match | None" = None  # Only forwarded traffic has its replies in the same chain.
 
 
 def ufw_lacks_ipv6(tables: Sequence[Table], settings: str) -> bool:
@@ -42,13 +48,16 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
     if ufw_drops_ipv6 and any((table.family, table.name) == ("ip6", "filter") for table in tables):
         return ENABLE_IPV6
     if all(map(_belongs_to_ufw, tables)):
+        allow = "route allow" if match.back else "allow"
         return (
-            f"run `ufw allow {match.ufw}`. If the finding remains, look for an earlier rule that"
+            f"run `ufw {allow} {match.ufw}`. If the finding remains, look for an earlier rule that"
             " denies the traffic in `ufw status numbered`"
         )
     if match.firewalld and all(table.name == "firewalld" for table in tables):
         return f"run `firewall-cmd --permanent {match.firewalld} && firewall-cmd --reload`"
-    commands = " && ".join(dict.fromkeys(_accept_command(drop, match) for drop in drops))
+    matches = (match, match.back) if match.back else (match,)
+    accepts = (_accept_command(drop, each) for drop in drops for each in matches)
+    commands = " && ".join(dict.fromkeys(accepts))
     return f"run `{commands}`. {SAVE_IPTABLES if _belongs_to_iptables(tables[0]) else SAVE}"
 
 
@@ -66,5 +75,5 @@ def _belongs_to_ufw(table: Table) -> bool:
 
 
 def _belongs_to_iptables(table: Table) -> bool:
-    has_its_chains = "INPUT" in table.chains or "OUTPUT" in table.chains
+    has_its_chains = any(chain in table.chains for chain in ("INPUT", "OUTPUT", "FORWARD"))
     return table.family in IPTABLES and table.name in ("filter", "mangle", "raw") and has_its_chains

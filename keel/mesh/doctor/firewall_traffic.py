@@ -5,7 +5,7 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 
 from keel.mesh.channel import rpc
-from keel.mesh.doctor.firewall_check import Needs
+from keel.mesh.doctor.firewall_check import Needs, ipv4_flow
 from keel.mesh.handlers import call_back
 from keel.mesh.handlers.call_back import CallBack
 from keel.mesh.membership.records import CALL_BACK
@@ -13,7 +13,7 @@ from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.endpoints import direct_endpoints
-from keel.ports import Host
+from keel.ports import CHANNEL_PORT, Host
 from keel.ports.packets import Count, Flow
 from keel.types import LOCALHOST, Endpoint
 
@@ -41,6 +41,8 @@ def _flows(host: Host, mesh: MeshReport, needs: Needs) -> Iterator[Flow]:
     # These are counted apart, because the packets of a relayed member may pass as replies.
     for address in _own_relayed_addresses(mesh):
         yield from _udp_flows(needs.udp_port, interface=needs.interface, remote=address)
+    for address in needs.ipv4_members.values():
+        yield from (ipv4_flow(hook, needs.interface, address) for hook in ("input", "output"))
     for port in needs.loopback_ports:
         yield from _tcp_flows(port, "lo", LOCALHOST)
 
@@ -66,6 +68,8 @@ def _cause_traffic(host: Host, mesh: MeshReport, needs: Needs) -> None:
         call_back.ping_ports(host, report.member.address)
     for address in _own_relayed_addresses(mesh) * call_back.COPIES:
         host.wireguard.send_datagram(Endpoint(host=address, port=needs.udp_port))
+    for address in list(needs.ipv4_members.values()) * call_back.COPIES:
+        host.wireguard.send_ping(address, CHANNEL_PORT)
     for port in needs.loopback_ports:
         host.wireguard.send_ping(LOCALHOST, port)
     up = [report.member for report in mesh.members if report.state is Liveness.UP]

@@ -1,4 +1,4 @@
-"""Judges this machine's clock, disk, memory, proxy variables and other etcd servers. Pure."""
+"""Judges this machine's clock, disk, memory, kernel, proxies and other etcd servers. Pure."""
 
 import contextlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,6 +15,7 @@ from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.local_etcd import ForeignEtcd
+from keel.spec.model import TcpBound
 from keel.types import NAME_DOMAIN
 
 STATE_BYTES = 16 << 20  # keel's own state is small, even with a large roster.
@@ -113,6 +114,15 @@ def memory(total_bytes: int, quota_mb: int) -> Check:
         f"it has {total_mb} MiB, and etcd.quota_mb: {quota_mb} needs about {needed_mb} MiB",
     )
     return Check(Topic.MEMORY, detail, (found,))
+
+
+def kept_sockets(tcp_bound: TcpBound) -> Check:
+    """Judge a kernel that cannot close connections. Once the hint was followed, it is no advice."""
+    if tcp_bound is TcpBound.HOST:
+        detail = "the kernel cannot close connections, so a rotation does not reopen those of etcd"
+        return Check(Topic.SOCKETS, detail, is_known=False)
+    evidence = "`ss -K` has not closed a test socket. That command needs CONFIG_INET_DIAG_DESTROY"
+    return Check(Topic.SOCKETS, SEE_BELOW, (finding(Code.SOCKETS_KEPT, evidence),))
 
 
 def foreign_etcd(foreign: ForeignEtcd, listeners: Sequence[Listener]) -> Check:

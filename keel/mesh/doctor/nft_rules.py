@@ -1,4 +1,4 @@
-"""Follows the first packet of a connection through the output of `nft list ruleset`. Pure.
+"""Follows a packet through the output of `nft list ruleset`. Pure.
 
 Invariants:
 (N1) A packet counts as dropped only if no unknown condition could change that. So a rule with an
@@ -7,6 +7,7 @@ Invariants:
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv4Address, IPv4Network
 
 from msgspec import Struct
 
@@ -16,6 +17,7 @@ _FAMILIES = {4: ("ip", "inet"), 6: ("ip6", "inet")}
 _VALUES = r"(?P<negated>!= )?(?P<values>\{[^}]*\}|\S+)"
 _CONDITION = re.compile(
     r"\b(?P<key>[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol"
+    r"|(?<!original )(?<!reply )ip saddr"
     rf"|ip6 nexthdr|(?:tcp|udp|th) [sd]port) (?!vmap |set ){_VALUES}"
 )
 _HEADER = re.compile(r"(?<!\S)(?<!!= )(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
@@ -34,15 +36,21 @@ _HOOK = re.compile(r"type filter hook (\w+) .*policy (\w+);")
 
 
 class Packet(Struct, frozen=True, kw_only=True):
-    """An `interface` of None is an unknown interface that is not in `not_interfaces`."""
+    """An `interface` of None is an unknown interface that is not in `not_interfaces`.
+
+    A port or a source of None is unknown too.
+    """
 
     hook: str
     version: int
     protocol: str
-    port: int
+    port: int | None
     source_port: int | None = None
     interface: str | None = None
     not_interfaces: tuple[str, ...] = ()
+    forwarded_to: str | None = None  # the outgoing interface, in the hook `forward`
+    source: IPv4Address | None = None
+    state: str = "new"  # `established` for a reply
 
 
 class Table(Struct, frozen=True):
@@ -57,6 +65,10 @@ class Drop(Struct, frozen=True):
     table: Table
     chain: str
     rule: str
+
+    @property
+    def place(self) -> str:
+        return f"nftables chain {self.table.family} {self.table.name} {self.chain}"
 
 
 def parse(text: str) -> tuple[Table, ...]:
@@ -121,7 +133,7 @@ def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool
         matches = _matches(" ".join((printed.strip(), *implied)), packet)
         if matches is False:
             continue
-        if _is_opaque(text) or not depth:
+        if _is_opaque(text, packet) or not depth:
             return True
         action, _, target = verdict[1].partition(" ") if verdict else ("", "", "")
         result = _follow(table, target, packet, depth - 1) if target else None
@@ -137,10 +149,10 @@ def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool
     return None
 
 
-def _is_opaque(text: str) -> bool:
+def _is_opaque(text: str, packet: Packet) -> bool:
     """Whether the rule has verdicts that this module cannot follow."""
     if re.fullmatch(r"ct state vmap \{[^}]*\}", text):
-        return bool(re.search(r"\bnew\b", text))
+        return bool(re.search(rf"\b{packet.state}\b", text))
     return bool(re.search(r"\bvmap\b|\bqueue\b|\bxt target\b|\b(jump|goto) \{", text))
 
 
@@ -165,10 +177,15 @@ def _holds(condition: re.Match[str], packet: Packet) -> bool | None:
         port = packet.port if key.endswith("dport") else packet.source_port
         result = _has_port(values, port)
     elif " " not in key:
-        result = _has_interface(values, packet)
+        outgoing = packet.forwarded_to if key.startswith("o") else None
+        result = _has_interface(values, outgoing or packet.interface, packet.not_interfaces)
+    elif key == "ip saddr":
+        result = _has_address(values, packet.source)
+    elif key == "ct status" and packet.state != "new":
+        result = None
     else:
         facts: Mapping[str, str] = {
-            "ct state": "new",
+            "ct state": packet.state,
             "ct status": "",
             "meta nfproto": f"ipv{packet.version}",
         }
@@ -184,12 +201,19 @@ def _has_port(values: Sequence[str], port: int | None) -> bool | None:
     return any(int(ends[1]) <= port <= int(ends[2] or ends[1]) for ends in ranges if ends)
 
 
-def _has_interface(values: Sequence[str], packet: Packet) -> bool | None:
-    if packet.interface is None:
-        return False if set(values) <= set(packet.not_interfaces) else None
+def _has_address(values: Sequence[str], address: IPv4Address | None) -> bool | None:
+    try:
+        networks = [IPv4Network(value) for value in values]
+    except ValueError:  # A named set, a range or a mask.
+        return None
+    return None if address is None else any(address in network for network in networks)
+
+
+def _has_interface(values: Sequence[str], name: str | None, is_not: Sequence[str]) -> bool | None:
+    if name is None:
+        return False if set(values) <= set(is_not) else None
     if any(value.startswith("@") for value in values):
         return None
-    name = packet.interface
     return any(
         name.startswith(value[:-1]) if value.endswith("*") else name == value for value in values
     )

@@ -21,6 +21,7 @@ from tests.flow.doctor.doctor_kit import (
 )
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.monitoring.checks_kit import put_check
+from tests.flow.network.pending_change_kit import edit
 
 world = given(healthy)
 PROXY = "http://user:s3cret@proxy.example:3128"
@@ -222,3 +223,12 @@ def test_too_little_memory_is_advice_until_the_quota_fits(world):
     assert (finding["code"], finding["is_advice"]) == ("memory-low", True)
     add_to_spec(world, "b", "etcd: {quota_mb: 64}\n")
     assert "memory-low" not in codes(world, "b")
+
+
+def test_a_kernel_that_cannot_close_connections_is_advice_until_the_hint_is_followed(world):
+    world.net.nodes["a"].machine.closes_connections = False
+    assert codes(world) == ["sockets-kept"]
+    edit(world, "a", "network:\n", "network:\n  tcp_bound: host\n")
+    assert typed(world, "a", "spec apply")[0] == 0
+    assert codes(world) == []
+    assert "a rotation does not reopen" in detail(world, "sockets")

@@ -18,6 +18,22 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.FIREWALL_UDP: _DROPS,
     Code.FIREWALL_MESH: _DROPS,
     Code.FIREWALL_LOOPBACK: _DROPS,
+    Code.FIREWALL_IPV4: _DROPS,
+    Code.FIREWALL_FORWARD: warning(
+        "this node's firewall drops the connections from {subject} to the other members",
+        topic=Topic.BRIDGES,
+    ),
+    Code.FORWARDING_OFF: warning(
+        "this node forwards no packets between {subject} and the other members",
+        "run `sysctl {detail}`. If `grep -rs forward /etc/sysctl.conf /etc/sysctl.d` shows a line"
+        " that turns forwarding off, delete that line too",
+        topic=Topic.BRIDGES,
+    ),
+    Code.GUESTS_BLOCKED: warning(
+        "the guests on {subject} cannot reach the mesh",
+        "{detail} in /etc/keel/spec.yaml, and run `keel spec apply`. See docs/guests.md",
+        topic=Topic.BRIDGES,
+    ),
     Code.BRIDGE_LAN: warning(
         "other machines can reach the mesh through {subject}",
         "remove {subject} from network.bridges in /etc/keel/spec.yaml, and run `keel spec apply`",
@@ -35,6 +51,13 @@ ENTRIES: Mapping[Code, Entry] = {
         "add memory. Or lower etcd.quota_mb in /etc/keel/spec.yaml on every voter, but not below"
         " the size of the database, and run `keel spec apply` there",
         topic=Topic.MEMORY,
+    ),
+    Code.SOCKETS_KEPT: advice(
+        "this node's kernel cannot close etcd's connections. etcd therefore recovers slowly from an"
+        " outage, and a rotation of the root does not test the programs that stay connected",
+        "for outages, set network.tcp_bound to host in /etc/keel/spec.yaml, and run"
+        " `keel spec apply`. In a rotation, follow the hint of `keel mesh etcd rotate-ca`",
+        topic=Topic.SOCKETS,
     ),
     Code.ETCD_FOREIGN: warning(
         "this node has an etcd that keel does not manage",

@@ -48,6 +48,7 @@ class Topic(StrEnum):
     CLOCK = "clock"
     DISK = "disk"
     MEMORY = "memory"
+    SOCKETS = "sockets"
     FOREIGN_ETCD = "foreign-etcd"
     UNITS = "units"
     UDP = "udp"
