@@ -8,7 +8,14 @@ from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import LockHeld, Refused, UsageError
-from keel.mesh.etcd.rotation import fixed_progress, progress, refused_clients, root_copy, signer
+from keel.mesh.etcd.rotation import (
+    fixed_progress,
+    kept_connections,
+    progress,
+    refused_clients,
+    root_copy,
+    signer,
+)
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationStatus
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate.state import State
@@ -198,7 +205,21 @@ def _refused_clients(host: Host) -> tuple[str, dict[str, Any]]:
     unknown = [member for member, clients in lists.items() if clients is None]
     heading = "refused clients since the switch:" + ("" if lines else " none found")
     lines += [f"  {member} sent no list. Check `journalctl -u etcd` there" for member in unknown]
-    return "\n".join([heading, *lines]), {"refused_clients": rows, "not_checked": unknown}
+    can_close = kept_connections.gather(host, node)
+    kept = [member for member, can in can_close.items() if can is False]
+    lines += [
+        f"  {member} cannot close connections, so its connected programs were not tested\n"
+        f"    hint: run `keel mesh status --wait 10m && systemctl restart etcd` once on {member},"
+        " one member at a time. Then check this list again"
+        for member in kept
+    ]
+    lines += [
+        f"  {member} has not said whether it can close connections, which tests its programs"
+        for member, can in can_close.items()
+        if can is None and member not in unknown
+    ]
+    fields = {"refused_clients": rows, "not_checked": sorted({*unknown, *kept})}
+    return "\n".join([heading, *lines]), fields
 
 
 def _describe_idle(host: Host, rotation: RotationStatus, *, just_finished: bool) -> tuple[str, str]:

@@ -21,7 +21,7 @@ from keel.mesh.etcd.cluster import (
 from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcd.rotation import member
+from keel.mesh.etcd.rotation import kept_connections, member
 from keel.mesh.etcd.rotation.refused_clients import RefusedAnswer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
@@ -49,6 +49,7 @@ from keel.mesh.membership.records import (
     ROTATION,
     ROTATION_PHASE,
     SETTINGS,
+    SOCKETS,
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
@@ -89,6 +90,7 @@ def kinds() -> Mapping[str, Handler]:
         ROTATION: Handler(Ask, member.answer),
         ROTATION_PHASE: Handler(Ask, _rotation_phase),
         REFUSED_CLIENTS: Handler(Ask, _refused_clients),
+        SOCKETS: Handler(Ask, lambda req: kept_connections.own_answer(req.host)),
         revocation.REVOKE: Handler(etcdmsg.Revoke, revocation.handle_revoke, STARTS_PASS),
         formmessages.RESERVE: Handler(formmessages.Reserve, _reserve),
         formmessages.ENROLMENT: Handler(Ask, _enrolment),

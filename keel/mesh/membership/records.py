@@ -57,6 +57,7 @@ RECOVERY_SEED = "recovery-seed"  # delivers the encrypted seed of a new recovery
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
+SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
@@ -422,6 +423,7 @@ _MESSAGES = (
     REPLACEMENT,
     REACH,
     CALL_BACK,
+    SOCKETS,
     SETTINGS,
     DOMAIN_NAME,
 )

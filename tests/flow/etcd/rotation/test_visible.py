@@ -11,7 +11,7 @@ from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import REFUSED_CLIENTS, ROTATION_PHASE
+from keel.mesh.membership.records import REFUSED_CLIENTS, ROTATION_PHASE, SOCKETS
 from keel.ports import Completed
 from keel.types import LOCALHOST
 from tests.flow.arranged import arranged, given
@@ -159,6 +159,18 @@ def test_members_without_a_list_are_named(world):
     world.net.unanswered.add(("c", REFUSED_CLIENTS))
     assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b", "c"]
     assert "c sent no list" in typed(world, "a", ROTATE)[1]
+
+
+def test_members_that_cannot_close_connections_are_not_counted_as_checked(world):
+    assert "close connections" not in typed(world, "a", ROTATE)[1]
+    for name in "ab":
+        world.net.nodes[name].machine.closes_connections = False
+    world.net.unanswered.add(("c", SOCKETS))
+    assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b"]
+    out = typed(world, "a", ROTATE)[1]
+    assert "b cannot close connections, so its connected programs were not tested" in out
+    assert "systemctl restart etcd` once on b" in out
+    assert "c has not said whether it can close connections" in out
 
 
 def test_a_mesh_that_never_had_a_rotation_reads_no_journal(idle):
