@@ -117,7 +117,7 @@ def start_containers(lab: Lab, report: Report) -> None:
     engines.type_example(lab, C, "systemctl start myapp")
     engines.prepare_docker(lab, B)
     lab.put(B, "/root/compose.yaml", engines.example(lab, B, "services:"))
-    for text in ("docker.service.d", "docker run", "docker compose up"):
+    for text in ("docker run", "docker compose up"):
         engines.type_example(lab, B, text)
     rules = lab.exec(B, ["iptables", "--list-rules", "FORWARD"]).stdout
     report.expect("-P FORWARD DROP" in rules, "Docker has set the policy of FORWARD to DROP")
@@ -289,7 +289,7 @@ def wrong_bridge_names(lab: Lab, report: Report) -> None:
     old = start_blog(lab)
     bridges.configure(lab, B, RANGE, [*listed_on(B), old.bridge])
     wait_until_open(lab, old, bridges.address(lab, A), PORT)
-    diagnosis.expect_results(lab, report, B, bridges="ok")
+    diagnosis.expect_results(lab, report, B, bridges="unknown")  # Docker filters the packets.
     compose_blog(lab, "down")
     new = start_blog(lab)
     warning = hints.expect_raised(lab, report, B, "bridge-missing")

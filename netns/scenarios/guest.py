@@ -193,6 +193,7 @@ def docker(lab: Lab, report: Report) -> None:
     lab.exec(A, ["sh", "-ec", START_DOCKER])
     is_open = bridges.connects(lab, Place(LAPTOP), "b.keel")
     report.expect(not is_open, "Docker on a blocks the guests")
+    diagnosis.expect_first(lab, report, A, "firewall-forward")
     file = f"/etc/wireguard/{guests.INTERFACE}.conf"
     before = lab.exec(A, ["cat", file]).stdout
     lab.put(A, file, before.replace("[Interface]\n", f"[Interface]\n{guests.example('iptables')}"))
@@ -206,6 +207,7 @@ def ufw(lab: Lab, report: Report) -> None:
     postgresql.enable_ufw(lab, A)
     is_open = any(bridges.connects(lab, Place(LAPTOP), f"{name}.keel") for name in SERVERS)
     report.expect(not is_open, "ufw on a blocks the guests")
+    diagnosis.expect_first(lab, report, A, "firewall-forward")
     guests.type_example(lab, A, "ufw allow")
     expect_services(lab, report, LAPTOP)
 

@@ -36,8 +36,8 @@ def prepare(lab: Lab, member: Name, members: Sequence[Name]) -> None:
         bridges.configure(lab, name, network, [listed] if name == member else [])
 
 
-def add(lab: Lab, member: Name, name: str = NAME, address: str = ADDRESS) -> None:
-    script = example("wg pubkey").replace("PUBLIC_ADDRESS", lab.address(member))
+def add(lab: Lab, member: Name, name: str = NAME, address: str = ADDRESS, host: str = "") -> None:
+    script = example("wg pubkey").replace("PUBLIC_ADDRESS", host or lab.address(member))
     lab.exec(member, ["bash", "-ec", script.replace(NAME, name).replace(ADDRESS, address)])
 
 
@@ -46,6 +46,10 @@ def connect(lab: Lab, member: Name, guest: Name, name: str = NAME) -> None:
     file = f"/etc/wireguard/{name}.conf"
     lab.put(guest, "/etc/wireguard/mesh.conf", lab.exec(member, ["cat", file]).stdout)
     lab.exec(member, ["rm", file])
+    start_tunnel(lab, guest)
+
+
+def start_tunnel(lab: Lab, guest: Name) -> None:
     # Without the kernel's WireGuard, wireguard-go stays behind, and would keep the pipes open.
     script = f"exec >/root/wg-quick.log 2>&1\n{example('wg-quick up')}"
     lab.exec(guest, ["bash", "-ec", script])
