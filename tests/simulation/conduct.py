@@ -67,8 +67,11 @@ class Conduct:
         command = Command(machine, line, self._cluster_to_keep(machine, line))
         records = self._records()
         continues_join = line.startswith("mesh join") and self._site.is_joining(machine)
-        pending_change = self._site.nodes[machine].paths.pending_change
-        was_pending = pending_change.exists()
+        node = self._site.nodes[machine]
+        undoable = {
+            path: _content(path)
+            for path in (node.paths.pending_change, node.paths.etcd_proxy_drop_in)
+        }
         with self._acting(command):
             yield command
         if kill is not None and kill.has_struck:
@@ -76,12 +79,17 @@ class Conduct:
                 self._actor.cluster = None
             return
         self._unjudged = command
-        if not was_pending and not pending_change.exists():  # The timer may have done the undo.
-            command.effects = [
-                (where, effect)
-                for where, effect in command.effects
-                if where != machine or not effect.endswith(pending_change.name)
-            ]
+        # The timer may have undone a network change, and a unit's effects are not recorded.
+        restored = tuple(
+            str(path.relative_to(node.root))
+            for path, before in undoable.items()
+            if _content(path) == before
+        )
+        command.effects = [
+            (where, effect)
+            for where, effect in command.effects
+            if where != machine or not effect.endswith(restored)
+        ]
         if continues_join:
             command.effects = [effect for effect in command.effects if effect[0] != machine]
         if command.status == Exit.REFUSED and (changes := self._changes(command, records)):
@@ -150,6 +158,10 @@ class Conduct:
             elif not OBSERVATIONS.match(path) and not path.startswith(JOIN_KEYS):
                 changes.append(f"{machine}: {path}")
         return changes
+
+
+def _content(path):
+    return path.read_bytes() if path.exists() else None
 
 
 def _changed_files(effects):
