@@ -20,26 +20,30 @@ from keel.spec.model import DirectoryCopy
 @changes(
     "keel spec copy web-1",
     argument("member", "NODE", "the name or address of the member that has the settings"),
+    flag("--exact", "also remove the entries and values that the other member does not have"),
     flag("--yes", "do not ask for confirmation on a terminal"),
     resume="run the same command again to continue. If that member is down, `keel spec apply`"
     " applies what was already copied",
 )
-def copy(host: Host, *, member: str, yes: bool, as_json: bool) -> Report:
+def copy(host: Host, *, member: str, yes: bool, as_json: bool, exact: bool = False) -> Report:
     """Copy the mesh-wide settings of another member into this node's spec, and apply the spec.
 
     The settings are monitor.channels, backup.copies, backup.recipient, backup.keep,
     network.ipv4_range and the section etcd. The command shows the changes, and asks for
-    confirmation on a terminal. It keeps the comments in /etc/keel/spec.yaml, and removes no entry
-    and no value.
+    confirmation on a terminal. It keeps the comments in /etc/keel/spec.yaml.
+
+    Without --exact, the command removes no entry and no value. Use --exact after you have corrected
+    or removed a URL on the other member.
 
     An entry that runs a command is never copied, nor is the heartbeat. The command also leaves out
     what would have another meaning on this machine, such as a URL with localhost. It names
-    everything that it leaves out.
+    everything that it leaves out. Even --exact keeps this node's own entries of those kinds.
 
     The exit status is 4 if you must confirm a network change yourself. Run `keel network confirm`
     and then this command again.
     """
-    proposal = copy_settings.propose(host, members.find(store.require(host).view, member))
+    source = members.find(store.require(host).view, member)
+    proposal = copy_settings.propose(host, source, exact=exact)
     if host.dry_run or not proposal.plan:
         _say(host, *_remarks(proposal))
     elif not _agrees(host, proposal, asks=may_ask(as_json) and not yes):
@@ -119,9 +123,15 @@ def _copy(host: Host, proposal: Proposal) -> Report:
         left_out=[fields_of(remark) for remark in comparison.left_out],
         kept=[fields_of(remark) for remark in comparison.kept],
         applied=applied.document,
-        notes=(*applied.notes, *_tests(proposal)),
+        notes=(*applied.notes, *_how_to_remove(proposal), *_tests(proposal)),
         exit=applied.exit,
     )
+
+
+def _how_to_remove(proposal: Proposal) -> Iterator[str]:
+    if proposal.comparison.has_surplus:
+        name = proposal.source.display
+        yield f"hint: to remove what {name} does not have, run `keel spec copy {name} --exact`"
 
 
 def _tests(proposal: Proposal) -> Iterator[str]:

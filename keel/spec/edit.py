@@ -1,14 +1,17 @@
-"""Sets values in the operator's spec, keeping comments, order, white space and encoding.
+"""Edits values in the operator's spec, keeping comments, order, white space and encoding.
 
 Invariants:
-(D1) An edited spec is valid, and has exactly the old values apart from those that were set. If an
-     edit would break this rule, it is refused.
+(D1) An edited spec is valid, and has exactly the old values apart from those that were set or
+     removed. If an edit would break this rule, it is refused.
 """
 
 import codecs
 import json
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import reduce
+from operator import getitem
 from typing import Any
 
 from ruamel.yaml import YAML
@@ -53,17 +56,36 @@ def add_entry(raw: bytes, setting: str, entry: Entry) -> bytes:
     return _edit(raw, setting, entries, _append_entries, "Add the entries yourself")
 
 
+def remove(raw: bytes, setting: str, position: int | None = None) -> bytes:
+    """Return a valid spec without a setting, or without one entry of its list (D1).
+
+    A list or a section that becomes empty is removed too.
+    """
+    path: list[str | int] = [*setting.split("."), *(() if position is None else (position,))]
+    values: Any = yaml_text.load(raw)
+    while len(path) > 1 and len(reduce(getitem, path[:-1], values)) == 1:
+        path.pop()
+    del reduce(getitem, path[:-1], values)[path[-1]]
+    text = _cut(decode_text(raw), path)
+    return _checked(raw, text, values or None, setting, "Remove the value yourself")
+
+
 _ListEditor = Callable[[str, SequenceNode, Sequence[Any]], str]
 
 
 def _edit(raw: bytes, setting: str, value: Any, edit_list: _ListEditor, advice: str) -> bytes:
     keys = setting.split(".")
-    text = decode_text(raw)
+    text = _splice(decode_text(raw), keys, value, edit_list)
+    return _checked(raw, text, _with_value(yaml_text.load(raw), keys, value), setting, advice)
+
+
+def _checked(raw: bytes, text: str, wanted: Any, setting: str, advice: str) -> bytes:
+    """Return the text in the encoding of `raw`, if it has the wanted values (D1)."""
     encoding = "utf-8-sig" if raw.startswith(codecs.BOM_UTF8) else encoding_of(raw)
-    changed = _splice(text, keys, value, edit_list).encode(encoding)
+    changed = text.encode(encoding)
     with suppress(SpecError):
         parse_spec(changed)
-        if yaml_text.load(changed) == _with_value(yaml_text.load(raw), keys, value):
+        if yaml_text.load(changed) == wanted:
             return changed
     raise SpecError(setting, f"keel cannot edit a file with this YAML layout. {advice}")
 
@@ -96,6 +118,33 @@ def _splice(text: str, keys: Sequence[str], value: Any, edit_list: _ListEditor) 
     for line in reversed(_render_block(keys, value) if has_entries else [entry]):
         text = _add_line(text, after, f"{indent}{line}")
     return text
+
+
+def _cut(text: str, path: Sequence[str | int]) -> str:
+    """Cut a setting or an entry out of the text. Lines that have only a comment stay."""
+    holder: Any = YAML(pure=True).compose(text)
+    for step in path[:-1]:
+        holder = _item(holder, step)[1]
+    first, last = _item(holder, path[-1])
+    start, end = first.start_mark.index, _end_of(last)
+    if not holder.flow_style:
+        if isinstance(holder, SequenceNode):
+            start = text.rfind("-", 0, start)
+        start = text.rfind("\n", 0, start) + 1
+        end = text.find("\n", end - 1) + 1 or len(text)  # A block scalar ends in a newline.
+        lines = text[start:end].splitlines(keepends=True)
+        comments = "".join(line for line in lines if line.lstrip().startswith("#"))
+        return text[:start] + comments + text[end:]
+    if comma := re.match(r"\s*, *", text[end:]):
+        return text[:start] + text[end + comma.end() :]
+    return text[:start].removesuffix(", ") + text[end:]
+
+
+def _item(holder: Any, step: str | int) -> tuple[Node, Node]:
+    """Return the first and the last node of a setting, or of an entry."""
+    if isinstance(step, int):
+        return holder.value[step], holder.value[step]
+    return _pair(holder, step) or (holder, holder)  # (D1) refuses a key that the text lacks.
 
 
 def _render(keys: Sequence[str], value: Any) -> str:

@@ -6,8 +6,10 @@ Invariants:
      does the URL of the heartbeat, which belongs to one machine.
 (S3) No entry is copied that would make root write into a system directory, or send a local file.
      The receiver decides that, whatever the other member sends.
-(S4) Copying removes no entry and no value, and never makes this node keep fewer snapshots.
-(S5) No text of this module has more of a URL than a webhook's host, or Apprise's scheme.
+(S4) Only an exact copy removes an entry or a value, or makes this node keep fewer snapshots. It
+     removes no entry that it would not copy, and nothing of a setting that it could not read.
+(S5) No text of this module has more of a URL than a webhook's host, or Apprise's scheme. Entries
+     that look alike are told apart by their places, because even a hash could betray a short URL.
 """
 
 import re
@@ -35,12 +37,13 @@ from keel.spec.model import (
 from keel.spec.parse import READERS
 
 KEEP = "backup.keep"
+RECIPIENT = "backup.recipient"
 IPV4_RANGE = "network.ipv4_range"
 IPV4_LOOPBACK = "etcd.ipv4_loopback"
 SHARED = (
     "monitor.channels",
     "backup.copies",
-    "backup.recipient",  # Without it, the copies would have another key, or none.
+    RECIPIENT,  # Without it, the copies would have another key, or none.
     KEEP,  # With a lower number, a successor would delete the copies of its predecessor.
     IPV4_RANGE,
     "etcd.quota_mb",
@@ -76,23 +79,17 @@ class Offer(Struct, frozen=True, kw_only=True):
 
 
 class Change(Struct, frozen=True):
-    """A new value of a setting, or a new entry of its list."""
+    """A new value of a setting, a new entry of its list, or the removal of either."""
 
     setting: str
-    value: Any
-    old: object = None
+    text: str
+    value: Any = None  # None for a removal.
+    position: int | None = None  # The entry to remove, in the list as it is before all changes.
+    old: object = None  # That entry, so that a removal differs from that of a look-alike.
 
     @property
     def is_entry(self) -> bool:
         return isinstance(self.value, Entry)
-
-    @property
-    def text(self) -> str:
-        if self.is_entry:
-            return f"add {describe(self.value)} to {self.setting}"
-        if self.old is None:
-            return f"set {self.setting} to {self.value}"
-        return f"change {self.setting} from {self.old} to {self.value}"
 
 
 class Remark(Struct, frozen=True):
@@ -106,6 +103,7 @@ class Comparison(Struct, frozen=True, kw_only=True):
     changes: tuple[Change, ...]
     left_out: tuple[Remark, ...]  # Only the other member has these.
     kept: tuple[Remark, ...]  # Only this node has these.
+    has_surplus: bool = False  # An exact copy would remove some of what is kept.
 
 
 def offer_of(spec: Spec) -> Offer:
@@ -123,28 +121,64 @@ def _without_arguments(entry: Entry) -> Entry:
     return CommandTarget(argv=entry.argv[:1]) if isinstance(entry, CommandTarget) else entry
 
 
-def compare(own: Spec, offer: Offer) -> Comparison:
-    """Return what this node takes from the offer, and what stays different."""
+def compare(
+    own: Spec, offer: Offer, *, source: str = "the other member", exact: bool = False
+) -> Comparison:
+    """Return what this node takes from the offer of `source`, and what stays different."""
     offered, left_out = _read(offer)
+    unread = {remark.setting for remark in left_out}
     changes: list[Change] = []
     kept: list[Remark] = []
+    surplus: list[tuple[Change, Remark]] = []  # What an exact copy does, and what another one says.
     for setting in SHARED:
         ours, default = attrgetter(setting)(own), attrgetter(setting)(Spec())
         theirs = offered.get(setting, default)
         if isinstance(ours, tuple):
-            changes += _new_entries(setting, ours, theirs)
-            left_out += _unsuitable_entries(setting, ours, theirs)
-            only_ours = (entry for entry in ours if not _is_among(entry, theirs))
-            kept += (Remark(setting, describe(entry)) for entry in only_ours)
+            lists = _Lists(setting=setting, ours=ours, theirs=theirs, source=source)
+            changes += lists.additions()
+            left_out += lists.unsuitable()
+            for position, entry, name in lists.only_ours():
+                if _objection(entry):
+                    kept.append(Remark(setting, name))
+                else:
+                    text = f"remove {name} from {setting}"
+                    removal = Change(setting, text, position=position, old=entry)
+                    surplus.append((removal, Remark(setting, name)))
         elif theirs == ours:
             continue
-        elif theirs == default or (setting == KEEP and theirs < ours):  # (S4)
-            kept.append(Remark(setting, f"the value {ours}"))
+        elif theirs == default or (setting == KEEP and theirs < ours):
+            change = _change_of_value(setting, ours, None if theirs == default else theirs)
+            surplus.append((change, Remark(setting, f"the value {ours}")))
         else:
-            changes.append(Change(setting, theirs, ours))
+            changes.append(_change_of_value(setting, ours, theirs))
+    for change, remark in surplus:  # (S4)
+        if exact and change.setting not in unread:
+            changes.append(change)
+        else:
+            kept.append(remark)
     if offer.has_heartbeat and own.monitor.heartbeat is None:
         left_out.append(Remark("monitor.heartbeat", "each member needs a URL of its own"))
-    return Comparison(changes=tuple(changes), left_out=tuple(left_out), kept=tuple(kept))
+    return Comparison(
+        changes=tuple(changes),
+        left_out=tuple(left_out),
+        kept=tuple(kept),
+        has_surplus=not exact and any(change.setting not in unread for change, _ in surplus),
+    )
+
+
+def _change_of_value(setting: str, old: Any, new: Any) -> Change:
+    """`new` is None for the default."""
+    if new is None:
+        text = f"remove the value {old} of {setting}"
+    elif old is None:
+        text = f"set {setting} to {new}"
+    else:
+        text = f"change {setting} from {old} to {new}"
+    if setting == KEEP and (keep := new or Spec().backup.keep) < old:
+        text += f", so that only the newest {keep} snapshots and copies are kept"
+    if setting == RECIPIENT and new is None:
+        text += ", so that copies are encrypted only if the mesh has a recovery key"
+    return Change(setting, text, new)
 
 
 def _read(offer: Offer) -> tuple[dict[str, Any], list[Remark]]:
@@ -165,18 +199,39 @@ def _read(offer: Offer) -> tuple[dict[str, Any], list[Remark]]:
     return values, remarks
 
 
-def _new_entries(setting: str, ours: Sequence[Entry], theirs: Sequence[Entry]) -> Iterator[Change]:
-    for entry in dict.fromkeys(theirs):
-        if entry not in ours and not _objection(entry):
-            yield Change(setting, entry)
+class _Lists(Struct, frozen=True, kw_only=True):
+    """The entries that this node and `source` have in one setting."""
 
+    setting: str
+    ours: Sequence[Entry]
+    theirs: Sequence[Entry]
+    source: str
 
-def _unsuitable_entries(
-    setting: str, ours: Sequence[Entry], theirs: Sequence[Entry]
-) -> Iterator[Remark]:
-    for entry in theirs:
-        if (objection := _objection(entry)) and not _is_among(entry, ours):
-            yield Remark(setting, f"{describe(entry)}, because {objection}")
+    def additions(self) -> Iterator[Change]:
+        for entry in dict.fromkeys(self.theirs):
+            if entry not in self.ours and not _objection(entry):
+                name = self._name(entry, self.theirs.index(entry), self.source)
+                yield Change(self.setting, f"add {name} to {self.setting}", entry)
+
+    def unsuitable(self) -> Iterator[Remark]:
+        for position, entry in enumerate(self.theirs):
+            if (objection := _objection(entry)) and not _is_among(entry, self.ours):
+                name = self._name(entry, position, self.source)
+                yield Remark(self.setting, f"{name}, because {objection}")
+
+    def only_ours(self) -> Iterator[tuple[int, Entry, str]]:
+        """Yield each entry with its position and its name."""
+        for position, entry in enumerate(self.ours):
+            if not _is_among(entry, self.theirs):
+                yield position, entry, self._name(entry, position, "this node")
+
+    def _name(self, entry: Entry, position: int, owner: str) -> str:
+        """Only URLs can look alike and still differ (S5)."""
+        name = describe(entry)
+        alike = [one for one in (*self.ours, *self.theirs) if describe(one) == name]
+        if len(set(map(_without_arguments, alike))) > 1:
+            return f"{name} (the URL of {self.setting}[{position}] on {owner})"
+        return name
 
 
 def _is_among(entry: Entry, entries: Sequence[Entry]) -> bool:

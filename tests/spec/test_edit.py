@@ -3,7 +3,7 @@
 import pytest
 
 from keel.errors import SpecError
-from keel.spec.edit import add_entry, set_value, written_value
+from keel.spec.edit import add_entry, remove, set_value, written_value
 from tests.cases import cases
 
 ENDPOINTS = "network.wireguard.endpoints"
@@ -95,3 +95,53 @@ def test_an_entry_that_cannot_be_added_is_not_shown():
     with pytest.raises(SpecError, match="Add the entries yourself") as caught:
         add_entry(b"node: {}\n...\n", "monitor.channels", HOOK)
     assert "SECRET" not in str(caught.value)
+
+
+ONE, TWO = "{type: mail, to: a@example.org}", "{type: mail, to: b@example.org}"
+LIST = "monitor:\n  channels:\n"
+
+
+@cases(
+    "before, position, after",
+    {
+        "first line": (
+            f"{LIST}    - {ONE} # a\n    # b\n    - {TWO}\n",
+            0,
+            f"{LIST}    # b\n    - {TWO}\n",
+        ),
+        "block entry": (
+            f"{LIST}  - {ONE}\n  -\n    type: mail\n    # b\n    to: b@example.org\n# end\n",
+            1,
+            f"{LIST}  - {ONE}\n    # b\n# end\n",
+        ),
+        "CRLF, and no final newline": (
+            f"monitor:\r\n  channels:\r\n  - {ONE}\r\n  - {TWO}",
+            1,
+            f"monitor:\r\n  channels:\r\n  - {ONE}\r\n",
+        ),
+        "first of a flow list": (f"{LIST}    [{ONE}, {TWO}]\n", 0, f"{LIST}    [{TWO}]\n"),
+        "last of a flow list": (f"{LIST}    [{ONE}, {TWO}] # c\n", 1, f"{LIST}    [{ONE}] # c\n"),
+        "only entry": (
+            f"{LIST}  - {ONE}\n  heartbeat: https://b.example\n",
+            0,
+            "monitor:\n  heartbeat: https://b.example\n",
+        ),
+        "only entry of a flow section": (
+            f"monitor: {{heartbeat: 'https://b.example', channels: [{ONE}]}}\n",
+            0,
+            "monitor: {heartbeat: 'https://b.example'}\n",
+        ),
+        "only setting": (f"# mine\n{LIST}  # a\n  - {ONE}\n", 0, "# mine\n  # a\n"),
+        "whole setting": (f"{LIST}  - {ONE}\n  - {TWO}\nnode: {{}}\n", None, "node: {}\n"),
+    },
+)
+def test_a_removal_keeps_the_rest_of_the_text(before, position, after):
+    assert remove(before.encode(), "monitor.channels", position).decode() == after
+
+
+def test_a_removal_that_would_damage_the_spec_is_refused():
+    before = f"{LIST}  - # the on-call address\n    {ONE}\n  - {TWO}\n"
+    assert remove(before.encode(), "monitor.channels", 0).decode() == f"{LIST}  - {TWO}\n"
+    before = f"{LIST}    [{ONE} # a\n    , {TWO}]\n"
+    with pytest.raises(SpecError, match="Remove the value yourself"):
+        remove(before.encode(), "monitor.channels", 0)

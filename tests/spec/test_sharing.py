@@ -100,3 +100,43 @@ def test_a_command_that_both_members_have_needs_no_remark():
     spec = spec_of({"backup": {"copies": [{"type": "command", "argv": ["/bin/ssh", "nas"]}]}})
     comparison = sharing.compare(spec, sharing.offer_of(spec))
     assert (comparison.changes, comparison.left_out, comparison.kept) == ((), (), ())
+
+
+def hooks(*secrets):
+    return [{"type": "webhook", "url": f"https://hooks.example/{one}"} for one in secrets]
+
+
+def test_webhooks_at_one_host_are_told_apart_without_their_secrets():
+    own = {"monitor": {"channels": hooks("SECRET-both", "SECRET-old")}}
+    comparison = compare({CHANNELS: hooks("SECRET-new", "SECRET-both")}, own)
+    assert [one.text for one in (*comparison.changes, *comparison.kept)] == [
+        f"add the webhook at hooks.example (the URL of {CHANNELS}[0] on the other member) to"
+        f" {CHANNELS}",
+        f"the webhook at hooks.example (the URL of {CHANNELS}[1] on this node)",
+    ]
+
+
+def exactly(values, own):
+    return sharing.compare(spec_of(own), Offer(values=values, has_heartbeat=False), exact=True)
+
+
+def test_an_exact_copy_removes_only_what_it_could_have_copied():
+    local = {"type": "webhook", "url": "http://localhost/SECRET"}
+    command = {"type": "command", "argv": ["/bin/tell"]}
+    own = {"monitor": {"channels": [local, *hooks("SECRET"), command]}, "backup": {"keep": 30}}
+    comparison = exactly({}, own)
+    assert [(change.text, change.position) for change in comparison.changes] == [
+        (f"remove the webhook at hooks.example from {CHANNELS}", 1),
+        (
+            "remove the value 30 of backup.keep, so that only the newest 7 snapshots and copies"
+            " are kept",
+            None,
+        ),
+    ]
+    assert len(comparison.kept) == 2
+
+
+def test_an_exact_copy_removes_nothing_of_a_setting_that_it_cannot_read():
+    own = {"monitor": {"channels": hooks("SECRET")}, "backup": {"keep": 30}}
+    comparison = exactly({CHANNELS: [{"type": "pigeon"}], "backup.keep": "all"}, own)
+    assert (comparison.changes, len(comparison.kept)) == ((), 2)

@@ -39,6 +39,7 @@ class Proposal(Struct, frozen=True, kw_only=True):
 
     source: Member
     offer: Offer
+    exact: bool
     comparison: Comparison
     plan: Plan
 
@@ -48,8 +49,11 @@ def answer(request: Request) -> Offer:
     return sharing.offer_of(spec_file.read_strict(request.host))
 
 
-def propose(host: Host, source: Member) -> Proposal:
-    """Fetch the settings of a member, and plan the copy. This changes nothing."""
+def propose(host: Host, source: Member, *, exact: bool = False) -> Proposal:
+    """Fetch the settings of a member, and plan the copy. This changes nothing.
+
+    An `exact` copy also removes what only this node has.
+    """
     node = store.require(host)
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
@@ -57,13 +61,13 @@ def propose(host: Host, source: Member) -> Proposal:
     _refuse_source(host, node, source)
     host.console.waiting(f"Fetching the settings of {source.display}")
     offer = rpc.call(host, node, source, SETTINGS, Ask(), Offer).body
-    comparison = _compare(host, own, offer)
+    comparison = _compare(host, own, offer, source, exact=exact)
     wanted = parse.parse_spec(_edited(host, comparison.changes))
     edits = ((True, "edit-spec", change.setting, change.text) for change in comparison.changes)
     plan = Plan.of(*edits, apply.check(host, wanted, node))
     # A new range is both an edit and a network change, with the same text.
     plan = replace(plan, steps=tuple({step.text: step for step in plan.steps}.values()))
-    return Proposal(source=source, offer=offer, comparison=comparison, plan=plan)
+    return Proposal(source=source, offer=offer, exact=exact, comparison=comparison, plan=plan)
 
 
 def copy(host: Host, proposal: Proposal) -> Done[apply.Applied]:
@@ -83,11 +87,14 @@ def _write(host: Host, proposal: Proposal) -> None:
     """The operator may have edited the spec since the proposal, and a tend enables etcd in it."""
     changes = proposal.comparison.changes
     with store.between_passes(host):
-        if _compare(host, spec_file.read_strict(host), proposal.offer).changes != changes:
+        own = spec_file.read_strict(host)
+        now = _compare(host, own, proposal.offer, proposal.source, exact=proposal.exact)
+        if now.changes != changes:
+            option = " --exact" if proposal.exact else ""
             raise Refused(
                 "copy-outdated",
                 f"{host.paths.spec} or this node's network has changed since the plan was made",
-                f"run `keel spec copy {proposal.source.display}` again",
+                f"run `keel spec copy {proposal.source.display}{option}` again",
             )
         spec_file.write(host, _edited(host, changes))
 
@@ -115,9 +122,9 @@ def _refuse_source(host: Host, node: Node, source: Member) -> None:
         )
 
 
-def _compare(host: Host, own: Spec, offer: Offer) -> Comparison:
+def _compare(host: Host, own: Spec, offer: Offer, source: Member, *, exact: bool) -> Comparison:
     """Leave out a value that does not suit this machine, so that the alerts still arrive."""
-    comparison = sharing.compare(own, offer)
+    comparison = sharing.compare(own, offer, source=source.display, exact=exact)
     changes = []
     left_out = list(comparison.left_out)
     for change in comparison.changes:
@@ -132,6 +139,8 @@ def _compare(host: Host, own: Spec, offer: Offer) -> Comparison:
 
 def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
     """Make the check of `keel spec apply` for one value. Its refusal begins with the setting."""
+    if change.value is None:
+        return
     if change.setting == sharing.IPV4_RANGE:
         network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
         access_checks.refuse_unsuitable(host, replace(own, network=network))
@@ -145,6 +154,10 @@ def _edited(host: Host, changes: Sequence[Change]) -> bytes:
 
     raw = spec_file.read_for_edit(host)
     for change in changes:
-        edit_spec = edit.add_entry if change.is_entry else edit.set_value
-        raw = edit_spec(raw, change.setting, codec.to_json(change.value))
+        if change.value is not None:
+            edit_spec = edit.add_entry if change.is_entry else edit.set_value
+            raw = edit_spec(raw, change.setting, codec.to_json(change.value))
+    for change in reversed(changes):  # A removal moves the entries that follow it.
+        if change.value is None:
+            raw = edit.remove(raw, change.setting, change.position)
     return raw

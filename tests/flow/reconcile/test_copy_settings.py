@@ -145,6 +145,33 @@ def test_a_copy_in_the_wrong_direction_removes_nothing(world):
     assert machines(world) == before
 
 
+def test_a_corrected_webhook_follows_with_the_hinted_option(world):
+    run(world, "b", "spec copy a")
+    spec = world.host("a").paths.spec
+    spec.write_text(spec.read_text().replace(HOOK, f"{HOOK}-corrected"))
+    _, _, notes = typed(world, "b", "spec copy a")
+    assert "hooks.example (the URL of monitor.channels[0] on a) to" in said(world, "b")
+    assert "(the URL of monitor.channels[0] on this node), which a does not" in said(world, "b")
+    (hint,) = (note for note in notes if "--exact" in note)
+    run(world, "b", hint.split("`")[1].removeprefix("keel "))
+    assert [channel.url for channel in world.spec("b").monitor.channels] == [f"{HOOK}-corrected"]
+    assert "s3cret" not in said(world, "b")
+    assert typed(world, "b", "spec copy a")[1:] == (
+        "Nothing to do: a has no further settings to copy.",
+        [],
+    )
+
+
+def test_an_exact_copy_follows_the_removal_of_every_setting(world):
+    before = world.host("b").paths.spec.read_text()
+    run(world, "b", "spec copy a")
+    assert on_terminal(world, "b", "spec copy c --exact", "n\n")[0] == 3
+    assert_copied(world, "b")
+    run(world, "b", "spec copy c --exact")
+    assert world.host("b").paths.spec.read_text() == before
+    assert typed(world, "b", "diff")[0] == 0
+
+
 def test_refusals_change_nothing(world):
     assert refused(world, "b", "spec copy b")["rule"] == "copy-from-self"
     assert refused(world, "b", "spec copy z")["rule"] == "member-unknown"
