@@ -116,7 +116,7 @@ def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
     argument(
         "--token-file",
         "FILE",
-        "read the token from FILE, or from standard input if FILE is -",
+        "read the token from FILE, or from standard input if FILE is -, and ask nothing",
     ),
     flag(
         "--discard-pending",
@@ -140,12 +140,12 @@ def join(
     because every user of this host could read it there.
 
     Use --no-etcd for a further machine at a site that has a voter, so that etcd survives the loss
-    of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml. On a
-    terminal, the command asks before a machine behind NAT becomes an additional voter.
+    of that site. The option sets `installation.mode: cloud` in /etc/keel/spec.yaml. Without
+    --token-file, the command asks before a machine behind NAT becomes an additional voter.
 
-    On a terminal, the command offers to copy the inviter's settings for alerts, copies, IPv4 and
-    etcd. In a script, use --copy-settings. The exit status is then 4 if the node has joined, but
-    the settings could not be copied or applied.
+    Without --token-file, the command also offers to copy the inviter's settings for alerts, copies,
+    IPv4 and etcd. In a script, use --copy-settings. The exit status is then 4 if the node has
+    joined, but the settings could not be copied or applied.
 
     If the inviter does not respond, the command prints a `keel mesh accept` command, with which an
     inviter behind NAT connects to this node. On a terminal the join then keeps trying for ten
@@ -161,7 +161,7 @@ def join(
     if discard_pending and token_file is None:
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
-    asks = spec_copy.may_ask(as_json)
+    asks = token_file is None and spec_copy.may_ask(as_json)  # A script may have a terminal.
     no_etcd = no_etcd or join_vote.declines(host, spec, token, asks=asks)
     if no_etcd:
         spec = join_mode.without_etcd(spec)

@@ -312,8 +312,8 @@ def _replaced(host: Host, result: Replaced, order: Order, token_notes: Sequence[
 
 def _how_to_copy_settings(source: str) -> str:
     return (
-        "a new machine needs the settings for alerts, copies and IPv4. On a terminal, its join"
-        f" offers them. Otherwise run `keel spec copy {source}` there after the join"
+        "a new machine needs the settings for alerts, copies and IPv4. Without --token-file, its"
+        f" join offers them. Otherwise run `keel spec copy {source}` there after the join"
     )
 
 

@@ -32,7 +32,9 @@ PORT, RECEIVED = 8080, "/root/received"
 SECRET = "s3cret"
 WEBHOOK = f"http://{node(C).hosts[0]}:{PORT}/{SECRET}"
 COMMENT = "# The addresses at which other members reach this node."
-JOIN = "TERM=dumb keel mesh join --token-file /root/token"
+JOIN = "TERM=dumb keel mesh join"
+TYPING = 'echo "$(cat /root/token)"; while sleep 2; do echo y; done'
+"""The join discards what was typed together with the token, so the answer is repeated."""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -84,8 +86,8 @@ def replace(lab: Lab, report: Report) -> None:
     replacing.bring_key(lab, B, lab.exec(A, ["cat", replacing.KEY_FILE]).stdout)
     lab.kill(A)
     lab.put(D, "/root/token", replacing.replace(lab, B, [A], report.note)[A], mode=0o600)
-    terminal = ["script", "--quiet", "--return", "--command", JOIN, "/dev/null"]
-    screen = lab.exec(D, terminal, input="y\n", timeout=mesh.JOIN_SECONDS).stdout
+    terminal = f"({TYPING}) | script --quiet --return --command '{JOIN}' /dev/null"
+    screen = lab.exec(D, ["sh", "-c", terminal], timeout=mesh.JOIN_SECONDS).stdout
     report.note(f"d# {JOIN}\n{screen}")
     report.expect("Copy the settings of b? [y/N]" in screen, "the join offers b's settings")
     report.expect(SECRET not in screen, "the join shows no secret")

@@ -7,7 +7,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import typed
 from tests.flow.growing import grow, voters
 from tests.flow.network.paths_kit import mesh_behind_nat
-from tests.flow.reconcile.copy_kit import on_terminal, said
+from tests.flow.reconcile.copy_kit import on_terminal, said, with_pasted_token
 from tests.flow.replace.replace_kit import die, join_line, replace, run, tokens
 
 pytestmark = pytest.mark.lives
@@ -47,7 +47,7 @@ def test_a_terminal_is_asked_before_the_invite_is_used(world, inviter):
             assert "unused" in run(world, inviter, "mesh invite --list")
             return "y\n"
 
-    status, out, _ = on_terminal(world, "d", invited(world, inviter=inviter), Watching())
+    status, out, _ = with_pasted_token(world, "d", invited(world, inviter=inviter), Watching())
     assert (status, "does not vote" in out, "leave" in out) == (0, True, False)
     world.timers(rounds=3)
     assert voters(world) == "abc"
@@ -55,22 +55,22 @@ def test_a_terminal_is_asked_before_the_invite_is_used(world, inviter):
 
 def test_enter_keeps_the_vote_and_a_member_is_not_asked_again(world):
     line = invited(world)
-    assert QUESTION in on_terminal(world, "d", line, "\n")[2]
+    assert QUESTION in with_pasted_token(world, "d", line, "\n")[2]
     assert world.member("a", "d").capable
-    assert on_terminal(world, "d", line, "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", line, "y\n")[::2] == (0, "")
 
 
 def test_a_script_and_a_dry_run_are_told_but_not_asked(world):
     line = invited(world)
-    assert on_terminal(world, "d", f"{line} --dry-run", "y\n")[::2] == (0, "")
-    run(world, "d", line)
+    assert with_pasted_token(world, "d", f"{line} --dry-run", "y\n")[::2] == (0, "")
+    assert on_terminal(world, "d", line, "y\n")[::2] == (0, "")
     assert said(world, "d").count(CONSEQUENCE) == 2
     assert world.member("a", "d").capable
 
 
 def test_a_public_machine_and_a_join_without_etcd_are_not_asked(world):
-    assert on_terminal(world, "e", invited(world, "e"), "y\n")[::2] == (0, "")
-    assert on_terminal(world, "d", f"{invited(world)} --no-etcd", "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "e", invited(world, "e"), "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", f"{invited(world)} --no-etcd", "y\n")[::2] == (0, "")
 
 
 def test_the_successor_of_a_voter_is_not_asked(world):
@@ -78,5 +78,5 @@ def test_the_successor_of_a_voter_is_not_asked(world):
     run(world, "a", f"mesh recovery-key {key}")
     die(world, "c")
     line = join_line(world, "d", tokens(replace(world, "a", "c"))["c"])
-    assert on_terminal(world, "d", line, "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", line, "y\n")[::2] == (0, "")
     assert world.loaded("d").me.capable

@@ -1,6 +1,8 @@
 """A mesh in which only a has the mesh-wide settings."""
 
 import io
+import re
+from pathlib import Path
 
 from tests.cli.typed import Typed, streams
 from tests.flow.arranged import arranged
@@ -49,6 +51,14 @@ def on_terminal(world, name, line, answers):
     with streams(answers if isinstance(answers, io.StringIO) else Typed(answers), screen):
         status, out, err = typed(world, name, line)
     return status, "\n".join((out, *err)), screen.getvalue()
+
+
+def with_pasted_token(world, name, line, answers):
+    """Like `on_terminal`, for a join whose token comes from the terminal instead of its file."""
+    option = re.search(r" --token-file (\S+)", line)
+    terminal = answers if isinstance(answers, io.StringIO) else Typed(answers)
+    terminal.buffer = io.BytesIO(Path(option[1]).read_bytes())
+    return on_terminal(world, name, line.replace(option[0], ""), terminal)
 
 
 def assert_copied(world, name):

@@ -14,7 +14,15 @@ from tests.cli.typed import Typed
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import grow
-from tests.flow.reconcile.copy_kit import HOOK, RANGE, assert_copied, configured, on_terminal, said
+from tests.flow.reconcile.copy_kit import (
+    HOOK,
+    RANGE,
+    assert_copied,
+    configured,
+    on_terminal,
+    said,
+    with_pasted_token,
+)
 from tests.flow.replace.replace_kit import follow_next, join_line, machines, run
 
 pytestmark = pytest.mark.lives
@@ -263,6 +271,11 @@ def test_a_script_gets_the_settings_only_with_the_option(world):
     assert_copied(world, "d")
 
 
+def test_a_script_on_a_terminal_is_not_asked(world):
+    assert on_terminal(world, "d", invited(world), "y\n")[::2] == (0, "")
+    assert world.spec("d").monitor.channels == ()
+
+
 def test_etcd_starts_with_the_copied_settings(world):
     run(world, "d", f"{invited(world)} --copy-settings")
     grow(world, *"abcd")
@@ -273,25 +286,28 @@ def test_etcd_starts_with_the_copied_settings(world):
 
 def test_a_terminal_gets_an_offer_and_may_decline_it(world):
     line = invited(world)
-    status, out, questions = on_terminal(world, "d", line, "n\n")
+    status, out, questions = with_pasted_token(world, "d", line, "n\n")
     assert (status, questions.count("[y/N]")) == (0, 1)
     assert "add the directory /mnt/nas/keel to backup.copies" in said(world, "d")
     assert "`keel spec copy a`" in out
     assert world.spec("d").backup.copies == ()
-    assert on_terminal(world, "d", line, "y\n")[0] == 0
+    assert with_pasted_token(world, "d", line, "y\n")[0] == 0
     assert_copied(world, "d")
 
 
 @pytest.mark.parametrize(("inviter", "option"), [("b", ""), ("a", "--json")])
 def test_there_is_no_question_without_settings_or_with_json(world, inviter, option):
-    assert on_terminal(world, "d", f"{invited(world, inviter)} {option}", "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", f"{invited(world, inviter)} {option}", "y\n")[::2] == (
+        0,
+        "",
+    )
 
 
 def test_an_inviter_of_the_previous_release_is_not_asked(world):
     line = invited(world)
     make_old(world, "a")
     world.node("a").units.on_start.clear()  # No sync announces the new release again.
-    assert on_terminal(world, "d", line, "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", line, "y\n")[::2] == (0, "")
     status, _, notes = typed(world, "d", f"{line} --copy-settings")
     assert (status, "keel on a is too old" in str(notes)) == (4, True)
     assert world.member("a", "d")
