@@ -72,6 +72,7 @@ def run(lab: Lab, report: Report) -> None:
     set_up_channels(lab, report)
     read_urls(lab, report)
     odd_checks(lab, report)
+    named_after_its_service(lab, report)
     healthy(lab, report)
     outage(lab, report)
     morning_after(lab, report)
@@ -114,6 +115,23 @@ def odd_checks(lab: Lab, report: Report) -> None:
     has_run = lab.exec(B, ["test", "-e", "/root/ran"], check=False).returncode == 0
     report.expect(not has_run, "another user's file was not run")
     lab.exec(B, ["rm", "-r", CHECKS])
+
+
+def named_after_its_service(lab: Lab, report: Report) -> None:
+    def state() -> str:
+        done = lab.exec(A, ["keel", "mesh", "checks", "--json"], check=False)
+        (result,) = json.loads(done.stdout)["checks"]
+        return f"{result['state']}: {result['text']}"
+
+    lab.exec(A, ["install", "-d", CHECKS])
+    script = f"#!/bin/sh\nexec {PLUGINS}/check_procs -c 1: -a sleeper\n"
+    lab.put(A, f"{CHECKS}/sleeper", script, mode=0o755)
+    lab.exec(A, ["ln", "-s", "/usr/bin/sleep", "/root/sleeper"])
+    lab.exec(A, ["systemd-run", "--service-type=exec", "--unit=sleeper", "/root/sleeper", "999"])
+    report.expect((found := state()).startswith("ok"), f"the service runs: {found}")
+    lab.exec(A, ["systemctl", "stop", "sleeper"])
+    report.expect((found := state()).startswith("critical"), f"the service is dead: {found}")
+    lab.exec(A, ["rm", "-r", CHECKS])
 
 
 def start_service(lab: Lab) -> None:

@@ -22,7 +22,8 @@ def put_check(world, script, name="db"):
 
 
 def run_script(call, seconds=60.0):
-    return Programs().run(call.argv[-1:], timeout_seconds=seconds, check=False)
+    argv = [word.replace("$$", "$") for word in call.argv[call.argv.index("--") + 1 :]]
+    return Programs().run(argv, stdin=call.stdin, timeout_seconds=seconds, check=False)
 
 
 def _run_unit(world):

@@ -95,6 +95,19 @@ def test_a_missing_or_old_result_is_unknown_and_status_and_tend_run_no_check(wor
     assert runs(world) == 1
 
 
+def test_only_the_check_itself_has_its_name_in_its_arguments(world):
+    put_check(world, 'basename "$0"; cat', name="patroni")
+    assert results(world) == [("ok", "patroni")]
+    assert "patroni" not in str([call.argv for call in world.net.nodes["a"].proc.calls])
+
+
+@pytest.mark.parametrize("content", ["", "echo fine\n", "#!/bin/no-shell\necho fine\n"])
+def test_a_file_without_a_valid_interpreter_is_unknown(world, content):
+    put_check(world, "").write_text(content)
+    ((state, text),) = results(world)
+    assert (state, "needs a valid #! line" in text) == ("unknown", True)
+
+
 def test_a_check_that_hangs_is_unknown(world):
     put_check(world, "echo fine; sleep 999")
     world.net.nodes["a"].proc.answers["systemd-run",] = partial(run_script, seconds=0.1)

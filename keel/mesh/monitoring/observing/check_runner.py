@@ -7,8 +7,11 @@ Invariants:
      No lock is held while a check runs.
 (R3) Only exit status 0 is ok. A check that hangs, crashes or cannot start is unknown.
 (R4) A result never replaces that of a run which began later.
+(R5) The processes that start a check do not have its name in their arguments. A check is often named
+     after its service, and `check_procs -a NAME` would take such a process for the service.
 """
 
+import os
 import shlex
 import stat
 from collections.abc import Collection, Iterable
@@ -37,6 +40,11 @@ _PROPERTIES = (
     "KillMode=mixed",  # The timeout for a leftover child would replace the check's exit status.
     "LogLevelMax=err",  # systemd would log each start and each failure, every minute.
 )
+_STARTER = "keel-check"
+_START = ("/bin/sh", "-c", 'IFS= read -r path && exec "$path" </dev/null', _STARTER)
+"""Reads the check's path from standard input (R5). The shell's own errors begin with _STARTER."""
+_PROGRAM_STARTS = (b"#!", b"\x7fELF")
+_NOT_A_PROGRAM = "the file cannot be executed. A script needs a valid #! line"
 _NOT_STARTED = (
     b"Failed to start transient",
     b"Failed to find executable",
@@ -66,21 +74,25 @@ def run(host: Host, only: Collection[str] = ()) -> tuple[CheckResult, ...]:
 def _run_one(host: Host, name: str) -> CheckResult:
     program = host.paths.checks / name
     argv = launcher.command_line(  # (R2)
-        (str(program),),
-        description=f"run the check {name}",
+        _START,
+        description="run a check",
         seconds=TIMEOUT_SECONDS,
         options=("--pipe", *(f"--property={setting}" for setting in _PROPERTIES)),
     )
     try:
         if why := _why_not_run(host, program):
             return unknown(name, f"keel did not run the check, because {why}")
-        done = host.proc.run(argv, timeout_seconds=TIMEOUT_SECONDS, check=False)
+        content = _content(host, program)
+        if content is not None and not content.startswith(_PROGRAM_STARTS):
+            return unknown(name, _NOT_A_PROGRAM)  # The shell would run any text as a script.
+        path = os.fsencode(program) + b"\n"
+        done = host.proc.run(argv, stdin=path, timeout_seconds=TIMEOUT_SECONDS, check=False)
     except DiskTrouble as error:
         return unknown(name, error.summary())
     except DeadlinePassed:
         return unknown(name, f"the check timed out after {TIMEOUT_SECONDS:.0f} s")
     # Some interpreters accept CRLF, so a check that has printed its own result keeps that result.
-    if done.returncode and not done.stdout.strip() and _is_script_with_crlf(host, program):
+    if done.returncode and not done.stdout.strip() and _is_script_with_crlf(content or b""):
         repair = f"sed -i --follow-symlinks 's/\\r$//' {shlex.quote(str(program))}"
         return unknown(name, f"the script has Windows line endings (CRLF). Run: {repair}")
     return _read_result(name, done)
@@ -116,12 +128,15 @@ def _wrong_access(path: Path, access: tuple[int, str] | None) -> str:
     return ""
 
 
-def _is_script_with_crlf(host: Host, program: Path) -> bool:
-    """The kernel treats the CR as part of the interpreter's name, or of its option."""
+def _content(host: Host, program: Path) -> bytes | None:
     try:
-        content = host.files.read_shared(program, max_bytes=MAX_SCRIPT_BYTES) or b""
+        return host.files.read_shared(program, max_bytes=MAX_SCRIPT_BYTES)
     except (DiskTrouble, StateCorrupt):  # for example, a large compiled program
-        return False
+        return None
+
+
+def _is_script_with_crlf(content: bytes) -> bool:
+    """The kernel treats the CR as part of the interpreter's name, or of its option."""
     return content.startswith(b"#!") and content.partition(b"\n")[0].endswith(b"\r")
 
 
@@ -130,8 +145,8 @@ def _read_result(name: str, done: Completed) -> CheckResult:
     output = done.stdout.strip() or done.stderr.strip()
     line = output.partition(b"\n")[0].partition(b"|")[0]
     text = as_text(line.decode(errors="replace")) or "no output"
-    if done.returncode == launcher.NOT_EXECUTED:
-        return unknown(name, "the file cannot be executed. A script needs a valid #! line")
+    if done.returncode == launcher.NOT_EXECUTED or done.stderr.startswith(f"{_STARTER}: ".encode()):
+        return unknown(name, _NOT_A_PROGRAM)
     if done.returncode == 1 and not done.stdout and done.stderr.startswith(_NOT_STARTED):  # (R3)
         return unknown(name, f"systemd could not start the check: {text}")
     if done.returncode not in _STATES:
