@@ -4,6 +4,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from keel.mesh.etcdstate import Stage, files
 from keel.mesh.membership import announced
 from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import SELF, SETTINGS
@@ -18,6 +19,7 @@ from tests.flow.reconcile.copy_kit import (
     HOOK,
     RANGE,
     assert_copied,
+    configure,
     configured,
     on_terminal,
     said,
@@ -282,6 +284,25 @@ def test_etcd_starts_with_the_copied_settings(world):
     assert_copied(world, "d")
     assert "restart" not in said(world, "d")
     assert typed(world, "d", "diff")[0] == 0
+
+
+def test_a_third_member_whose_cluster_record_arrives_before_its_first_tend_gets_no_rebuke(fresh):
+    fresh.mesh("ab", spare="c")
+    configure(fresh, "a")
+    line = join_line(fresh, "c", run(fresh, "a", "mesh invite"))
+
+    class Hesitating(Typed):
+        def readline(self):
+            fresh.tend("a")
+            assert files.load_cluster(fresh.host("c")).stage is Stage.STARTING
+            assert not fresh.spec("c").etcd_enabled
+            return "y\n"
+
+    status, out, _ = with_pasted_token(fresh, "c", line, Hesitating())
+    assert (status, "cannot disable etcd" in out) == (0, False)
+    fresh.rest(*"abc")
+    assert_copied(fresh, "c")
+    assert fresh.formed("abc")
 
 
 def test_a_terminal_gets_an_offer_and_may_decline_it(world):
