@@ -22,6 +22,7 @@ from keel.mesh.membership.records import Direction, SigningRecord
 from keel.outcome import Waiting
 
 COPY = "the recovery copy"  # the subject of the wait for W6
+OPERATOR = "you to replace exported certificates"  # follows "waiting for"
 
 
 class RotationPhase(StrEnum):
@@ -59,6 +60,12 @@ class RotationStatus(Struct, frozen=True, kw_only=True):
     action: Action | None = None  # the signer's next step, if that step is due
     waiting: tuple[Waiting, ...] = ()  # the members and programs that the next step waits for
     members: MemberProgress = MemberProgress()
+
+    @property
+    def waits_for(self) -> tuple[str, ...]:
+        """A wait with a command is the operator's, so its member is not named."""
+        names = sorted({wait.waiting_for for wait in self.waiting if not wait.remedy})
+        return (*names, OPERATOR) if any(wait.remedy for wait in self.waiting) else tuple(names)
 
 
 class RotationSummary(Struct, frozen=True, kw_only=True):

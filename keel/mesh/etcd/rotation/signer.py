@@ -24,7 +24,7 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 
 from keel.errors import KeelError, PeerError, Refused
-from keel.mesh.channel import rpc
+from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import bootstrap, member_list
@@ -93,8 +93,9 @@ def advance(state: State) -> StepResult:
     record = status.record
     if record is None or status.phase is RotationPhase.IDLE:
         return nothing(NO_ROTATION)
-    names = tuple(sorted({waiting.waiting_for for waiting in status.waiting}))
-    summary = phases.RotationSummary(phase=status.phase, since=record.time, waits_for=names)
+    summary = phases.RotationSummary(
+        phase=status.phase, since=record.time, waits_for=status.waits_for
+    )
     store.save_hint(host, host.paths.rotation_seen, summary)
     if status.phase is RotationPhase.SWITCHED:
         return nothing("the new root signs, and the old root is still trusted")
@@ -168,15 +169,15 @@ def drop_old(host: Host, node: Node) -> None:
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
-        names = {waiting.waiting_for for waiting in status.waiting}
-        awaited = ", ".join(sorted(names))
+        names = status.waits_for
+        awaited = ", ".join(names)
         detail = f", and is waiting for {awaited}" if awaited else ""
         raise Refused(
             "rotation-not-switched",
             f"cannot drop the old root: the rotation is in phase {status.phase.value}{detail}",
             Remedy.of(
                 SEE_STATE,
-                _remove_if_lost(node, [m for m in node.view.members if m.display in names]),
+                _remove_if_lost(host, node, [m for m in node.view.members if m.display in names]),
             ),
         )
     restart = "restart etcd on one member at a time, to trust only the new root"
@@ -382,15 +383,18 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
             "rotation-unhealthy",
             f"cannot start a rotation because of {list_names(unhealthy)}. Every member of etcd must"
             " be online, see a leader, and have no alarm and no pending network change",
-            Remedy.of("check `keel mesh etcd status`", _remove_if_lost(node, unhealthy)),
+            Remedy.of("check `keel mesh etcd status`", _remove_if_lost(host, node, unhealthy)),
         )
 
 
-def _remove_if_lost(node: Node, awaited: list[Member]) -> Remedy:
+def _remove_if_lost(host: Host, node: Node, awaited: list[Member]) -> Remedy:
+    """A member that responds is not lost, whatever is wrong with its etcd."""
+    others = [peer for peer in awaited if peer.key != node.key]
+    responding = broadcast.answered(broadcast.ping(host, node, others))
     removals = (
         when(Case.LOST, [peer.display], run(commands.remove(node.view, peer.key)))
-        for peer in awaited
-        if peer.key != node.key
+        for peer in others
+        if peer not in responding
     )
     return Remedy.of(*removals)
 

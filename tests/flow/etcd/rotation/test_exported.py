@@ -5,6 +5,7 @@ import re
 import pytest
 
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import (
@@ -85,6 +86,28 @@ def test_an_ordinary_rotation_waits_for_the_certificate_and_so_ends_none(world):
     drop_old(world)
     until(world, RotationPhase.IDLE)
     assert states(world, "a") == {"copies": "valid", "patroni": "valid"}
+
+
+def test_the_wait_for_an_exported_certificate_is_the_operator_s_and_blames_no_member(world):
+    start(world)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
+    world.timers(seconds=7.0, rounds=3)
+    awaited = "waiting for you to replace exported certificates"
+    assert awaited in typed(world, "c", "mesh status")[1]
+    error = document(world, "a", "mesh etcd rotate-ca drop-old")[1]
+    assert (error["summary"].endswith(awaited), "remove" in str(error)) == (True, False)
+    world.off("b")
+    assert "keel mesh remove b" in str(document(world, "a", "mesh etcd rotate-ca drop-old")[1])
+
+
+def test_no_refusal_offers_to_remove_a_member_that_responds(cluster):
+    cluster.host("c").units.stop(ETCD_UNIT)
+    error = document(cluster, "a", "mesh etcd rotate-ca start")[1]
+    assert (error["rule"], "remove" in str(error)) == ("rotation-unhealthy", False)
+    cluster.host("c").units.start(ETCD_UNIT)
+    start(cluster)
+    error = document(cluster, "a", "mesh etcd rotate-ca drop-old")[1]
+    assert ("waiting for a, b, c" in error["summary"], "remove" in str(error)) == (True, False)
 
 
 def test_an_expired_certificate_is_not_listed_as_valid(world):
