@@ -18,6 +18,7 @@ class Case(StrEnum):
 
     LOST = "lost"
     STOLEN = "stolen"
+    UNERASED = "unerased"
     TRUSTED = "trusted"
     RUNNING = "running"
     MOVED = "moved"
@@ -40,6 +41,7 @@ class Case(StrEnum):
 _CLAUSES = {
     Case.LOST: "{names} {is} permanently lost",
     Case.STOLEN: "{names} {is} stolen",
+    Case.UNERASED: "{names} was not stolen, but you cannot erase its disk, as with a rented server",
     Case.TRUSTED: "{names} {is} running and in your hands",
     Case.RUNNING: "{names} {is} running",
     Case.MOVED: "{names} {has} a new address",

@@ -62,6 +62,7 @@ class Knowledge:
         judge = {
             Case.LOST: self._is_lost,
             Case.STOLEN: lambda machine: machine in site.stolen,
+            Case.UNERASED: lambda _: False,  # The operator owns all machines.
             Case.RUNNING: lambda machine: machine in site.running_members(),
             Case.TRUSTED: lambda machine: machine in site.running_members(),
             Case.MOVED: self._has_moved,

@@ -86,6 +86,26 @@ def replace_signer(world):
     return f"a~{world.loaded('a').key[:4]}"
 
 
+def test_the_advice_for_a_rented_signer_leads_through_a_rotation(world):
+    old = replace_signer(world)
+
+    def follow():
+        (note,) = root_advice(world, "c")
+        step = note["next"][1]
+        assert step["only_if"] == [{"kind": "unerased", "members": [old]}]
+        assert "as with a rented server" in note["remedy"]
+        line = step["command"].removeprefix("keel ").removesuffix(" --follow")
+        result = succeed(world, step["on"], line)
+        world.timers(*"bcx", seconds=7.0, rounds=10)
+        return result
+
+    follow()
+    assert follow()["phase"] == "switched"
+    succeed(world, "b", "mesh etcd rotate-ca drop-old")
+    world.timers(*"bcx", seconds=7.0, rounds=6)
+    assert root_advice(world, "c") == []
+
+
 def test_the_advice_for_a_new_root_follows_the_signer_and_ends_with_the_root(world):
     old = replace_signer(world)
     succeed(world, "b", "mesh etcd signer move c")
@@ -94,7 +114,7 @@ def test_the_advice_for_a_new_root_follows_the_signer_and_ends_with_the_root(wor
         assert typed(world, at, "mesh status --check")[0] == 0
         for line in ("mesh status", "mesh doctor"):
             (note,) = root_advice(world, at, line)
-            assert steps(note) == [("c", "replace-ca-now")]
+            assert steps(note) == [("c", "replace-ca-now"), ("c", "rotate-ca")]
             assert note["next"][0]["only_if"] == [{"kind": "stolen", "members": [old]}]
     replace_root(world, note)
     assert_recovered(world, "bcx", "abc")

@@ -19,7 +19,7 @@ from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
 from keel.record_types import replace
-from keel.remedy import Remedy, run
+from keel.remedy import Case, Remedy, run, when
 
 
 def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) -> Iterator[Problem]:
@@ -47,7 +47,8 @@ def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
         f"otherwise ignore this advice, which ends {THEFT_REMEMBERED.days} days after the removal"
     )
     for name in etcd.removed_root_holders:
-        remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), ends)
+        if_unerased = when(Case.UNERASED, [name], _rotate(etcd, etcd.signer))
+        remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), if_unerased, ends)
         yield with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy)
 
 
@@ -55,8 +56,13 @@ def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Problem]:
     names = join_names(set(etcd.signers_with_lost_ledger))
     if not names or etcd.signer is None or etcd.rotation is not None:
         return
-    remedy = run("keel mesh etcd rotate-ca start --follow", "to replace the root", on=etcd.signer)
-    yield with_remedy(note(Code.REVOCATION_INCOMPLETE, detail=names), remedy)
+    yield with_remedy(note(Code.REVOCATION_INCOMPLETE, detail=names), _rotate(etcd, etcd.signer))
+
+
+def _rotate(etcd: EtcdReport, signer: str) -> Remedy:
+    if etcd.rotation is not None:  # A second start would be refused.
+        return run("keel mesh etcd rotate-ca", "to see the rotation's next step", on=signer)
+    return run("keel mesh etcd rotate-ca start --follow", "to replace the root", on=signer)
 
 
 def limited_tolerance(names: Collection[str]) -> Problem:
