@@ -88,12 +88,13 @@ def test_an_ordinary_rotation_waits_for_the_certificate_and_so_ends_none(world):
     assert states(world, "a") == {"copies": "valid", "patroni": "valid"}
 
 
+@pytest.mark.lives
 def test_the_wait_for_an_exported_certificate_is_the_operator_s_and_blames_no_member(world):
     start(world)
     until(world, RotationPhase.AWAITING_CREDENTIALS)
     world.timers(seconds=7.0, rounds=3)
     awaited = "waiting for you to replace exported certificates"
-    assert awaited in typed(world, "c", "mesh status")[1]
+    assert awaited in " ".join(typed(world, "c", "mesh status")[1].split())
     error = document(world, "a", "mesh etcd rotate-ca drop-old")[1]
     assert (error["summary"].endswith(awaited), "remove" in str(error)) == (True, False)
     world.off("b")
