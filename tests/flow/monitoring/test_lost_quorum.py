@@ -71,6 +71,26 @@ def test_a_lost_quorum_is_alerted_within_two_minutes(world, name, cause):
 
 
 @pytest.mark.lives
+def test_the_message_about_the_quorum_has_the_voters_whose_last_packets_are_recent(world):
+    world.sync("a")
+    world.net.clock.sleep(40)
+    typed(world, "a", "mesh status")  # Like a keepalive, this is a packet after the last sync.
+    for name in "bc":
+        world.net.nodes[name].power_off()
+    for seconds in (1, *[60] * 6):
+        world.net.clock.sleep(seconds)
+        sync(world, "a")
+    taken = world.net.nodes["a"].alerts.taken
+    (message,) = (json.loads(what) for who, what in taken if who == HOOK)
+    assert [(one["code"], one["subject"]) for one in message["alerts"]] == [
+        (Code.MEMBER_DOWN, "b"),
+        (Code.MEMBER_DOWN, "c"),
+        (Code.ETCD_NO_QUORUM, ""),
+    ]
+    assert "comes and goes" not in str(world.net.nodes["a"].console.said)
+
+
+@pytest.mark.lives
 def test_the_alert_is_sent_once_and_the_next_sync_resolves_it(world):
     isolate_all(world)
     sync(world, "b")

@@ -42,7 +42,7 @@ from keel.mesh.monitoring.alerting.notices import (
     mark_sent,
 )
 from keel.mesh.monitoring.alerting.textfile import Gauge
-from keel.mesh.monitoring.deciding import status_warnings, verdict
+from keel.mesh.monitoring.deciding import silent_members, status_warnings, verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
 from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
 from keel.mesh.monitoring.problems.codes import Code
@@ -83,7 +83,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
             _refuse_if_unsent(load_alerts(host), channels, unit_failed=_has_unit_failed(host))
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
-    warnings, gauges, seen = _take_status(state, _without_outdated(host, failures), now)
+    current = _without_outdated(host, failures)
+    warnings, gauges, seen = _take_status(state, current, now, leader_lost=leader_lost)
     if leader_lost:
         warnings = [
             replace(w, at_once=True) if w.code == Code.ETCD_NO_QUORUM else w for w in warnings
@@ -152,7 +153,7 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
 
 
 def _take_status(
-    state: State, failures: Failures, now: datetime
+    state: State, failures: Failures, now: datetime, *, leader_lost: bool
 ) -> tuple[list[Problem], list[Gauge], verdict.Verdict | None]:
     """Return the warnings, the gauges, and the verdict or None if the status cannot be collected.
 
@@ -162,6 +163,8 @@ def _take_status(
     failed = [of_failure(failure) for failure in failures.entries]
     try:
         mesh, etcd = status.collect_all(state, failures)
+        if leader_lost:
+            mesh = silent_members.with_silent_voters_down(mesh)
         warnings = status_warnings.detect(state.spec, mesh, etcd, now)
     except KeelError as error:
         failed.append(task_failed("status", error.rule, error.summary(), error.remedy()))

@@ -47,6 +47,21 @@ def unresolved_names(mesh: MeshReport, now: datetime) -> Iterator[Problem]:
             yield replace(warning, since=site_outage.last_packet(cut_off, now))
 
 
+def with_silent_voters_down(mesh: MeshReport) -> MeshReport:
+    """Return the report for a time when etcd has had no leader for longer than an election takes.
+
+    That alert cannot wait until the voters count as down, and no second message follows it. The
+    lost leader confirms what the missing packets suggest.
+    """
+
+    def judged(report: MemberReport) -> MemberReport:
+        is_silent = not report.heard and (report.silent_seconds or 0) >= RECENT_SECONDS
+        is_down = report.state is Liveness.SUSPECT and report.member.capable and is_silent
+        return replace(report, state=Liveness.DOWN) if is_down else report
+
+    return replace(mesh, members=tuple(map(judged, mesh.members)))
+
+
 def is_long_silent(report: MemberReport) -> bool:
     return report.silent_seconds is None or report.silent_seconds >= ALL_SILENT_SECONDS
 
