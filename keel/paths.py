@@ -187,6 +187,8 @@ class Paths:
         """The time when `keel mesh etcd tend` last finished (keel.mesh.node.last_pass)."""
         self.alerts_checked = self.run / "looked"
         """The time of the last check for alerts, in monotonic seconds."""
+        self.delivery_excused = self.run / "delivery-excused"
+        """Exists if the alerts were delivered, or failed only while a member was silent."""
         self.tend_woken = self.run / "tend-woken.json"
         """The time when a sync last started a tend to follow an outage or a critical alert."""
         self.monitored = self.run / "monitored"

@@ -119,6 +119,23 @@ def test_a_failed_delivery_that_is_noticed_only_after_the_outage_is_no_alert(hea
     assert events(healthy, "c", PAGER) == ["raised", "closed"]
 
 
+def test_the_status_is_well_as_soon_as_the_link_has_returned(offline):
+    assert "(etcd-failed)" in shown(offline, "c")
+    heal_home(offline)
+    offline.find_paths(seconds=10)
+    for _ in range(3):
+        for name in "cda":
+            assert document(offline, name, "mesh status")[1]["verdict"]["health"] == "ok"
+        minutes(offline, 1)
+
+
+def test_a_webhook_that_still_fails_after_the_outage_is_reported(offline):
+    offline.net.heal()
+    offline.find_paths(seconds=10)
+    minutes(offline, 1)
+    assert "(etcd-failed)" in shown(offline, "c")
+
+
 def test_a_later_failure_is_a_new_event(offline):
     offline.off("b")
     minutes(offline, 3)

@@ -12,6 +12,8 @@ Invariants:
 (A4) A status that cannot be collected resolves no alert.
 (A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
      stays in alerts.json, and is sent after the node has joined again.
+(A6) A delivery that failed while members were silent says nothing about the channel. Once they
+     respond again, the status leaves that failure out, unless the next attempt fails too.
 """
 
 import hashlib
@@ -45,7 +47,7 @@ from keel.mesh.monitoring.alerting.textfile import Gauge
 from keel.mesh.monitoring.deciding import silent_members, status_warnings, verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
 from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
-from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
@@ -80,7 +82,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     if not is_urgent and _is_status_recent(host, failures):
         # A success would clear this step's failure, and its alert would come and go.
         if any(failure.code == NOT_SENT for failure in failures.entries):
-            _refuse_if_unsent(load_alerts(host), channels, unit_failed=_has_unit_failed(host))
+            _refuse_if_unsent(host, load_alerts(host), channels, unit_failed=_has_unit_failed(host))
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
     current = _without_outdated(host, failures)
@@ -109,14 +111,17 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
     write_textfile(host, now, warnings, gauges)  # (A3)
-    _refuse_if_unsent(alerts, channels, unit_failed=unit_failed)
+    _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
     if notices:
         return done("; ".join(notice.text for notice in notices))
     return nothing(f"no new alerts, {len(alerts.open)} open")
 
 
-def _refuse_if_unsent(alerts: Alerts, channels: Mapping[str, str], *, unit_failed: bool) -> None:
+def _refuse_if_unsent(
+    host: Host, alerts: Alerts, channels: Mapping[str, str], *, unit_failed: bool
+) -> None:
     if unit_failed:
+        host.files.remove(host.paths.delivery_excused)
         raise Refused(
             NOT_SENT,
             f"alerts may not have been sent, because {ALERT_UNIT} failed",
@@ -233,6 +238,11 @@ def _note_delivery(
         else:
             alerts = mark_failed(alerts, channel, notices, error.problem, now)
         store.save_anyway(host, host.paths.alerts, alerts)
+        is_cut_off = any(one.is_present and one.code in SILENT_MEMBER for one in alerts.open)
+        if not alerts.failing or (error is not None and is_cut_off):
+            store.save_hint(host, host.paths.delivery_excused, b"")  # (A6)
+        elif error is not None:
+            host.files.remove(host.paths.delivery_excused)
 
 
 def resolve_all(host: Host, spec: Spec) -> bool:

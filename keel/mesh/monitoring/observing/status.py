@@ -28,7 +28,7 @@ from keel.mesh.monitoring.observing import (
     recovery_status,
 )
 from keel.mesh.monitoring.observing.member_health import Survey
-from keel.mesh.monitoring.problems.catalog import warn
+from keel.mesh.monitoring.problems.catalog import NOT_SENT, warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import (
@@ -65,7 +65,16 @@ def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshRep
     query_etcd = cache(partial(etcd_status.ask_local, state.host))
     mesh = collect(state.host, state.spec, state, meanwhile=query_etcd)
     etcd = etcd_status.collect(state, mesh.etcd_roles, query_etcd(), mesh.units.etcd, failures)
-    return mesh, etcd
+    return mesh, _without_excused_delivery(state.host, mesh, etcd)
+
+
+def _without_excused_delivery(host: Host, mesh: MeshReport, etcd: EtcdReport) -> EtcdReport:
+    """The stored failure outlasts its cause by two passes (alerting.notify, A6)."""
+    others = tuple(failure for failure in etcd.failures if failure.code != NOT_SENT)
+    if others == etcd.failures or not host.files.exists(host.paths.delivery_excused):
+        return etcd
+    is_connected = all(report.state is liveness.Liveness.UP for report in mesh.members)
+    return replace(etcd, failures=others) if is_connected else etcd
 
 
 def collect(
