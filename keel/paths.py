@@ -183,6 +183,8 @@ class Paths:
         """Exists after this node was offline, until it has exchanged rosters with a member."""
         self.self_signed = self.run / "self-signed.json"
         """The self records that this machine signed in this boot (keel.mesh.node.clone_watch)."""
+        self.booted = self.run / "booted.json"
+        """The time of the first `keel mesh up` in this boot."""
         self.tended = self.run / "tended.json"
         """The time when `keel mesh etcd tend` last finished (keel.mesh.node.last_pass)."""
         self.alerts_checked = self.run / "looked"

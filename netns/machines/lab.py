@@ -343,7 +343,10 @@ class Lab:
             )
         ):
             for disk in filter(Path.is_dir, source.iterdir()):
-                copy(disk, anchor.disks(self.state().anchor_pid) / disk.name / "upper")
+                upper = anchor.disks(self.state().anchor_pid) / disk.name / "upper"
+                copy(disk, upper)
+                # keel would report the snapshot's age as an outage of all members.
+                (upper / "var/lib/keel/mesh/clock.json").unlink(missing_ok=True)
             for name in saved.members:
                 self.machine(name).mount(saved.layers)
             self._power_on(saved.members)

@@ -2,12 +2,13 @@
 
 a has the checks, and lacks the package keel-overlay-etcd. b runs the service that a checks, and the
 server that stands in for the outside services. Only keel's timers raise and resolve the alert, so
-the scenario waits for about ten minutes.
+the scenario waits for about ten minutes. At the end, both members lose their power.
 """
 
 from __future__ import annotations
 
 import json
+import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Mode, names, node
 from netns.scenario import Report
-from netns.steps import hints, mesh
+from netns.steps import alerts, hints, mesh
 from netns.steps.alerts import SPEC
 
 NAME = "service_checks"
@@ -61,6 +62,7 @@ ODD_CHECKS = {
 }
 TEST = ["keel", "mesh", "etcd", "alert", "--test"]
 ALERT_SECONDS = 600.0 + PATIENCE_SECONDS
+POWER_CUT_SECONDS = 155.0  # just longer than what keel takes for a reboot
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -76,6 +78,7 @@ def run(lab: Lab, report: Report) -> None:
     healthy(lab, report)
     outage(lab, report)
     morning_after(lab, report)
+    power_cut(lab, report)
 
 
 def set_up_channels(lab: Lab, report: Report) -> None:
@@ -197,6 +200,27 @@ def morning_after(lab: Lab, report: Report) -> None:
     report.expect("s3cret" not in lab.journal(A, "-o", "verbose"), "a's journal has no secret")
     processes = lab.exec(B, ["ps", "-eo", "args"]).stdout
     report.expect("sleep 9999" not in processes, "the check that hung has left no process")
+
+
+def power_cut(lab: Lab, report: Report) -> None:
+    """b's server is gone after the boot, so a command takes the message."""
+
+    def is_reported() -> bool:
+        for name, unit in ((B, "sync"), (A, "sync"), (A, "etcd")):
+            lab.exec(name, ["systemctl", "start", f"keel-mesh-{unit}.service"], check=False)
+        return "mesh-down" in [alert.code for alert in alerts.delivered(lab, A)]
+
+    lab.put(A, SPEC, lab.exec(A, ["cat", SPEC]).stdout.replace(MONITOR, ""))
+    alerts.add_channel(lab, A)
+    for name in EVERYONE:
+        lab.exec(name, ["keel", "mesh", "sync"])
+    lab.kill(*EVERYONE)
+    time.sleep(POWER_CUT_SECONDS)
+    lab.start(*EVERYONE)
+    lab.wait(is_reported, PATIENCE_SECONDS, "the message about the power cut")
+    report.note(str(alerts.delivered(lab, A)))
+    log = lab.exec(B, ["keel", "mesh", "log"]).stdout
+    report.expect("a and b were down at the same time" in log, f"the log has the outage:\n{log}")
 
 
 def has_heartbeat(lab: Lab, before: int) -> bool:

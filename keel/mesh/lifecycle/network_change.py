@@ -47,6 +47,7 @@ def mesh_up(host: Host, spec: Spec) -> None:
         commit_confirm.apply_state(host, spec)
         if last_pass.age(host, host.paths.tended) == math.inf:
             last_pass.note_tend(host)  # a container's monotonic clock does not start at zero
+            last_pass.stamp(host, host.paths.booted)
 
 
 def _plan_mesh_up(host: Host, spec: Spec) -> Plan:

@@ -7,15 +7,18 @@ Invariants:
 """
 
 from collections.abc import Iterable
-from datetime import datetime
+from contextlib import suppress
+from datetime import datetime, timedelta
 
 from keel import codec
-from keel.errors import Refused
+from keel.errors import DiskTrouble, Refused
 from keel.mesh.node import clock_skew, store
 from keel.mesh.node.clock_skew import ACCEPT, CORRECT_CLOCK, HighestTime, Offsets, Verdict
 from keel.mesh.node.store import Node, others
 from keel.ports import Host
+from keel.record_types import replace
 
+RUNNING_STEP = timedelta(seconds=50)  # Each sync of the timer writes the file, but no further sync.
 UNCONFIRMED = (
     "neither a member nor NTP has confirmed the time since the boot, so no certificate is renewed"
 )
@@ -49,24 +52,33 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
         store.save_hint(host, host.paths.clocks, offsets)
 
 
-def advance_highest_time(host: Host) -> None:
-    """Advance the highest time seen, if the members or NTP confirm the clock (K1).
+def advance_highest_time(host: Host) -> datetime | None:
+    """Advance the stored times, if the members or NTP confirm the clock (K1).
 
-    Raises StateCorrupt for a damaged file, so that the sync replaces that file.
+    Return the time at which this node was last seen running, if that time was advanced. Raises
+    StateCorrupt for a damaged file, so that the sync replaces that file.
     """
     highest = host.load(HighestTime, host.paths.clock)
     now = host.clock.now()
-    if highest is not None and now - highest.time < clock_skew.LIMIT:
-        return
+    last = highest.running if highest else None
+    is_recent = highest is not None and now - highest.time < clock_skew.LIMIT
+    if is_recent and last is not None and abs(now - last) < RUNNING_STEP:
+        return None
     verdict = judge_clock(host)
     ntp = verdict.heard == 0 and host.machine.clock_synchronized()
-    if clock_skew.vouched(verdict, ntp=ntp):
+    if not clock_skew.vouched(verdict, ntp=ntp):
+        return None
+    if highest is not None and is_recent:
+        with store.locked(host), suppress(DiskTrouble):  # Only the log needs this time.
+            host.save(host.paths.clock, replace(highest, running=now))
+    else:
         save_highest_time(host, now)
+    return last
 
 
 def save_highest_time(host: Host, now: datetime) -> None:
     with store.locked(host):
-        host.save(host.paths.clock, HighestTime(time=now))
+        host.save(host.paths.clock, HighestTime(time=now, running=now))
 
 
 def load_highest_time(host: Host) -> HighestTime | None:

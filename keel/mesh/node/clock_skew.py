@@ -37,6 +37,8 @@ class HighestTime(StateRecord, frozen=True, kw_only=True):
     """The latest time that the members, NTP or the operator have confirmed."""
 
     time: datetime
+    running: datetime | None = None
+    """The last sync with a confirmed clock. After a boot, it shows how long this node was off."""
 
 
 class Verdict(Struct, frozen=True, kw_only=True):

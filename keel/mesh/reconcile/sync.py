@@ -18,7 +18,7 @@ from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
-from keel.mesh.monitoring.alerting import alert_watch
+from keel.mesh.monitoring.alerting import alert_watch, downtime
 from keel.mesh.monitoring.deciding.liveness import PeerSample
 from keel.mesh.monitoring.observing import checks, liveness_file, slow_disk
 from keel.mesh.node import (
@@ -130,7 +130,7 @@ def _sync(
     hint_updates.refresh(host, node, interface, responders)
     inviter.cancel_needless(host, node, responders)
     host_names.start_lookup(host, spec, node, unreached=errors)
-    clock_check.advance_highest_time(host)
+    downtime.note(host, node, last_running=clock_check.advance_highest_time(host))
     alert_watch.wake_tend_if_due(host, node)
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:

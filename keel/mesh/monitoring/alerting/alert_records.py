@@ -1,7 +1,7 @@
 """The content of alerts.json: the open alerts, and the history for `keel mesh log`. Pure."""
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 from msgspec import Struct, field
@@ -14,6 +14,9 @@ from keel.remedy import NextCommand
 
 JOURNAL = "journal"  # This channel always exists.
 NOT_SENT_KEY = (Code.ETCD_FAILED, "alerts")  # The alert about a channel that fails.
+NOT_RUNNING = "not-running"  # The code of an episode in which a member itself was off.
+SHORTEST_DOWNTIME = timedelta(seconds=150)
+"""A reboot seems up to a minute longer than it was, and must not count as an outage."""
 MAX_OPEN = 256
 MAX_HISTORY = 100
 MAX_HISTORY_TEXT_BYTES = 200  # The history must fit into one response on the channel.
@@ -128,6 +131,7 @@ class Alerts(StateRecord, frozen=True, kw_only=True):
     history: tuple[PastEvent, ...] = ()
     episodes: tuple[Episode, ...] = ()  # Only those that are over.
     elections: tuple[Election, ...] = ()  # The first is the leader that this node found.
+    unreported: Episode | None = None  # This node was off, and perhaps all other members too.
 
 
 def shortened(text: str) -> str:

@@ -27,7 +27,7 @@ from keel import codec
 from keel.errors import AlertFailed, KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.monitoring.alerting import alert_state, chat_text, metrics
+from keel.mesh.monitoring.alerting import alert_state, blackout, chat_text, metrics
 from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alerts, Event
 from keel.mesh.monitoring.alerting.alert_watch import (
     is_leader_lost,
@@ -79,6 +79,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     channels = channel_names(state.spec)
     leader_lost = is_leader_lost(host)
     is_urgent = leader_lost and not alert_state.is_raised(load_alerts(host), Code.ETCD_NO_QUORUM)
+    is_urgent |= blackout.report(host, state.node, channels)
     if not is_urgent and _is_status_recent(host, failures):
         # A success would clear this step's failure, and its alert would come and go.
         if any(failure.code == NOT_SENT for failure in failures.entries):

@@ -11,7 +11,13 @@ from msgspec import Struct
 
 from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import check_length
-from keel.mesh.monitoring.alerting.alert_records import MAX_HISTORY, Election, Episode
+from keel.mesh.monitoring.alerting.alert_records import (
+    MAX_HISTORY,
+    NOT_RUNNING,
+    SHORTEST_DOWNTIME,
+    Election,
+    Episode,
+)
 from keel.mesh.monitoring.alerting.alert_state import COMES_AND_GOES
 from keel.mesh.monitoring.deciding.site_outage import SEPARATOR
 from keel.mesh.monitoring.problems.codes import SILENT_SITE, Code
@@ -40,6 +46,14 @@ class Line(Struct, frozen=True, kw_only=True):
     text: str
 
 
+class Downtime(Struct, frozen=True, kw_only=True):
+    """A time at which all of these members were off."""
+
+    names: frozenset[str]
+    begin: datetime
+    end: datetime
+
+
 class _Seen(Struct, frozen=True):
     by: str
     episode: Episode
@@ -49,6 +63,8 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
     """`histories` has an entry for each member that has responded."""
     seen = [_Seen(name, one) for name, history in histories.items() for one in history.episodes]
     seen = [one for one in seen if one.episode.code != Code.ALL_SILENT]  # It only repeats the rest.
+    seen = [one for one in seen if one.episode.code != NOT_RUNNING]
+    yield from _unseen_outages(histories, seen)
     outages = _grouped((one for one in seen if one.episode.code in SILENCE), _is_same_outage)
     sides = [_missing_side(event, histories.keys()) for event in outages]
     stops = [one for event, side in zip(outages, sides, strict=True) for one in _stops(event, side)]
@@ -60,6 +76,51 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
     ):
         yield _line(event, _problem_text(event))
     yield from _elections(one for history in histories.values() for one in history.elections)
+
+
+def downtimes(histories: Mapping[str, History]) -> list[Downtime]:
+    """Merge the members' own downtimes into the times that they have in common."""
+    own = [
+        Downtime(names=frozenset([name]), begin=one.since, end=one.until)
+        for name, history in histories.items()
+        for one in history.episodes
+        if one.code == NOT_RUNNING and one.until
+    ]
+    common = []
+    for latest in own:  # A common time begins when the last of its members goes off.
+        off = [
+            one
+            for one in own
+            if one.begin <= latest.begin and one.end - latest.begin >= SHORTEST_DOWNTIME
+        ]
+        if off:
+            names = frozenset().union(*(one.names for one in off))
+            end = min(one.end for one in off)
+            common.append(Downtime(names=names, begin=latest.begin, end=end))
+    return [
+        one
+        for one in dict.fromkeys(common)
+        if not any(one.names < other.names and _meet(one, other) for other in common)
+    ]
+
+
+def _meet(one: Downtime, other: Downtime) -> bool:
+    return one.begin < other.end and other.begin < one.end
+
+
+def _unseen_outages(histories: Mapping[str, History], seen: Sequence[_Seen]) -> Iterator[Line]:
+    """A member that was running has reported the outage, and knows its effect on etcd."""
+    silences = [one for one in seen if one.episode.code in SILENCE]
+    for off in downtimes(histories):
+        is_seen = any(
+            one.by not in off.names
+            and one.episode.since < off.end
+            and (one.episode.until is None or off.begin < one.episode.until)
+            for one in silences
+        )
+        if not is_seen and (len(off.names) > 1 or len(histories) == 1):
+            state = "were down at the same time" if len(off.names) > 1 else "was down"
+            yield Line(begin=off.begin, end=off.end, text=f"{join_names(off.names)} {state}")
 
 
 def _grouped(

@@ -7,8 +7,8 @@ Invariants:
      No lock is held while a check runs.
 (R3) Only exit status 0 is ok. A check that hangs, crashes or cannot start is unknown.
 (R4) A result never replaces that of a run which began later.
-(R5) The processes that start a check do not have its name in their arguments. A check is often named
-     after its service, and `check_procs -a NAME` would take such a process for the service.
+(R5) The processes that start a check do not have its name in their arguments. A check is often
+     named after its service, and `check_procs -a NAME` would take such a process for the service.
 """
 
 import os
