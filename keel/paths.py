@@ -185,6 +185,8 @@ class Paths:
         """The self records that this machine signed in this boot (keel.mesh.node.clone_watch)."""
         self.booted = self.run / "booted.json"
         """The time of the first `keel mesh up` in this boot."""
+        self.downtime = self.run / "downtime.json"
+        """This node's last downtime, until it was compared with those of the other members."""
         self.tended = self.run / "tended.json"
         """The time when `keel mesh etcd tend` last finished (keel.mesh.node.last_pass)."""
         self.alerts_checked = self.run / "looked"

@@ -288,8 +288,9 @@ def disk(lab: Lab, name: Name) -> set[str]:
         " find /etc /var/lib -type f -exec sha256sum {} +"
     )
     lines = lab.exec(name, ["sh", "-c", script]).stdout.splitlines()
-    # systemd stores the timers' timestamps in these directories.
-    return {line for line in lines if not re.search(r"/var/lib/(systemd|private)/", line)}
+    # systemd stores the timers' timestamps in these directories, and each sync stores the time.
+    times = r"/var/lib/(systemd/|private/|keel/mesh/\.?clock\.json)"
+    return {line for line in lines if not re.search(times, line)}
 
 
 def set_mode(lab: Lab, old: str, new: str) -> None:

@@ -206,6 +206,7 @@ def power_cut(lab: Lab, report: Report) -> None:
     """b's server is gone after the boot, so a command takes the message."""
 
     def is_reported() -> bool:
+        lab.exec(A, ["rm", "-f", "/run/keel/looked"])
         for name, unit in ((B, "sync"), (A, "sync"), (A, "etcd")):
             lab.exec(name, ["systemctl", "start", f"keel-mesh-{unit}.service"], check=False)
         return "mesh-down" in [alert.code for alert in alerts.delivered(lab, A)]

@@ -77,11 +77,10 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
     rows: list[tuple[str, str, str]] = [("node.name", me.name, spec.node.name or me.name)]
     if (settings := net_settings.load(host)) and settings.interface:
         rows.append((INTERFACE, settings.interface, spec.network.wireguard.interface))
-    stage = files.load_cluster(host).stage
-    if stage is not Stage.IDLE:
+    if files.load_cluster(host).stage is not Stage.IDLE:
         rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
-    if stage is Stage.FORMED:  # Until then, the tend may have yet to enable etcd in the spec.
-        rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
+        if local_etcd.is_installed(host):  # Until then, the tend has yet to enable etcd.
+            rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
     return tuple(
         Difference(name, now, wanted) for name, now, wanted in sorted(rows) if now != wanted
     )

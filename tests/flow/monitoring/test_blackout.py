@@ -4,7 +4,6 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.monitoring.outage_kit import events, messages, minutes, two_at_home
@@ -31,7 +30,7 @@ def outages(world, at="b"):
 def test_a_power_cut_of_all_members_is_one_line_and_one_message(world):
     began = world.net.clock.now()
     power_cut(world, "abcd", 240)
-    minutes(world, 14)
+    minutes(world, 11)
     (line,) = outages(world)
     assert line["text"] == ALL_DOWN
     assert abs(datetime.fromisoformat(line["begin"]) - began) <= timedelta(seconds=65)
@@ -52,17 +51,17 @@ def test_a_reboot_of_all_members_is_no_outage(world):
 
 def test_members_that_the_others_have_missed_get_no_second_line_and_send_nothing(world):
     power_cut(world, "cd", 240)
-    minutes(world, 14)
+    minutes(world, 17)
     assert [line["text"] for line in outages(world)] == [
         "the site of c and d was offline; etcd kept serving"
     ]
     assert [events(world, name) for name in "cd"] == [[], []]
-    assert load_alerts(world.host("c")).unreported is None
+    assert not world.host("c").paths.downtime.exists()
 
 
 def test_a_member_that_does_not_return_does_not_hide_the_power_cut(world):
     world.net.nodes["d"].power_off()
     power_cut(world, "abc", 240)
-    minutes(world, 6)
+    minutes(world, 8)
     assert "a, b and c were down at the same time" in [line["text"] for line in outages(world)]
     assert "mesh-down" in str(messages(world, "a"))

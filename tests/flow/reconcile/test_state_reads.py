@@ -70,6 +70,7 @@ LOCAL_ETCD = {
     "both the disk's age and status depend on a clone": "self-signed.json",
 }
 SYNC = {
+    "the time is stored only if the clock is confirmed": "clock.json",
     "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",
     "under the lock, before the interface is set": "window.json network.json " * 2,
     "before and after the members answered": "liveness.json clock.json self-signed.json",

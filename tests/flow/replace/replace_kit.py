@@ -137,13 +137,14 @@ def assert_whole(world, hosts, names):
 
 
 def machines(world):
-    """Each machine's files outside /run, its units and its peers."""
+    """Each machine's files outside /run, its units and its peers. Any sync stores the time."""
     return {
         name: (
             {
                 path: path.read_bytes()
                 for path in node.root.rglob("*")
                 if path.is_file() and not path.is_relative_to(node.root / "run")
+                if path != node.paths.clock
             },
             node.units.states("etcd.service"),
             node.units.enabled(),

@@ -131,7 +131,6 @@ class Alerts(StateRecord, frozen=True, kw_only=True):
     history: tuple[PastEvent, ...] = ()
     episodes: tuple[Episode, ...] = ()  # Only those that are over.
     elections: tuple[Election, ...] = ()  # The first is the leader that this node found.
-    unreported: Episode | None = None  # This node was off, and perhaps all other members too.
 
 
 def shortened(text: str) -> str:

@@ -4,17 +4,19 @@ The problem is over when it is found. So each channel gets only a resolution, as
 outage during which it was unreachable.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from datetime import timedelta
 
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
-from keel.mesh.membership.members import join_names
+from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import HISTORY
 from keel.mesh.monitoring.alerting import timeline
 from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alert, Episode
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.monitoring.alerting.timeline import History
+from keel.mesh.monitoring.deciding.liveness import DOWN_SECONDS
+from keel.mesh.monitoring.observing import liveness_file
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -26,24 +28,32 @@ ASK_FOR = timedelta(minutes=12)
 """The other members may boot later. By this time, this node has raised `member-down` for them."""
 
 
-def report(host: Host, node: Node, channels: Collection[str]) -> bool:
-    """Store an alert if the other members were off with this node. Return whether they were."""
-    own = load_alerts(host).unreported
+def report(host: Host, node: Node, channels: Collection[str]) -> None:
+    """Store an alert if the other members were off with this node. Call this after a status."""
+    own = store.load_hint(host, Episode, host.paths.downtime)
     if own is None:
-        return False
-    alert = _alert(host, node, own, channels)
-    if alert is None and own.until and abs(host.clock.now() - own.until) < ASK_FOR:
-        return False
-    with store.locked(host):
-        alerts = load_alerts(host)
-        found = (*(one for one in alerts.open if one.code != CODE), alert) if alert else alerts.open
-        store.save_anyway(host, host.paths.alerts, replace(alerts, open=found, unreported=None))
-    return alert is not None
+        return
+    if alert := _alert(host, node, own, channels):
+        with store.locked(host):
+            alerts = load_alerts(host)
+            others = (one for one in alerts.open if one.code != CODE)
+            store.save_anyway(host, host.paths.alerts, replace(alerts, open=(*others, alert)))
+    if alert or own.until is None or abs(host.clock.now() - own.until) >= ASK_FOR:
+        host.files.remove(host.paths.downtime)
+
+
+def _responding(host: Host, node: Node) -> Iterator[Member]:
+    """The timeout for a silent member would delay the other alerts."""
+    samples, now = liveness_file.load(host).peers, host.clock.monotonic()
+    for member in store.others(node):
+        sample = samples.get(member.wireguard or "")
+        if sample and sample.answered_at is not None and now - sample.answered_at < DOWN_SECONDS:
+            yield member
 
 
 def _alert(host: Host, node: Node, own: Episode, channels: Collection[str]) -> Alert | None:
     """Most members must respond, and all of those must have been off. Another may be dead."""
-    asked = [member for member in store.others(node) if member.speaks(HISTORY)]
+    asked = [member for member in _responding(host, node) if member.speaks(HISTORY)]
     answers = rpc.poll(host, node, asked, Ask(), HISTORY, History)
     histories = {member.display: history for member, history in answers.items()}
     histories[node.name] = History(episodes=(own,))

@@ -31,6 +31,6 @@ def note(host: Host, node: Node, *, last_running: datetime | None) -> None:
     with store.locked(host), suppress(StateCorrupt):  # The next tend repairs the file.
         alerts = load_alerts(host)
         episodes = (*alerts.episodes, off)[-MAX_HISTORY:]
-        alerts = replace(alerts, episodes=episodes, unreported=off)
-        store.save_anyway(host, host.paths.alerts, alerts)
+        store.save_anyway(host, host.paths.alerts, replace(alerts, episodes=episodes))
+        store.save_hint(host, host.paths.downtime, off)
         host.files.remove(host.paths.booted)  # One boot ends only one downtime.

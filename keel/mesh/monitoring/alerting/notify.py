@@ -79,7 +79,6 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     channels = channel_names(state.spec)
     leader_lost = is_leader_lost(host)
     is_urgent = leader_lost and not alert_state.is_raised(load_alerts(host), Code.ETCD_NO_QUORUM)
-    is_urgent |= blackout.report(host, state.node, channels)
     if not is_urgent and _is_status_recent(host, failures):
         # A success would clear this step's failure, and its alert would come and go.
         if any(failure.code == NOT_SENT for failure in failures.entries):
@@ -92,6 +91,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         warnings = [
             replace(w, at_once=True) if w.code == Code.ETCD_NO_QUORUM else w for w in warnings
         ]
+    blackout.report(host, state.node, channels)
     with store.locked(host):
         before = load_alerts(host)
         serves = seen is not None and seen.etcd in SERVING
