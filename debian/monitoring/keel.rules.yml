@@ -74,4 +74,4 @@ groups:
           summary: "{{ $labels.instance }}: etcd's database is {{ $value | humanizePercentage }} full"
           description: >-
             etcd accepts no new data when its database is full. Delete keys that are not needed, then
-            run `keel mesh etcd defrag`. See etcd-full in /usr/share/doc/keel/docs/trouble.md.
+            run `keel mesh etcd defrag`. See etcd-fills in /usr/share/doc/keel/docs/trouble.md.

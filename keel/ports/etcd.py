@@ -143,7 +143,7 @@ class EtcdApi(Protocol):
     def data_hash(self, *, revision: int = 0, timeout_seconds: float = ...) -> DataHash:
         """The hash of this member's keys and values. Revision 0 is the newest."""
 
-    def quota(self) -> int | None:
+    def quota(self, *, timeout_seconds: float = ...) -> int | None:
         """The limit of the database's size in bytes, or None if there is no limit."""
 
     def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:

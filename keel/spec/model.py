@@ -2,6 +2,7 @@
 
 from enum import StrEnum
 from ipaddress import IPv4Network
+from typing import Literal
 
 from msgspec import Struct
 
@@ -14,6 +15,7 @@ MAX_MTU = 1420
 """Ethernet's 1500 bytes, minus the 80 bytes that WireGuard adds over IPv6."""
 MAX_ENDPOINTS = 8
 MAX_BRIDGES = 64
+DEFAULT_QUOTA_MB = 256
 MIN_QUOTA_MB = 64  # a smaller database would be full almost at once
 MAX_QUOTA_MB = 8192  # the largest size that etcd's documentation recommends
 MIN_ELECTION_MS = 1500  # etcd requires five heartbeats of 300 ms
@@ -138,9 +140,25 @@ class Backup(Struct, frozen=True, kw_only=True):
 
 
 class Etcd(Struct, frozen=True, kw_only=True):
-    quota_mb: int = 256
+    quota_mb: int = DEFAULT_QUOTA_MB
     election_ms: int = DEFAULT_ELECTION_MS
     ipv4_loopback: Switch = Switch.OFF
+    stated_defaults: frozenset[str] = frozenset()
+    """The settings that the file sets to their default. Comparisons ignore this field."""
+
+    def stated(self, name: Literal["quota_mb", "election_ms"]) -> int | None:
+        """Return the value that the file sets. Without one, the cluster's value applies."""
+        value: int = getattr(self, name)
+        return value if name in self.stated_defaults or value != getattr(Etcd(), name) else None
+
+    def _values(self) -> tuple[int, int, Switch]:
+        return self.quota_mb, self.election_ms, self.ipv4_loopback
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Etcd) and self._values() == other._values()
+
+    def __hash__(self) -> int:
+        return hash(self._values())
 
 
 class Spec(Struct, frozen=True, kw_only=True):

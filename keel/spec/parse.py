@@ -38,6 +38,7 @@ _SERVICE_URL = re.compile(r"[a-zA-Z0-9]{1,32}://.+")
 _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of an address
 _ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
 _SECRET_KEYS = frozenset({"url", "argv", "heartbeat"})
+_ETCD = model.Etcd()
 MAX_KEEPALIVE = 25  # a member becomes suspect after 25 s without a packet
 
 S = TypeVar("S", bound=Struct)
@@ -69,7 +70,7 @@ def render_spec(spec: model.Spec) -> str:
 def as_document(spec: model.Spec) -> dict[str, Any]:
     """Return the spec as plain values with the structure of the file, as `--json` prints it."""
     document: dict[str, Any] = codec.to_json(spec)
-    del document["unread"], document["installation"]["stated"]
+    del document["unread"], document["installation"]["stated"], document["etcd"]["stated_defaults"]
     wireguard = document["network"]["wireguard"]
     wireguard["endpoints"] = wireguard.pop("host_names") + wireguard["endpoints"]
     return document
@@ -78,10 +79,17 @@ def as_document(spec: model.Spec) -> dict[str, Any]:
 def spec_of(value: object) -> model.Spec:
     """Build the spec from the plain values of its YAML."""
     spec = _section(model.Spec(), value, "")
-    section = value.get("installation") if isinstance(value, Mapping) else None
-    installation = replace(spec.installation, stated=bool(section and section.get("mode")))
+    installation = replace(spec.installation, stated="mode" in _stated(value, "installation"))
+    defaults = (n for n in _stated(value, "etcd") if getattr(spec.etcd, n) == getattr(_ETCD, n))
+    etcd = replace(spec.etcd, stated_defaults=frozenset(defaults))
     network = replace(spec.network, wireguard=_separate_host_names(spec.network.wireguard))
-    return replace(spec, installation=installation, network=network)
+    return replace(spec, installation=installation, network=network, etcd=etcd)
+
+
+def _stated(document: object, section: str) -> list[str]:
+    """Return the keys that have a value in this section of a valid spec."""
+    given = document.get(section) if isinstance(document, Mapping) else None
+    return [key for key, value in (given or {}).items() if value is not None]
 
 
 def _separate_host_names(wireguard: model.WireGuardSpec) -> model.WireGuardSpec:

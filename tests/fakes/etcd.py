@@ -18,6 +18,7 @@ import hashlib
 import itertools
 import json
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -113,6 +114,8 @@ class Cluster:
     index: int = 4
     alarms: set[int] = field(default_factory=set)
     """The IDs of members with a corruption alarm. Writes fail while there is an alarm."""
+    full: set[int] = field(default_factory=set)
+    """The IDs of members whose quota a write has exceeded. The alarm outlasts the member."""
     compacted: int = 0
     """Revisions before this one cannot be read."""
 
@@ -150,6 +153,8 @@ class Process:
     """The names of the roots loaded at its start; None if none were installed."""
     version: str = ""
     """The version of the binary at its start."""
+    quota: int = 256 << 20
+    """The quota in the drop-in at its start."""
     seen: tuple[tuple[int, int], bytes] | None = None
     inactive: frozenset[int] = frozenset()
     """The IDs of connected peers that this process counts as inactive, as after some outages."""
@@ -221,11 +226,13 @@ class FakeEtcd:
         self.free: dict[str, int] = {}
         """How many bytes of a node's database are free."""
         self.quotas: dict[str, int] = {}
-        """The quota of a node's etcd, where it is not the default."""
+        """The quota of a node's etcd, where it is not that of the drop-in."""
         self.log_syncs: dict[str, LogSyncs] = {}
         self.max_operations = 128
         self.used = 20480
         """How many bytes of each database are in use."""
+        self.history = 0
+        """How many of those bytes are deleted or replaced values, which a compaction frees."""
         self.shut: set[str] = set()
         """Nodes whose firewall blocks the peer port in both directions."""
         self.undecided: set[str] = set()
@@ -449,6 +456,9 @@ class FakeEtcd:
         now = self.net.clock.monotonic()
         process = Process(node, address, cluster, member, env["ETCD_NAME"], now)
         process.version = node.machine.etcd or ""
+        if node.paths.etcd_drop_in.exists():
+            quotas = re.findall(r"QUOTA_BACKEND_BYTES=(\d+)", node.paths.etcd_drop_in.read_text())
+            process.quota = int(quotas[-1]) if quotas else process.quota
         trust = node.paths.etcd_config / "trust.pem"
         if trust.exists():
             roots = parse_bundle(trust.read_bytes())
@@ -536,6 +546,24 @@ class FakeEtcd:
             process = self.processes.get(name)
             if process is not None:
                 process.cluster.alarms.add(0 if self.nameless else process.member)
+
+    def compact(self, cluster: Cluster) -> None:
+        """The old revisions become free space in each member's file."""
+        freed, self.history = self.history, 0
+        self.used -= freed
+        for name, process in self.processes.items():
+            if freed and process.cluster is cluster:
+                self.free[name] = self.free.get(name, 0) + freed
+
+    def quota_of(self, process: Process) -> int:
+        return self.quotas.get(process.node.name, process.quota)
+
+    def apply_write(self, cluster: Cluster) -> None:
+        """Each member applies a write, even a learner, and raises the alarm if it has no room."""
+        for name, process in self.processes.items():
+            is_full = self.used + self.free.get(name, 0) >= self.quota_of(process)
+            if is_full and process.cluster is cluster and self.led(process):
+                cluster.full.add(process.member)
 
     def healthy(self, seen_by: Process, member: Member) -> bool:
         """Whether the member has been connected to `seen_by` for five seconds."""
@@ -632,7 +660,7 @@ class FakeGateway:
         ]
         if self._world.full_once:
             full.append(self._world.full_once)
-        alarms = {(member, Alarm.FULL) for member in full}
+        alarms = {(member, Alarm.FULL) for member in (*full, *process.cluster.full)}
         return tuple(sorted(alarms | {(one, Alarm.CORRUPT) for one in process.cluster.alarms}))
 
     def members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
@@ -709,14 +737,16 @@ class FakeGateway:
             if member_id == self._world.full_once:
                 self._world.full_once = 0
                 return
+            process.cluster.full.discard(member_id)
             of = {one.member: name for name, one in self._world.processes.items()}
-            if not self._world.free.get(of[member_id]):
+            if member_id in of and not self._world.free.get(of[member_id]):
                 self._world.full.discard(of[member_id])
 
     def compact(self, revision: int, *, timeout_seconds: float = 20.0) -> None:
         with self._change("compact", f"{revision}", timeout_seconds) as process:
             assert revision <= process.cluster.revision
             process.cluster.compacted = revision
+            self._world.compact(process.cluster)
 
     def defragment(self, *, timeout_seconds: float = 20.0) -> None:
         with self._change("defragment", self._address.compressed, timeout_seconds):
@@ -732,7 +762,10 @@ class FakeGateway:
             self._world.check()
             if process.cluster.alarms:
                 raise EtcdError(DATA_LOSS, "etcdserver: corrupt cluster")
+            if process.cluster.full:
+                raise EtcdError(GrpcCode.EXHAUSTED, "etcdserver: mvcc: database space exceeded")
             process.cluster.data[key] = value
+            self._world.apply_write(process.cluster)
 
     def get(self, key: bytes) -> bytes | None:
         return self._led().cluster.data.get(key)
@@ -748,8 +781,8 @@ class FakeGateway:
         keys = tuple(replace(one, value=wrong.get(one.key, one.value)) for one in page.keys)
         return KeyPage(keys=keys, count=page.count)
 
-    def quota(self) -> int:
-        return self._world.quotas.get(self._serving().node.name, 256 << 20)
+    def quota(self, *, timeout_seconds: float = 20.0) -> int:
+        return self._world.quota_of(self._serving(timeout_seconds))
 
     def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:
         return self._world.log_syncs.get(self._serving().node.name, LogSyncs())

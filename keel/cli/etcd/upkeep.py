@@ -20,6 +20,7 @@ from keel.mesh.reconcile import etcd_client, tend
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.record_types import replace
+from keel.remedy import join_names
 
 _NO_CHANNEL = (
     "hint: add a channel to monitor.channels in /etc/keel/spec.yaml. Without a channel, alerts go"
@@ -189,21 +190,27 @@ def defrag(host: Host) -> Report:
     """Defragment etcd's database on every member, to free disk space.
 
     The members are defragmented one at a time, the leader last. A member does not respond while it
-    is being defragmented. Every member of etcd must be a healthy voter.
+    is being defragmented. Every member of etcd must be a healthy voter, unless a database is full.
 
-    If a database has reached its quota, the command first discards old revisions of the keys. It
+    If a database has reached 80 % of its quota, the command first discards old revisions of the
+    keys. If a database is full, the command leaves out learners and members that are down. It
     clears the quota alarm at the end, so that etcd accepts writes again.
 
     keel also defragments a member automatically when at least half of its database, and at least
     64 MB, is free.
     """
     with non_member.explaining(host, "space-no-leader"):
-        before, after = defragmentation.defragment(host, spec_file.load(host), store.require(host))
+        result = defragmentation.defragment(host, store.require(host))
+    before, after, left_out = result.before_bytes, result.after_bytes, join_names(result.left_out)
     text = (
-        f"Defragmented every member. The databases total {after / 2**20:.1f} MB"
-        f" (before: {before / 2**20:.1f} MB)."
+        f"Defragmented every member{f' except {left_out}' if left_out else ''}. The databases total"
+        f" {after / 2**20:.1f} MB (before: {before / 2**20:.1f} MB)."
     )
-    return report("keel.defrag/1", text, before_bytes=before, after_bytes=after)
+    if left_out:
+        text += f"\nIf the alarm returns because of {left_out}, run this command again."
+    return report(
+        "keel.defrag/1", text, before_bytes=before, after_bytes=after, left_out=result.left_out
+    )
 
 
 @changes(

@@ -37,6 +37,7 @@ from keel.mesh.doctor.route_check import Address, Network, Route, Routes
 from keel.mesh.etcd.backup import copies
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
+from keel.mesh.etcd.local import quota
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import ipv4_addresses
 from keel.mesh.membership.members import Member
@@ -320,7 +321,9 @@ class _Examination:
         return machine_checks.disk(state, free_bytes, measure.data_directory(host), etcd)
 
     def _memory(self) -> Check:
-        return machine_checks.memory(self.host.machine.memory_bytes(), self.spec.etcd.quota_mb)
+        options = self.spec.etcd
+        quota_mb = options.stated("quota_mb") or quota.installed(self.host) or options.quota_mb
+        return machine_checks.memory(self.host.machine.memory_bytes(), quota_mb)
 
     def _sockets(self) -> Check | None:
         if self.host.machine.can_close_connections():

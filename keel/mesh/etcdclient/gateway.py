@@ -255,9 +255,9 @@ class GatewayClient:
         if not rehearse and len(answer.responses) != len(puts):
             raise Internal("etcd did not confirm every operation of a transaction")
 
-    def quota(self) -> int | None:
+    def quota(self, *, timeout_seconds: float = 20.0) -> int | None:
         """Read the running etcd's database quota in bytes. Returns None if there is no quota."""
-        return parse_quota(self._metrics(20.0))
+        return parse_quota(self._metrics(timeout_seconds))
 
     def log_syncs(self, *, timeout_seconds: float = 20.0) -> LogSyncs:
         """Count the syncs of etcd's log since etcd's start, and the slow ones among them."""

@@ -15,6 +15,7 @@ from keel.mesh.etcd.cluster import (
     election_timeout,
     etcd_package,
     member_place,
+    newcomer,
     reset_record,
     restart,
 )
@@ -39,6 +40,7 @@ from keel.mesh.membership.records import (
     HEALTH,
     HISTORY,
     PACKAGE,
+    QUOTA,
     REACH,
     RECOVERY_FILE,
     RECOVERY_SEED,
@@ -105,6 +107,7 @@ def kinds() -> Mapping[str, Handler]:
         HEALTH: Handler(Ask, own_health.answer),
         PACKAGE: Handler(Ask, etcd_package.answer),
         ELECTION: Handler(Ask, election_timeout.answer),
+        QUOTA: Handler(Ask, newcomer.answer_quota),
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
         RECOVERY_SEED: Handler(seed_offer.Offer, seed_offer.answer),

@@ -10,12 +10,13 @@ Invariants:
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from keel.spec.model import Spec
+from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Spec
 from keel.types import parse_ipv4_range, parse_name
 
 T = TypeVar("T")
@@ -64,6 +65,26 @@ ALERTS = Duty("monitor.channels", "sends-alerts.v1")
 SITE = Value("node.site", "site=", parse_name)
 IPV4_RANGE = Value("network.ipv4_range", "ipv4=", parse_ipv4_range, is_network_change=True)
 SETTINGS = (COPIES, ALERTS, SITE, IPV4_RANGE)
+
+
+def _number(lowest: int, highest: int, text: str) -> int:
+    if not lowest <= int(text) <= highest:
+        raise ValueError("out of range")
+    return int(text)
+
+
+QUOTA = Value("etcd.quota_mb", "quota=", partial(_number, 1, 1 << 40))
+"""The quota with which etcd runs, which may differ from the spec (keel.mesh.node.space_sample)."""
+ELECTION = Value(
+    "etcd.election_ms", "election=", partial(_number, MIN_ELECTION_MS, DEFAULT_ELECTION_MS)
+)
+"""Only a value that the spec states. Otherwise the members would inherit a removed value."""
+
+
+def election_word(spec: Spec) -> tuple[str, ...]:
+    """A spec that cannot be read has the last valid section `etcd` (A2)."""
+    stated = spec.etcd.stated("election_ms")
+    return (f"{ELECTION.prefix}{stated}",) if stated else ()
 
 
 def words_for(spec: Spec, last: Sequence[str], *, has_etcd: bool = True) -> tuple[str, ...]:

@@ -24,6 +24,7 @@ from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
     NEW_IN_LOWEST_VERSION,
+    QUOTA,
     Admission,
     Genesis,
     RecoveryKey,
@@ -34,6 +35,7 @@ from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
 from keel.remedy import join_names as join_names  # belongs beside `list_names`
+from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB
 from keel.types import (
     Capability,
     Endpoint,
@@ -202,6 +204,27 @@ def find(view: View, text: str) -> Member:
 def words_of(member: Member | None) -> tuple[str, ...]:
     """Return what the member lists in `versions`. A joining member has no self record yet."""
     return member.self_record.versions if member and member.self_record else ()
+
+
+def quota_of(member: Member) -> int | None:
+    """Return the quota in MB with which the member's etcd runs. None for an older keel."""
+    default = DEFAULT_QUOTA_MB if member.speaks(QUOTA) else None
+    return announced.QUOTA.value_in(words_of(member)) or default
+
+
+def election_of(member: Member) -> int | None:
+    """Return the election timeout in ms, if the member's spec has one."""
+    return announced.ELECTION.value_in(words_of(member))
+
+
+def shared_election_ms(members: Iterable[Member]) -> int:
+    """Return the election timeout for a spec that has none: the value of most members with etcd.
+
+    A short timeout is chosen only if the specs of more than half of these members allow it.
+    """
+    known = (member for member in members if member.capable and member.self_record)
+    values = sorted(election_of(member) or DEFAULT_ELECTION_MS for member in known)
+    return values[len(values) // 2] if values else DEFAULT_ELECTION_MS
 
 
 def list_names(members: Iterable[Member]) -> str:

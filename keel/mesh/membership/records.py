@@ -59,6 +59,7 @@ REACH = "reach"  # asks for a member's paths; a member that lists this kind also
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
 SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
+QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
 LOWEST_VERSION = "0.5"
@@ -67,6 +68,7 @@ NEW_IN_LOWEST_VERSION = ALERT_LOG
 """A self record has no release number, so this word tells that release from the older ones."""
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
+LOW_DISK = "low-disk"  # A member lists this in `versions` while its disk has little free space.
 
 # keel.mesh.membership.announced has the words for a member's settings.
 
@@ -425,6 +427,7 @@ _MESSAGES = (
     CALL_BACK,
     SOCKETS,
     SETTINGS,
+    QUOTA,
     DOMAIN_NAME,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))

@@ -21,7 +21,7 @@ from keel.mesh.membership.records import (
     VERSIONS,
     SelfRecord,
 )
-from keel.mesh.node import clone_watch, resolved_names, store
+from keel.mesh.node import clone_watch, resolved_names, space_sample, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import replace
@@ -58,7 +58,13 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     rotation = node.key_rotation
     last = me.self_record
     now = host.clock.now()
-    settings = announced.words_for(spec, words_of(me), has_etcd=is_capable(host, spec))
+    has_etcd = is_capable(host, spec)
+    settings = announced.words_for(spec, words_of(me), has_etcd=has_etcd)
+    space = space_sample.load(host, me)
+    if has_etcd:
+        settings += announced.election_word(spec)
+    else:
+        space = replace(space, quota_mb=None)
     body = SelfRecord(
         mesh=node.mesh,
         ed25519=node.key,
@@ -68,7 +74,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
-        versions=(*VERSIONS, *settings, *_faults(host)),
+        versions=(*VERSIONS, *settings, *_faults(host), *space_sample.words(space)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
         time=now,

@@ -10,6 +10,7 @@ from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import (
     ipv4_loopback,
     plan as local_plan,
+    quota,
     service as local_etcd,
     start_guard,
 )
@@ -90,6 +91,7 @@ def refuse_unsuitable(host: Host, spec: Spec) -> None:
     """Refuse a setting that this member cannot use. `keel spec check` must agree with `apply`."""
     refuse_interface(host, spec)
     ipv4_loopback.refuse_taken_port(host, spec)
+    quota.refuse_unusable(host, spec)
     access_checks.refuse_unsuitable(host, spec)
 
 
@@ -111,7 +113,7 @@ def check(host: Host, spec: Spec, node: Node) -> Plan:
     units.refuse_masked(host)
     etcd = _etcd_plan(host, spec, node)
     writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)
-    changes = writes or local_etcd.options_are_outdated(host, spec)
+    changes = writes or local_etcd.options_are_outdated(host, spec, node)
     due = spec.etcd_enabled and start_guard.restart_due(host, about_to_change=changes)
     restarts = Plan.of((due, "restart", ETCD_UNIT, f"{RESTART} if no other voter objects"))
     return Plan.of(diff.decide(spec, _observe(host, spec, node)), etcd, restarts)
@@ -145,6 +147,7 @@ def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:
             waiting = restart.restart(host, node)
             if waiting in (None, restart.NOT_SERVING_YET):
                 steps += (Step(action="restart", subject=ETCD_UNIT, why=RESTART),)
+                units.kick_sync(host)  # The sync announces the new quota.
             if waiting is not None:
                 left = replace(left, waiting=(*left.waiting, waiting))
     return Applied(steps=steps, left=left, restart_due=start_guard.restart_due(host))

@@ -20,7 +20,7 @@ from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.alerting import alert_watch, downtime
 from keel.mesh.monitoring.deciding.liveness import PeerSample
-from keel.mesh.monitoring.observing import checks, liveness_file, slow_disk
+from keel.mesh.monitoring.observing import checks, liveness_file, slow_disk, space
 from keel.mesh.node import (
     clock_check,
     clone_watch,
@@ -120,7 +120,7 @@ def _sync(
     if reached and node.told_removed:
         host.files.remove(host.paths.told_removed)
         kick_tend(host)
-    if slow_disk.sample(host) or was_away or clone_watch.is_cloned(host, node):
+    if _take_samples(host, node) or was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
         _resume_key_rotation(host, spec)  # This node could not sign a record before.
@@ -140,6 +140,12 @@ def _sync(
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
+
+
+def _take_samples(host: Host, node: Node) -> bool:
+    """Take both samples, and return whether either has changed a word of the self record."""
+    changes = (slow_disk.sample(host), space.sample(host, node))
+    return any(changes)
 
 
 def _resume_key_rotation(host: Host, spec: Spec) -> None:

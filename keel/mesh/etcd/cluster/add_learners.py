@@ -155,28 +155,26 @@ def add_and_promote(state: State) -> StepResult:
 def _plan_change(
     host: Host, node: Node, snapshot: ClusterSnapshot
 ) -> tuple[ScaleView, Change | None]:
-    """Plan the next change. A node's version of etcd is checked just before the node is added."""
+    """Plan the next change. A node's etcd and quota are checked just before the node is added."""
     view = snapshot.view
     while isinstance(change := learner_plan.plan_change(view, host.clock.now()), AddLearner):
         new = next(member for member in node.view.members if member.key == change.node.member.key)
-        obstacle = _version_obstacle(host, node, new, snapshot)
+        obstacle = _obstacle(host, node, new, snapshot)
         if obstacle is None:
             break
         view = replace(view, held_back={**view.held_back, new.key: obstacle})
     return view, change
 
 
-def _version_obstacle(
-    host: Host, node: Node, new: Member, snapshot: ClusterSnapshot
-) -> Waiting | None:
+def _obstacle(host: Host, node: Node, new: Member, snapshot: ClusterSnapshot) -> Waiting | None:
     what = learner_plan.addition_of(new.display)
     try:
-        newcomer.refuse_version(host, node, new, snapshot.etcd)
+        newcomer.refuse_unfit(host, node, new, snapshot.etcd)
     except Refused as error:
         why = f"{error.summary()}. To fix this, {error.remedy()}"
         return Waiting(what=what, waiting_for="the operator", why=why)
     except (PeerError, EtcdError) as error:
-        why = f"the check of etcd's version failed ({error.summary()})"
+        why = f"the check of etcd's version and quota failed ({error.summary()})"
         return Waiting(what=what, waiting_for=member_list.NEXT_ATTEMPT, why=why)
     return None
 
@@ -249,7 +247,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     snapshot = _require_snapshot(host, node)
     old = replacement_checks.check(host, snapshot.view.members, asker)  # (G5)
     with contextlib.suppress(PeerError, EtcdError):  # An unknown version must not block a repair.
-        newcomer.refuse_version(host, node, asker, snapshot.etcd)
+        newcomer.refuse_unfit(host, node, asker, snapshot.etcd)
     name = asker.display
     plan = Plan.of(
         (True, "remove-member", name, f"remove the old member ID of {name} from etcd"),

@@ -4,15 +4,17 @@ A database never shrinks without a defragmentation, and its free pages count tow
 member does not respond while it is being defragmented.
 
 Invariants:
-(E1) The command starts only if every member is a healthy voter. It defragments one member at a
-     time, the leader last, and waits for each member to catch up.
+(E1) The command starts only if every member is a healthy voter, or if the quota alarm has stopped
+     the writes anyway. It defragments one serving voter at a time, the leader last, and waits for
+     each voter to catch up.
 (E2) The tend defragments only with the consent of the other voters, as for a restart.
 (E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
-(E4) The quota alarm is disarmed only after every database is below the quota.
+(E4) The quota alarm is disarmed only after the database of every serving member is below that
+     member's own quota.
 """
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -22,14 +24,15 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
+from keel.mesh.etcd.local import quota
+from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
 from keel.ports import Host, attempts
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.remedy import Case, Remedy, run, when
-from keel.spec.model import Spec
+from keel.remedy import Case, Remedy, join_names, run, when
 from keel.types import LOCALHOST
 
 WORTH_BYTES = 64 << 20
@@ -56,26 +59,37 @@ class Database(Struct, frozen=True, kw_only=True):
         return self.status.leader == self.status.member_id
 
 
-def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
-    """Defragment every member, and disarm a quota alarm once there is room.
+class Defragmented(Struct, frozen=True, kw_only=True):
+    """The total sizes of the defragmented databases, and the members that were left out (E1)."""
 
-    Return the total size of the databases before and after.
-    """
-    before = require_healthy(host, node)
+    before_bytes: int
+    after_bytes: int
+    left_out: tuple[str, ...]
+
+
+def defragment(host: Host, node: Node) -> Defragmented:
+    """Defragment every member, and disarm a quota alarm once there is room."""
+    databases, down = _survey(host, node)
+    alarms = {alarm for db in databases for alarm in db.status.alarms}
+    full = sorted(member for member, alarm in alarms if alarm is Alarm.FULL)
+    if not full or not any(db.leads for db in databases):
+        _refuse_down(node, down)
+        _refuse_learner(databases)
+    before = [db for db in databases if not db.status.learner]  # etcd refuses it on a learner.
     _refuse_small_disks(host, node, before)
     leader = before[-1].address
-    alarms = {alarm for db in before for alarm in db.status.alarms}
-    full = sorted(member for member, alarm in alarms if alarm is Alarm.FULL)
+    # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
+    compacts = bool(full) or any(_is_filling(host, db) for db in before)
+    reason = "etcd is full" if full else "etcd is nearly full"
     host.begin(
-        (bool(full), "compact", "old revisions", "compact old revisions, because etcd is full"),
+        (compacts, "compact", "old revisions", f"compact old revisions, because {reason}"),
         *(
             (True, "defragment", db.name, f"defragment the database of {db.name} ({db.usage})")
             for db in before
         ),
         (bool(full), "disarm", "the alarm", "disarm etcd's quota alarm"),
     )
-    # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
-    if full:
+    if compacts:
         host.console.waiting("Compacting old revisions")
         with member_list.etcd_of(host, leader) as etcd:
             etcd.compact(etcd.count_keys().revision, timeout_seconds=120.0)
@@ -83,26 +97,60 @@ def defragment(host: Host, spec: Spec, node: Node) -> tuple[int, int]:
         host.console.waiting(f"Defragmenting {db.name}: {count} of {len(before)} members done")
         _defragment(host, db.address, leader, db.name)
         host.console.say(f"Defragmented the database of {db.name}.")
-    return sum(db.size for db in before), _disarm(host, spec, node, leader, full)
+    after = _disarm(host, node, leader, full)
+    return Defragmented(
+        before_bytes=sum(db.size for db in before),
+        after_bytes=sum(db.size for db in after if not db.status.learner),
+        left_out=(*down.values(), *(db.name for db in databases if db.status.learner)),
+    )
+
+
+def _is_filling(host: Host, db: Database) -> bool:
+    """Deleted keys leave such a database only through a compaction."""
+    quota_mb = quota.ask(host, db.address)
+    return quota_mb is not None and percent(quota_mb, db.size) >= FILLING_PERCENT
 
 
 @after_change()
-def _disarm(host: Host, spec: Spec, node: Node, leader: IPv6Address, full: Sequence[int]) -> int:
-    """Disarm the quota alarms of the members `full` (E4). Return the databases' total size."""
-    after = require_healthy(host, node)
-    largest = max(after, key=lambda db: db.size)
-    if full and largest.size >= spec.etcd.quota_mb << 20:
-        raise Refused(
-            "space-still-full",
-            f"the database of {largest.name} still has {largest.size >> 20} MB after the"
-            f" defragmentation, and the quota is {spec.etcd.quota_mb} MB",
-            "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
-            " `keel spec apply` there. Then run this command again",
-        )
+def _disarm(
+    host: Host, node: Node, leader: IPv6Address, full: Sequence[int]
+) -> tuple[Database, ...]:
+    """Disarm the quota alarms of the members `full` (E4). Return the databases."""
+    after, down = _survey(host, node)
+    if not full:
+        _refuse_down(node, down)
+        return after
+    _refuse_still_full(host, after, down.values())
     with member_list.etcd_of(host, leader) as etcd:
         for member in full:
             etcd.disarm(member, Alarm.FULL)
-    return sum(db.size for db in after)
+    return after
+
+
+def _refuse_still_full(host: Host, databases: Sequence[Database], down: Collection[str]) -> None:
+    """Compare each database with the quota that its own etcd runs with."""
+    quotas = {db.name: mb for db in databases if (mb := quota.ask(host, db.address))}
+    for db in databases:
+        if db.name not in quotas or db.size < quotas[db.name] << 20:
+            continue
+        largest = max(quotas.values())
+        remedy = (
+            "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
+            " `keel spec apply` there"
+        )
+        if db.size < largest << 20:
+            remedy = how_to_raise(largest, join_names(n for n in quotas if quotas[n] < largest))
+        if down:  # The restart may pause the reads, but the cluster rejects writes anyway.
+            remedy += (
+                f". If that command postpones the restart of etcd because of {join_names(down)},"
+                " run `systemctl restart etcd` after it"
+            )
+        raise Refused(
+            "space-still-full",
+            f"the database of {db.name} still has {db.size >> 20} MB after the defragmentation,"
+            f" and the quota of {db.name} is {quotas[db.name]} MB",
+            f"{remedy}. Then run this command again",
+        )
 
 
 def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult:
@@ -134,16 +182,37 @@ def _is_fragmented(status: EtcdStatus) -> bool:
 def require_healthy(host: Host, node: Node) -> tuple[Database, ...]:
     """Return every member's database, the leader's last. Refused unless all are healthy voters."""
     databases = _databases(host, node)
+    _refuse_learner(databases)
+    return databases
+
+
+def _refuse_learner(databases: Sequence[Database]) -> None:
     if (learner := next((db.name for db in databases if db.status.learner), None)) is not None:
         raise Refused(
             "space-learner",
             f"every member of etcd must be a voter, but {learner} is still a learner",
             f"run this command again once `keel mesh etcd status` shows {learner} as a voter",
         )
-    return databases
 
 
 def _databases(host: Host, node: Node) -> tuple[Database, ...]:
+    databases, down = _survey(host, node)
+    _refuse_down(node, down)
+    return databases
+
+
+def _refuse_down(node: Node, down: Mapping[IPv6Address, str]) -> None:
+    for address, name in down.items():
+        summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
+        remedy = f"run `keel mesh status` on {name} and follow its hints, then try again"
+        if_lost = Remedy()
+        if address != node.address and (peer := node.view.by_address(address)):
+            if_lost = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
+        raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
+
+
+def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Address, str]]:
+    """Return the serving members' databases, the leader's last, and the other members' names."""
     listed = member_list.read_list(host, [peer.address for peer in capable_others(node)])
     if isinstance(listed, member_list.NoQuorum):
         raise Refused(
@@ -153,6 +222,7 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
             " run this command again",
         )
     databases = []
+    down = {}
     for member in listed.members:
         address = member.address or LOCALHOST
         name = member_list.name_at(node, address)
@@ -161,14 +231,10 @@ def _databases(host: Host, node: Node) -> tuple[Database, ...]:
         except EtcdError:
             status = None
         if status is None or not status.leader:
-            summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
-            remedy = f"run `keel mesh status` on {name} and follow its hints, then try again"
-            if_lost = Remedy()
-            if address != node.address and (peer := node.view.by_address(address)):
-                if_lost = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
-            raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
-        databases.append(Database(name=name, address=address, status=status))
-    return tuple(sorted(databases, key=lambda db: (db.leads, db.name)))
+            down[address] = name
+        else:
+            databases.append(Database(name=name, address=address, status=status))
+    return tuple(sorted(databases, key=lambda db: (db.leads, db.name))), down
 
 
 def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -> None:

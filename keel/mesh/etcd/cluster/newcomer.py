@@ -1,22 +1,81 @@
-"""Checks a node's version of etcd before the signer adds the node as a learner.
+"""Checks a node's version of etcd, and its quota, before the signer adds the node as a learner.
 
 etcd adds any learner, even one that can never start. Such a learner would block all other nodes for
-an hour, because etcd accepts only one learner at a time.
+an hour, because etcd accepts only one learner at a time. A learner whose quota cannot hold the data
+would stop the writes of the whole cluster.
 """
 
 import contextlib
 
-from keel.errors import EtcdError, Refused
+from msgspec import Struct
+
+from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster import member_list, version_policy
+from keel.mesh.etcd.local import quota, quota_policy
 from keel.mesh.etcd.local.status import STATUS_SECONDS
+from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import QUOTA, SETTINGS
+from keel.mesh.node import spec_file
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.spec.model import DEFAULT_QUOTA_MB, MIN_QUOTA_MB
+from keel.spec.sharing import Offer
 
 
-def refuse_version(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
+class QuotaAnswer(Struct, frozen=True, kw_only=True):
+    quota_mb: int | None = None  # None if the member takes the cluster's quota.
+
+
+def answer_quota(request: Request) -> QuotaAnswer:
+    """Handle the message `quota`."""
+    return QuotaAnswer(quota_mb=request.spec.etcd.stated("quota_mb"))
+
+
+def refuse_unfit(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
+    """Raise Refused if `new` cannot join the cluster, and PeerError or EtcdError if unknown."""
+    _refuse_version(host, node, new, etcd)
+    _refuse_quota(host, node, new, etcd)
+
+
+def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
+    """A learner gets a copy of the leader's file, including its unused part."""
+    with member_list.etcd_of(host, etcd.leader_at) as leader:
+        size = leader.status(timeout_seconds=STATUS_SECONDS).db_size_bytes
+    if quota_policy.holds(MIN_QUOTA_MB, size):  # The usual case needs no request to the node.
+        return
+    stated = _stated_quota(host, node, new)
+    if stated is None or quota_policy.holds(stated, size):
+        return
+    cluster_mb = quota.ask(host, etcd.leader_at) or 2 * (size >> 20)
+    if stated < cluster_mb:  # A nearly full cluster must still be able to replace a member.
+        raise Refused(
+            "replace-quota-too-small",
+            f"{new.display} has etcd.quota_mb: {stated}, {version_policy.MISMATCH} (its database"
+            f" has {size >> 20} MB)",
+            quota_policy.how_to_raise(cluster_mb, new.display),
+        )
+
+
+def _stated_quota(host: Host, node: Node, new: Member) -> int | None:
+    """Return the quota of the node, or None if the node takes the cluster's quota."""
+    if new.key == node.key:
+        return spec_file.load(host).etcd.stated("quota_mb")
+    value: object = None  # keel 0.5 does not tell its quota.
+    if new.self_record is None:
+        raise PeerError(new.display, "no-settings", "its settings have not arrived yet")
+    if new.speaks(QUOTA):
+        value = rpc.call(host, node, new, QUOTA, Ask(), QuotaAnswer).body.quota_mb
+    elif new.speaks(SETTINGS):
+        offer = rpc.call(host, node, new, SETTINGS, Ask(), Offer).body
+        value = offer.values.get("etcd.quota_mb", DEFAULT_QUOTA_MB)
+    return quota_policy.for_spec(value) if isinstance(value, int) else None
+
+
+def _refuse_version(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
     """Raise Refused if the etcd that is installed on `new` cannot join the cluster.
 
     Raise PeerError or EtcdError if `new` or the cluster does not report its version.

@@ -148,6 +148,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     running: EtcdStatus | None
     identity: DataIdentity | None = None  # the IDs in the data; read only while etcd is down
     clone_check: Waiting | None = None  # why the start guard delays the start
+    outgrown: Waiting | None = None  # the start guard has refused the quota
     barred: bool = False  # etcd responds, but rejects keel
     stopped_as_corrupt: bool = False
     first_version: str | None = None  # the installed etcd; read only before the first start
@@ -185,8 +186,8 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
     formed = view.cluster.stage is Stage.FORMED
     if view.barred:
         return (BARRED,)
-    if view.clone_check is not None:
-        return (view.clone_check,)
+    if delay := view.clone_check or view.outgrown:
+        return (delay,)
     if view.running is None:
         return (CRASHING if view.unit.crashing and formed else _until_quorum(view),)
     if view.running.cluster_id != view.cluster.cluster_id:

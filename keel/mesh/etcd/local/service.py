@@ -11,6 +11,7 @@ from keel.mesh.etcd.local import (
     ipv4_loopback,
     machine_check,
     plan as local_plan,
+    quota,
     start_guard,
     status as local_status,
 )
@@ -21,13 +22,16 @@ from keel.mesh.etcdpki import Credential, certs
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import shared_election_ms
 from keel.mesh.node import clock_check, self_record, spec_file, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
 from keel.ports import Host, UnitState
+from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
+from keel.record_types import replace
 from keel.spec import etcd_overrides
-from keel.spec.model import Overlay, Spec, Switch
+from keel.spec.model import Etcd, Overlay, Spec, Switch
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
@@ -62,6 +66,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     data = host.overlay.data_state()
     has_served = data is DataState.PRESENT or cluster.replaced is not None
     is_first_start = cluster.stage is Stage.STARTING and not has_served
+    drop_in = _drop_in(state, own.status)
     view = MemberView(
         address=node.address,
         capable=self_record.is_capable(host, spec),
@@ -78,8 +83,9 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         marker=files.load_marker(host),
         identity=host.overlay.data_identity() if is_down else None,
         clone_check=machine_check.wait_before_start(host, node) if is_down else None,
+        outgrown=quota.wait_before_start(host) if is_down else None,
         files_current=all(host.overlay.laid(name) == raw for name, raw in wanted.items()),
-        drop_in_current=host.files.read(host.paths.etcd_drop_in) == _drop_in(host, spec, node),
+        drop_in_current=host.files.read(host.paths.etcd_drop_in) == drop_in,
         unit=local_plan.Unit(
             active=unit.active in ("active", "activating", "reloading"),
             enabled=unit.enabled == "enabled",
@@ -148,7 +154,7 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
             marker = etcdstate.marker_for(files.load_cluster(host))
             host.save(host.paths.etcd_marker, marker)
         case Action.WRITE_DROP_IN:
-            host.overlay.write_drop_in(_drop_in(host, spec, node))
+            host.overlay.write_drop_in(_drop_in(State(host, node, spec), local_status.status(host)))
         case Action.INSTALL_FILES:
             host.overlay.lay(_wanted_files(State(host, node, spec)))
         case Action.START_ETCD:
@@ -210,26 +216,35 @@ def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
 
 
 def _wanted_files(state: State) -> dict[str, Secret]:
-    options = ipv4_loopback.usable_options(state.host, state.spec)
+    usable = ipv4_loopback.usable_options(state.host, state.spec)
+    options = _with_shared_election(usable, state.node)
     return start_guard.files_to_install(state, state.node.address, options=options)
 
 
-def options_are_outdated(host: Host, spec: Spec) -> bool:
+def _with_shared_election(options: Etcd, node: Node) -> Etcd:
+    if options.stated("election_ms"):
+        return options
+    others = (member for member in node.view.members if member.key != node.key)
+    return replace(options, election_ms=shared_election_ms(others))
+
+
+def options_are_outdated(host: Host, spec: Spec, node: Node) -> bool:
     """Whether the spec has other options than the installed etcd.env."""
     installed = start_guard.installed_options(host)
-    wanted = spec.etcd
+    wanted = _with_shared_election(spec.etcd, node)
     return (installed.election_ms, installed.ipv4_loopback) != (
         wanted.election_ms,
         wanted.ipv4_loopback,
     )
 
 
-def _drop_in(host: Host, spec: Spec, node: Node) -> bytes:
+def _drop_in(state: State, own: EtcdStatus | None) -> bytes:
+    host, node, spec = state.host, state.node, state.spec
     local = host.files.exists(host.paths.local_guard)
     guard = etcd_overrides.LOCAL_GUARD if local else etcd_overrides.GUARD
-    quota = spec.etcd.quota_mb << 20
+    limit = quota.for_next_start(state, own) << 20
     ipv4 = spec.etcd.ipv4_loopback is Switch.ON
-    return etcdconf.render_drop_in(node.prefix, guard=guard, quota_bytes=quota, ipv4_loopback=ipv4)
+    return etcdconf.render_drop_in(node.prefix, guard=guard, quota_bytes=limit, ipv4_loopback=ipv4)
 
 
 def is_installed(host: Host) -> bool:

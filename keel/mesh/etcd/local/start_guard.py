@@ -14,6 +14,7 @@ Invariants:
      for 127.0.0.1 while another program has that port.
 (S6) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
      program that reads it, and the installation of a package makes no restart due.
+(S7) etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
 """
 
 import hashlib
@@ -26,7 +27,7 @@ from keel import codec
 from keel.errors import DeadlinePassed, EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
-from keel.mesh.etcd.local import machine_check, status as local_status
+from keel.mesh.etcd.local import machine_check, quota, status as local_status
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
 from keel.mesh.etcdconf.envfile import IPV4_LISTENER, needs_feature_gates, options_of_env
@@ -93,7 +94,10 @@ def guard(
             if view.address_present or host.overlay.address_usable(view.address):
                 view = replace(view, address_present=True)
                 break
-    allowed = judge_start(_ask_peers(host, view, peers), host.clock.now())
+    view = _ask_peers(host, view, peers)
+    allowed = judge_start(view, host.clock.now())
+    given = f"{quota.VARIABLE}={(environment or {}).get(quota.VARIABLE)}"
+    quota.refuse_start(host, _next_quota(host, given), _may_serve(view))  # (S7)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
@@ -111,6 +115,23 @@ def guard(
     host.files.make_dir(host.paths.run)
     host.files.write(host.paths.etcd_loaded, encode_loaded(host, invocation))
     return allowed
+
+
+def _next_quota(host: Host, variables: str) -> int | None:
+    """The unit's variables include a quota that the operator has set with `systemctl edit etcd`."""
+    return quota.in_assignments(variables) or quota.installed(host)
+
+
+def _other_members(view: StartView) -> list[IPv6Address]:
+    return [one for one in (view.record.members if view.record else ()) if one != view.address]
+
+
+def _may_serve(view: StartView) -> list[IPv6Address]:
+    """Return the members to ask for the size of the data. A bootstrap or a boot must not wait."""
+    if view.data is DataState.PRESENT:
+        return [] if view.remembered_age is None else _other_members(view)
+    joins = view.record is not None and view.record.state is RecordState.EXISTING
+    return _other_members(view) if joins else []
 
 
 def installed_options(host: Host) -> Etcd:
@@ -140,9 +161,14 @@ def _installed_version(host: Host) -> str | None:
 
 
 def refuse_next_start(host: Host) -> None:
-    """Raise Refused if the guard would refuse the next start. No other member is queried."""
-    foreign = etcd_overrides.find_unit_override(host.units.state(ETCD_UNIT).runs)
-    judge_start(replace(_observe(host), foreign=foreign), host.clock.now())
+    """Raise Refused if the guard would refuse the next start.
+
+    No other member is queried, unless this member's data has outgrown its quota.
+    """
+    runs = host.units.state(ETCD_UNIT).runs
+    view = replace(_observe(host), foreign=etcd_overrides.find_unit_override(runs))
+    judge_start(view, host.clock.now())
+    quota.refuse_restart(host, _next_quota(host, runs.environment), _other_members(view))
 
 
 def encode_loaded(host: Host, invocation: str) -> bytes:

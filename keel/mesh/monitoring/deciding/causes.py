@@ -10,6 +10,7 @@ problem is marked only if that remedy also clears the problem.
 from collections.abc import Iterator, Sequence
 
 from keel.mesh.monitoring.deciding import unreachable
+from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
 from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import NETWORK_ERRORS, entry_of
@@ -119,6 +120,8 @@ def _implies(other: Problem, problem: Problem) -> bool:
             return other.caused_by != Code.MEMBER_DOWN
         case Code.ETCD_VOTERS_APART:  # The doctor's finding concerns this node's own paths.
             return problem.origin is Origin.NOTE
+        case Code.DISK_SPACE:
+            return problem.reason == OWN_DISK
         case Code.SIGNER_UNEXPORTED:
             return problem.is_advice
         case _:

@@ -1,14 +1,29 @@
-"""Warns if etcd's writes wait for a slow disk (keel.mesh.monitoring.observing.slow_disk). Pure."""
+"""Warns about the members' slow disks, and about their disks with little free space. Pure.
+
+keel.mesh.monitoring.observing.slow_disk and keel.mesh.monitoring.observing.space judge the disks.
+"""
 
 from collections.abc import Iterator
 
 from keel.mesh.membership.members import View
-from keel.mesh.membership.records import SLOW_DISK
+from keel.mesh.membership.records import LOW_DISK, SLOW_DISK
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.liveness import Liveness
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import warn, with_remedy
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
 from keel.remedy import Remedy, run
+
+OWN_DISK = "own-disk"  # A value of `Problem.reason`.
+
+
+def low_elsewhere(mesh: MeshReport) -> Iterator[Problem]:
+    """A silent member has a warning already, and its word may be outdated."""
+    for report in mesh.members:
+        if report.member.speaks(LOW_DISK) and report.state is Liveness.UP:
+            paths = "/var/lib/keel" + (" /var/lib/keel-etcd" if report.member.capable else "")
+            yield warn(Code.DISK_LOW, subject=report.member.display, detail=paths)
 
 
 def warnings(view: View, etcd: EtcdReport) -> Iterator[Problem]:

@@ -19,7 +19,7 @@ from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.monitoring.deciding import path_warnings
+from keel.mesh.monitoring.deciding import etcd_space, path_warnings
 from keel.mesh.monitoring.deciding.etcd_report import (
     CLIENT,
     INTERMEDIATE,
@@ -95,6 +95,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
             yield _no_updates(etcd.package.installed, etcd.held_back)
     for setting in etcd.ignored_settings:
         yield warn(Code.ETCD_SETTING_IGNORED, detail=setting)
+    yield from etcd_space.warnings(etcd, mesh.node.name)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
         yield warn(Code.CRL_OLD, detail=codec.format_time(etcd.crl_next_update))
 
@@ -212,7 +213,7 @@ def _alarms(etcd: EtcdReport) -> Iterator[Problem]:
             yield warn(Code.ETCD_CORRUPT, subject="a member", remedy=remedy)
     for member, alarm in alarms:
         subject = names.get(member, f"member {id_text(member)}")
-        remedy = ""
+        remedy = etcd_space.remedy_if_full(etcd, subject) if alarm is Alarm.FULL else ""
         if alarm is Alarm.CORRUPT and member not in names:
             remedy = (
                 "that member is no longer in the cluster. Run `keel mesh etcd tend` on the signer"

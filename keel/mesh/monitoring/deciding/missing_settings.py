@@ -1,15 +1,22 @@
-"""The advice about members that lack the alerts or the copies that other members have. Pure."""
+"""The advice about members whose settings are missing, or differ from those of the others. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from keel.mesh.membership import announced
-from keel.mesh.membership.members import Member, join_names, words_of
-from keel.mesh.membership.records import SETTINGS
+from keel.mesh.membership.members import (
+    Member,
+    election_of,
+    join_names,
+    shared_election_ms,
+    words_of,
+)
+from keel.mesh.membership.records import QUOTA, SETTINGS
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import note, with_remedy
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.record_types import replace
 from keel.remedy import Remedy, run
 
 
@@ -19,27 +26,48 @@ def advice(mesh: MeshReport) -> Iterator[Problem]:
     members.sort(key=lambda member: member.display)
     with_etcd = [member for member in members if member.capable]
     up = {mesh.node.key, *(one.member.key for one in mesh.members if one.state is Liveness.UP)}
-    for code, duty, concerned in (
+    for code, setting, concerned in (
         (Code.MEMBER_WITHOUT_ALERTS, announced.ALERTS, members),
         (Code.MEMBER_WITHOUT_COPIES, announced.COPIES, with_etcd),
+        (Code.MEMBER_WITHOUT_IPV4, announced.IPV4_RANGE, members),
     ):
-        having = [member for member in concerned if duty.word_in(words_of(member))]
+        having = [member for member in concerned if setting.word_in(words_of(member))]
         # A silent member may have got the settings since its last announcement.
         lacking = [member for member in concerned if member not in having and member.key in up]
         if having and lacking:
             sources = [member for member in having if member.key in up and member.speaks(SETTINGS)]
             found = note(code, subject=_names(lacking), detail=_names(having))
-            yield with_remedy(found, _remedy(duty.path, lacking, sources))
+            yield with_remedy(found, _remedy(setting.path, lacking, sources))
+    yield from _different_elections(with_etcd, up)
+
+
+def _different_elections(members: Sequence[Member], up: Collection[str]) -> Iterator[Problem]:
+    """A voter grants no vote before its own timeout, so a long timeout can delay every failover."""
+    timeouts = {
+        member.display: election_of(member)
+        or shared_election_ms(other for other in members if other is not member)
+        for member in members
+        if member.key in up and member.speaks(QUOTA)  # An older keel announces no timeout.
+    }
+    if len(set(timeouts.values())) > 1:
+        listed = ", ".join(f"{timeout} ms on {name}" for name, timeout in timeouts.items())
+        remedy = (
+            "set the same etcd.election_ms in /etc/keel/spec.yaml on these members, and run"
+            " `keel spec apply` there"
+        )
+        text = f"the longest election timeout can delay a failover, and the specs differ: {listed}"
+        found = note(Code.ELECTION_DIFFERS, remedy=remedy)
+        yield replace(found, text=text, severity=Severity.ADVICE)
 
 
 def _remedy(setting: str, lacking: Sequence[Member], sources: Sequence[Member]) -> Remedy:
     if not sources or not all(member.speaks(SETTINGS) for member in lacking):
         return Remedy.of(f"set {setting} in /etc/keel/spec.yaml on {_names(lacking)}")
     command = f"keel spec copy {sources[0].display}"
-    return Remedy.of(
-        *(run(command, on=member.display) for member in lacking),
-        f"if the command leaves an entry out, add that entry to {setting} yourself",
-    )
+    otherwise = f"if the command leaves an entry out, add that entry to {setting} yourself"
+    if setting == announced.IPV4_RANGE.path:
+        otherwise = f"to copy no other setting, set {setting} yourself and run `keel spec apply`"
+    return Remedy.of(*(run(command, on=member.display) for member in lacking), otherwise)
 
 
 def _names(members: Sequence[Member]) -> str:

@@ -9,7 +9,7 @@ from itertools import combinations
 
 from keel.mesh.etcdstate import remedies
 from keel.mesh.membership.members import join_names
-from keel.mesh.monitoring.deciding import missing_settings, site_status
+from keel.mesh.monitoring.deciding import etcd_space, etcd_trends, missing_settings, site_status
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, MeshReport, fault_tolerance
@@ -33,6 +33,8 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
         yield limited_tolerance(sorted(map(mesh.node.name_of, limited_by)))
     yield from site_status.advice(mesh, etcd)
     yield from missing_settings.advice(mesh)
+    yield from etcd_space.advice(etcd, mesh.node.name)
+    yield from etcd_trends.advice(etcd)
     recovery = mesh.recovery
     if not recovery.recoverable:
         code = Code.RECOVERY_OUTDATED if recovery.recipient else Code.RECOVERY_KEY_MISSING

@@ -11,7 +11,13 @@ from keel.mesh.etcd.cluster import etcd_package, member_list
 from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
-from keel.mesh.etcd.local import plan as local_plan, service as local_etcd, status as local_status
+from keel.mesh.etcd.local import (
+    plan as local_plan,
+    quota,
+    service as local_etcd,
+    status as local_status,
+)
+from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, percent
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -20,6 +26,7 @@ from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import quota_of
 from keel.mesh.monitoring.deciding.etcd_report import (
     CLIENT,
     INTERMEDIATE,
@@ -33,13 +40,14 @@ from keel.mesh.monitoring.deciding.etcd_report import (
     Role,
     Roles,
 )
-from keel.mesh.monitoring.observing import recovery_status, signer_view
+from keel.mesh.monitoring.observing import elections, recovery_status, signer_view, slow_disk, space
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node, others
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState
-from keel.ports.etcd import EtcdStatus
+from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import replace
+from keel.spec.model import DEFAULT_QUOTA_MB
 from keel.types import SigningKey
 
 
@@ -137,13 +145,15 @@ def _collect(
     record = state.signing_record
     has_successor = signer is not None and record is not None and record.ed25519 != node.key
     package = etcd_package.recorded(host, unit) if stage is Stage.FORMED else None
+    members = _identify(node, known)
+    unusable = quota.unusable(state, local.status)
     return EtcdReport(
         phase=phase,
         roles=roles,
         waiting=() if phase is ClusterPhase.REMOVED else tuple(waiting),
         failures=failures.entries,
         known=known,
-        members=_identify(node, known),
+        members=members,
         cluster_id=state.cluster.cluster_id,
         formation=state.cluster.formation,
         signer=signer.display if signer else None,
@@ -167,9 +177,41 @@ def _collect(
         disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
+        quotas=_quotas(state, members, roles, local.status),
+        unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
+        recent_elections=elections.in_last_hour(host) if local.status else 0,
+        disk_stalls=local.status is not None and slow_disk.stalls(host),
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
+
+
+def _quotas(
+    state: State, members: Sequence[ClusterMember], roles: Roles, own: EtcdStatus | None
+) -> dict[str, int]:
+    """Return the announced quotas of the members that serve, because only those limit the cluster.
+
+    Before a warning names a member, its etcd is asked. The announcement may be a minute old, and a
+    member of keel 0.6 announces no quota.
+    """
+    host, node = state.host, state.node
+    is_full = own is not None and any(alarm is Alarm.FULL for _, alarm in own.alarms)
+    quotas = {}
+    for entry in members:
+        member = node.view.by_address(entry.address)
+        if member is None or roles.get(member.key) not in (Role.VOTER, Role.LEARNER):
+            continue
+        if member.key == node.key:
+            quotas[entry.name] = space.own_quota(host, node)
+        elif is_full or (own and _is_filling(quota_of(member) or DEFAULT_QUOTA_MB, own)):
+            quotas[entry.name] = quota.ask(host, member.address) or quota_of(member)
+        else:
+            quotas[entry.name] = quota_of(member)
+    return {name: quota_mb for name, quota_mb in quotas.items() if quota_mb}
+
+
+def _is_filling(quota_mb: int, own: EtcdStatus) -> bool:
+    return percent(quota_mb, own.db_used_bytes) >= FILLING_PERCENT
 
 
 def _unverified_successor(state: State) -> str | None:

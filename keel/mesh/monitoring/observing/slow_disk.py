@@ -20,10 +20,14 @@ ASK_SECONDS = 2.0
 FIRST_VERDICT_SECONDS = 150.0
 REPEATED_VERDICT_SECONDS = 3600.0
 
+STALLING_SAMPLES = 10  # The sync takes one sample a minute.
+
 
 class Sample(StateRecord, frozen=True, kw_only=True):
     syncs: LogSyncs
     slow_in_a_row: int = 0  # the number of slow samples that end with this sample
+    stalling_in_a_row: int = 0  # the same for samples in which more than 1 % of the syncs are slow
+    at: float = 0.0  # by the monotonic clock
 
     @property
     def verdict_seconds(self) -> float:
@@ -44,6 +48,14 @@ def sample(host: Host) -> bool:
     return host.files.exists(verdict) != was_slow
 
 
+def stalls(host: Host) -> bool:
+    """Whether some syncs keep being slow. That comes long before most syncs are slow."""
+    last = store.load_hint(host, Sample, host.paths.log_syncs)
+    if last is None or host.clock.monotonic() - last.at > REPEATED_VERDICT_SECONDS:
+        return False
+    return last.stalling_in_a_row >= STALLING_SAMPLES
+
+
 def _next_sample(host: Host, last: Sample) -> Sample | None:
     """Judge the syncs since the last sample. Return None if they are too few for that."""
     try:
@@ -57,4 +69,10 @@ def _next_sample(host: Host, last: Sample) -> Sample | None:
         return None
     # A busy machine delays some syncs, and that alone could raise their mean.
     is_slow = recent.slow * 2 > recent.total
-    return Sample(syncs=now, slow_in_a_row=last.slow_in_a_row + 1 if is_slow else 0)
+    is_stalling = recent.slow * 100 > recent.total
+    return Sample(
+        syncs=now,
+        slow_in_a_row=last.slow_in_a_row + 1 if is_slow else 0,
+        stalling_in_a_row=last.stalling_in_a_row + 1 if is_stalling else 0,
+        at=host.clock.monotonic(),
+    )

@@ -17,6 +17,7 @@ from keel.mesh.invite.files import load_pending_join
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring.deciding import liveness
+from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.monitoring.observing import (
@@ -26,6 +27,7 @@ from keel.mesh.monitoring.observing import (
     ipv4_warnings,
     liveness_file,
     recovery_status,
+    space,
 )
 from keel.mesh.monitoring.observing.member_health import Survey
 from keel.mesh.monitoring.problems.catalog import NOT_SENT, warn
@@ -39,6 +41,7 @@ from keel.mesh.node import (
     pending_change as pendingchange,
     self_record,
     set_aside,
+    space_sample,
     store,
     units,
 )
@@ -224,6 +227,8 @@ def _local_warnings(
     yield from exposed_directories(host)
     if directory := _directory_on_full_disk(host):
         yield warn(Code.DISK_SPACE, subject=str(directory))
+    if directory := space.low_directory(host, was_low=space_sample.load(host, node.me).low_disk):
+        yield warn(Code.DISK_LOW, subject=node.name, detail=str(directory), reason=OWN_DISK)
     # A ping carries only one of a clone's two records. That record displaces the proof in the
     # roster, so the roster alone may not show the clone.
     if node.me and len(node.me.self_hashes) < 2 and clone_watch.is_cloned(host, node):

@@ -1,6 +1,7 @@
 """The warnings about etcd and its upkeep. docs/trouble.md has a chapter for each. Pure."""
 
 from collections.abc import Mapping
+from datetime import timedelta
 
 from keel.mesh.etcd.errors import DISABLE_USERS
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, Code
@@ -50,6 +51,13 @@ ENTRIES: Mapping[Code, Entry] = {
         "user authentication is enabled in etcd, so etcd rejects keel's requests. keel cannot check"
         " the cluster, add or remove etcd members, or take snapshots",
         f"run {DISABLE_USERS}. See etcd-auth in docs/trouble.md for how access is controlled",
+        scope=Scope.MESH,
+    ),
+    Code.ETCD_FILLS: warning(
+        "etcd's database has reached {detail}. At 100 %, the cluster rejects writes",
+        "delete keys that are not needed, then run `keel mesh etcd defrag`. Or raise etcd.quota_mb"
+        " in /etc/keel/spec.yaml on every member, and run `keel spec apply` there",
+        delay=timedelta(minutes=75),  # etcd compacts once an hour.
         scope=Scope.MESH,
     ),
     Code.ETCD_FULL: critical(

@@ -217,6 +217,12 @@ ENTRIES: Mapping[Code, Entry] = {
         "the last request to monitor.heartbeat failed: {detail}",
         "fix the cause, then run `keel mesh etcd alert --test`",
     ),
+    Code.DISK_LOW: warning(
+        "{subject} has little free disk space. On a full disk, keel and etcd stop working there",
+        "run `df -h {detail}` on {subject} to find the file system, and free 1 GB on it",
+        topic=Topic.DISK,
+        implied_by=(Code.DISK_SPACE,),
+    ),
     Code.DISK_SPACE: warning(
         "the disk that holds {subject} is full or almost full",
         "run `df -h {subject}` to find the file system, and free some space on it",

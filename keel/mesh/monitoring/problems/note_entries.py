@@ -29,6 +29,21 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.MEMBER_WITHOUT_COPIES: advice(
         "copies of snapshots are set up on {detail}, but not on {subject}"
     ),
+    Code.MEMBER_WITHOUT_IPV4: advice(
+        "network.ipv4_range is set on {detail}, but no IPv4 packet of the mesh reaches {subject}"
+    ),
+    Code.ETCD_ELECTIONS: advice(
+        "etcd has elected {detail} leaders in the last hour, and each election pauses the writes",
+        "run `keel mesh log` to see the times, and `keel mesh doctor` to test links and disk",
+    ),
+    Code.ETCD_DISK_STALLS: advice(
+        "for ten minutes, more than 1 % of etcd's syncs on this node have taken more than 0.5 s",
+        "run `cat /proc/pressure/io` to see whether the disk is overloaded",
+        implied_by=(Code.ETCD_DISK_SLOW,),
+    ),
+    Code.QUOTA_DIFFERS: advice(
+        "the smallest of etcd's quotas limits the whole cluster, and the quotas differ: {detail}"
+    ),
     Code.SITE_STOPS_ETCD: advice("{detail}"),
     Code.RECOVERY_KEY_MISSING: advice(
         "the mesh has no recovery key, with which any member could replace dead members",

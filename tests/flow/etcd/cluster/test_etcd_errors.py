@@ -70,4 +70,4 @@ def test_a_failed_version_check_names_the_voter_that_was_queried(world):
     listed = member_list.MemberList(at=world.loaded("b").address)
     time_out(world, "b", "status")
     with pytest.raises(EtcdError, match=f"etcd request to b failed: {TIMEOUT}"):
-        newcomer.refuse_version(world.host("a"), world.loaded("a"), world.member("a", "c"), listed)
+        newcomer.refuse_unfit(world.host("a"), world.loaded("a"), world.member("a", "c"), listed)

@@ -99,6 +99,21 @@ def test_neither_a_pass_nor_apply_restarts_etcd_while_a_voter_is_down(world):
     assert loaded(world, "b") == (5000, False)
 
 
+def test_a_spec_without_a_timeout_takes_the_value_of_most_members(world):
+    def advice():
+        world.timers(seconds=1.0)
+        return [one["code"] for one in document(world, "c", "mesh status")[1]["advice"]]
+
+    apply(world, "a", SHORT)
+    assert "election-differs" in advice()
+    apply(world, "b", SHORT)
+    assert "election-differs" not in advice()
+    apply(world, "c", "")
+    assert loaded(world, "c") == (1500, False)
+    apply(world, "c", "election_ms: 5000")
+    assert loaded(world, "c") == (5000, False)
+
+
 def test_the_start_guard_keeps_the_installed_options_whatever_the_spec_says(world):
     apply(world, "b", f"{SHORT}, {IPV4}")
     write(world, "b", "election_ms: 3000")

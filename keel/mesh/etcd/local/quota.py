@@ -1,0 +1,175 @@
+"""Finds the quotas of this node's etcd, and keeps etcd from running with a quota that is too small.
+
+keel.mesh.etcd.local.quota_policy explains why one member's quota can stop the cluster.
+
+Invariants:
+(U1) `keel spec apply` refuses a lower quota that cannot hold the database, and a pass ignores it.
+(U2) The start guard refuses a quota that the data of a serving cluster has outgrown. A member with
+     the same quota as that cluster may start, and so may a member that a lost quorum needs.
+"""
+
+import contextlib
+import re
+from collections.abc import Iterable
+from ipaddress import IPv6Address
+
+from keel.errors import EtcdError, Refused
+from keel.mesh.etcd.local import quota_policy, status as local_status
+from keel.mesh.etcd.local.quota_policy import Quotas
+from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import quota_of
+from keel.mesh.node import space_sample, store, units
+from keel.outcome import Waiting
+from keel.ports import Host
+from keel.ports.etcd import EtcdStatus
+from keel.ports.local_etcd import DataState
+from keel.record_types import StateRecord
+from keel.spec.model import Spec
+
+VARIABLE = "ETCD_QUOTA_BACKEND_BYTES"
+TOO_SMALL = "quota-too-small"
+HERE = "this node"
+ASK_SECONDS = 3.0  # Short, because a dead member delays a start of etcd by this time.
+MOST_ASKED = 3
+
+
+class Outgrown(StateRecord, frozen=True, kw_only=True):
+    """/run/keel/etcd-outgrown.json: why the start guard has refused the last start (U2)."""
+
+    quota_mb: int
+    cluster_mb: int
+    size_mb: int
+
+    def refusal(self) -> Refused:
+        return Refused(
+            TOO_SMALL,
+            f"cannot start etcd: its quota of {self.quota_mb} MB (etcd.quota_mb) cannot hold the"
+            f" cluster's database of {self.size_mb} MB, and would stop the writes of all members",
+            quota_policy.how_to_raise(self.cluster_mb, HERE),
+        )
+
+
+def ask(host: Host, address: IPv6Address) -> int | None:
+    """Return the quota in MB of the etcd at `address`, or None if that etcd reports none."""
+    with contextlib.suppress(EtcdError):
+        if quota := host.etcd_at(address).quota(timeout_seconds=ASK_SECONDS):
+            return max(1, quota >> 20)
+    return None
+
+
+def installed(host: Host) -> int | None:
+    drop_in = host.files.read(host.paths.etcd_drop_in) or b""
+    return in_assignments(drop_in.decode(errors="replace"))
+
+
+def in_assignments(text: str) -> int | None:
+    """Return the quota in MB that a drop-in or a list of variables sets."""
+    found = re.findall(rf"\b{VARIABLE}=([1-9][0-9]{{0,17}})\b", text)
+    return max(1, int(found[-1]) >> 20) if found else None
+
+
+def for_next_start(state: State, own: EtcdStatus | None) -> int:
+    """Return the quota for keel's drop-in. `own` is the status of this node's etcd."""
+    host = state.host
+    quotas = Quotas(
+        stated=state.spec.etcd.stated("quota_mb"),
+        installed=installed(host),
+        running=space_sample.load(host, state.node.me).quota_mb,
+        announced=_of_cluster(state),
+    )
+    if own is not None:
+        return quota_policy.choose(quotas, own.db_size_bytes)
+    return quota_policy.choose(quotas, None if _has_data(host) else 0)
+
+
+def _of_cluster(state: State) -> list[int]:
+    """Return the known quotas of etcd's members. This member counts once its etcd has data."""
+    host, node = state.host, state.node
+    if outgrown := store.load_hint(host, Outgrown, host.paths.etcd_outgrown):
+        return [outgrown.cluster_mb]  # Members of keel 0.6 announce no quota.
+    record = savereceived.current_record(state)
+    members = (m for m in node.view.members if record and m.address in record.members)
+    quotas = (quota_of(m) for m in members if m.key != node.key or _has_data(host))
+    return list(filter(None, quotas))
+
+
+def _has_data(host: Host) -> bool:
+    return host.overlay.data_state() is DataState.PRESENT
+
+
+def unusable(state: State, own: EtcdStatus | None) -> Refused | None:
+    """Return why the quota of the spec is not in force, if the database is the reason (U1)."""
+    stated = state.spec.etcd.stated("quota_mb")
+    if stated is None or own is None or quota_policy.holds(stated, own.db_size_bytes):
+        return None
+    kept = for_next_start(state, own)
+    if kept == stated:
+        return None
+    return Refused(
+        TOO_SMALL,
+        f"etcd.quota_mb: {stated} MB are too little for etcd's database of"
+        f" {own.db_size_bytes >> 20} MB, so etcd keeps its quota of {kept} MB",
+        quota_policy.how_to_raise(kept, HERE),
+    )
+
+
+def refuse_unusable(host: Host, spec: Spec) -> None:
+    node = store.load(host)
+    if node is None or spec.etcd.stated("quota_mb") is None:
+        return
+    if refusal := unusable(State(host, node, spec), local_status.status(host)):
+        raise refusal
+
+
+def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
+    """For the start guard (U2). A refusal starts a pass, which may install the cluster's quota."""
+    path = host.paths.etcd_outgrown
+    outgrown = _find_outgrown(host, quota_mb, others) if quota_mb else None
+    if outgrown is None:
+        if host.files.exists(path):
+            host.files.remove(path)
+        return
+    is_new = not host.files.exists(path)
+    store.save_hint(host, path, outgrown)
+    if is_new:
+        units.kick_tend(host)
+    raise outgrown.refusal()
+
+
+def refuse_restart(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
+    """Make the start guard's check before etcd is stopped. This changes nothing."""
+    own = local_status.status(host)
+    if quota_mb is None or own is None or own.db_used_bytes < quota_mb << 20:
+        return
+    if outgrown := _find_outgrown(host, quota_mb, others):
+        raise outgrown.refusal()
+
+
+def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> Outgrown | None:
+    """Compare the quota with the data of the first member that responds."""
+    for address in list(others)[:MOST_ASKED]:
+        try:
+            status = host.etcd_at(address).status(timeout_seconds=ASK_SECONDS)
+        except EtcdError:
+            continue
+        # A member without data gets a copy of the whole file, including its unused part.
+        size = status.db_used_bytes if _has_data(host) else status.db_size_bytes
+        if not status.leader or size < quota_mb << 20:
+            return None
+        theirs = ask(host, address) or 0
+        if theirs > quota_mb:
+            return Outgrown(quota_mb=quota_mb, cluster_mb=theirs, size_mb=size >> 20)
+    return None
+
+
+def wait_before_start(host: Host) -> Waiting | None:
+    """Return the start guard's refusal, unless a larger quota has been installed since."""
+    outgrown = store.load_hint(host, Outgrown, host.paths.etcd_outgrown)
+    if outgrown is None or (installed(host) or 0) > outgrown.quota_mb:
+        return None
+    refusal = outgrown.refusal()
+    why = refusal.summary().removeprefix("cannot start etcd: ")
+    return Waiting(
+        what="the start of etcd", waiting_for="the operator", why=why, remedy=refusal.remedy()
+    )

@@ -1,0 +1,61 @@
+"""Decides which quota a member's etcd gets, and whether a quota can hold the data. Pure.
+
+Every member applies every write, and a member whose database exceeds its own quota raises an alarm
+that stops the writes of all members. So the smallest quota limits the cluster, even a learner's.
+
+Invariants:
+(Q1) A member whose spec has no quota gets the median of the members' quotas, or the larger of two
+     medians. That is never less than the smallest quota, which holds the data.
+(Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
+     because the database may grow before etcd's next start.
+"""
+
+from collections.abc import Collection
+
+from msgspec import Struct
+
+from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
+
+FILLING_PERCENT = 80  # The status warns from here on.
+NEARLY_FULL_PERCENT = 90
+
+
+class Quotas(Struct, frozen=True, kw_only=True):
+    """The quotas in MB that concern one member. None means that the quota is unset or unknown."""
+
+    stated: int | None = None  # in the spec
+    installed: int | None = None  # in keel's drop-in for etcd.service
+    running: int | None = None
+    announced: Collection[int] = ()  # the running quotas of all members, including this member
+
+
+def choose(quotas: Quotas, size_bytes: int | None) -> int:
+    """Return the quota for etcd's next start. `size_bytes` is None if the size is unknown."""
+    installed = quotas.installed or 0
+    announced = sorted(quotas.announced) or [installed or DEFAULT_QUOTA_MB]
+    wanted = quotas.stated or for_spec(announced[len(announced) // 2])  # (Q1)
+    if size_bytes is None:  # (Q2)
+        return max(wanted, installed)
+    if holds(wanted, size_bytes):
+        return wanted
+    return max(wanted, installed, for_spec(quotas.running or 0))
+
+
+def holds(quota_mb: int, size_bytes: int) -> bool:
+    return percent(quota_mb, size_bytes) < NEARLY_FULL_PERCENT
+
+
+def percent(quota_mb: int, size_bytes: int) -> int:
+    return size_bytes * 100 // (quota_mb << 20)
+
+
+def for_spec(quota_mb: int) -> int:
+    """Return the nearest value that a spec accepts. `systemctl edit etcd` can set any quota."""
+    return min(max(quota_mb, MIN_QUOTA_MB), MAX_QUOTA_MB)
+
+
+def how_to_raise(quota_mb: int, where: str) -> str:
+    return (
+        f"set etcd.quota_mb to {for_spec(quota_mb)} in /etc/keel/spec.yaml on {where}, and run"
+        f" `keel spec apply` on {where}"
+    )

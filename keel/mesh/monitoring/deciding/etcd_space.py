@@ -1,0 +1,89 @@
+"""The warnings and the advice about the size of etcd's database, and the members' quotas. Pure.
+
+etcd compares the size of its file with its quota. That file never shrinks by itself. The part that
+is in use rises with every write, and falls at each hourly compaction. So a large part in use raises
+an alert only if it outlasts a compaction, while a nearly full file raises an alert at once.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from keel.mesh.etcd.local.quota_policy import (
+    FILLING_PERCENT,
+    NEARLY_FULL_PERCENT,
+    how_to_raise,
+    percent,
+)
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.problems.catalog import note, warn
+from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.ports.etcd import Alarm
+from keel.record_types import replace
+from keel.remedy import join_names
+
+DEFRAGMENT = "run `keel mesh etcd defrag` to release the unused part of the database"
+
+
+def warnings(etcd: EtcdReport, own_name: str) -> Iterator[Problem]:
+    if etcd.unusable_quota:
+        text, remedy = etcd.unusable_quota
+        ignored = warn(Code.ETCD_SETTING_IGNORED, subject="etcd.quota_mb", remedy=remedy)
+        yield replace(ignored, text=text)
+    if (filling := _filling(etcd, own_name)) and not filling.is_advice:
+        yield filling
+
+
+def advice(etcd: EtcdReport, own_name: str) -> Iterator[Problem]:
+    if filling := _filling(etcd, own_name):
+        if filling.is_advice:
+            yield filling
+    elif (smaller := _smaller(etcd.quotas)) and not _is_full(etcd):  # Those hints name the members.
+        detail = ", ".join(f"{etcd.quotas[name]} MB on {name}" for name in sorted(etcd.quotas))
+        remedy = how_to_raise(max(etcd.quotas.values()), join_names(smaller))
+        yield note(Code.QUOTA_DIFFERS, detail=detail, remedy=remedy)
+
+
+def remedy_if_full(etcd: EtcdReport, name: str) -> str:
+    """Return the remedy for the alarm of a member whose quota is smaller than another one."""
+    smaller = _smaller(etcd.quotas)
+    if name not in smaller:
+        return ""
+    largest = max(etcd.quotas.values())
+    return (
+        f"{how_to_raise(largest, join_names(smaller))}, because {name} has a quota of only"
+        f" {etcd.quotas[name]} MB. Then run `keel mesh etcd defrag` to clear the alarm"
+    )
+
+
+def _smaller(quotas: Mapping[str, int]) -> list[str]:
+    return [name for name, quota in quotas.items() if quota < max(quotas.values())]
+
+
+def _is_full(etcd: EtcdReport) -> bool:
+    return etcd.status is not None and any(alarm is Alarm.FULL for _, alarm in etcd.status.alarms)
+
+
+def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
+    """All members have the same data, but each member's file has its own unused part."""
+    status, quotas = etcd.status, etcd.quotas
+    if status is None or own_name not in quotas or _is_full(etcd):
+        return None
+    smallest = min(quotas.values())
+    data = percent(smallest, status.db_used_bytes)
+    file = percent(quotas[own_name], status.db_size_bytes)
+    if data >= FILLING_PERCENT:
+        found = warn(Code.ETCD_FILLS, detail=f"{data} % of the quota of {smallest} MB")
+        if smaller := _smaller(quotas):
+            limiting = join_names(name for name in smaller if quotas[name] == smallest)
+            detail = f"{data} % of the quota of {limiting}, which is only {smallest} MB"
+            remedy = how_to_raise(max(quotas.values()), join_names(smaller))
+            found = warn(Code.ETCD_FILLS, detail=detail, remedy=remedy)
+    elif file >= FILLING_PERCENT:
+        detail = f"{file} % of this node's quota of {quotas[own_name]} MB"
+        if file < NEARLY_FULL_PERCENT:
+            unused = note(Code.ETCD_FILLS, detail=detail, remedy=DEFRAGMENT)
+            return replace(unused, severity=Severity.ADVICE)
+        found = warn(Code.ETCD_FILLS, detail=detail, remedy=DEFRAGMENT)
+    else:
+        return None
+    return replace(found, at_once=True) if max(data, file) >= NEARLY_FULL_PERCENT else found
