@@ -8,6 +8,9 @@ STARTS = ("3 key",) * 5 + ("3 no-key",) * 3 + ("4 key", "4 key", "4 no-key", "5 
 RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 no-key relay")
 RELAY_EVERY = 6
 """Every sixth seed has only one public member."""
+SPACE_EVERY = 4
+"""Every fourth seed also fills disks and the database, and gives the members different quotas."""
+SPACE_CHANCE = 0.35
 STEPS = (10, 22)
 MAX_MEMBERS = 6
 KILL_CHANCE = 0.25
@@ -95,12 +98,15 @@ class Choice:
         self._desk = desk
         self._steps = steps
         self._favour = []
+        self._space = random.Random(f"space {seed}") if seed % SPACE_EVERY == 0 else None
 
     def __iter__(self):
         for _ in range(self._random.randint(*STEPS)):
             if self._random.random() < REWRITE_CHANCE:
                 verb = self._random.choice(["put", "put", "delete"])
                 yield f"{verb} {self._random.choice(SETTINGS).decode()}"
+            if self._space and self._space.random() < SPACE_CHANCE:
+                yield from self._draw_space()
             yield from self._draw()
         yield from self._last_deaths()
 
@@ -130,6 +136,23 @@ class Choice:
         ]
         *before, last = self._random.choices([steps for _, steps in options], weights)[0]
         return [*before, *self._disturbances(last, usable), last]
+
+    def _draw_space(self):
+        site, pick = self._site, self._space.choice
+        voters = list(filter(site.may_vote, site.running_members()))
+        if not voters:
+            return []
+        one, quota = pick(voters), pick([64, 256, 512, 1024])
+        everywhere = [step for m in voters for step in (f"quota {m} 512", f"{m}# spec apply")]
+        options = (
+            (3, [*everywhere, "grow 272"]),
+            (2, [f"quota {one} {quota}", f"{one}# spec apply"]),
+            (1, [f"quota {one} {quota}"]),
+            (2, [f"quota {site.new_machine()} {quota}"]),
+            (4, [f"grow {pick([60, 220, 272, 480, 2000])}"]),
+            (3, [f"fill {pick(site.running_members())} {pick([0, 0, 15])}"]),
+        )
+        return self._space.choices([steps for _, steps in options], [w for w, _ in options])[0]
 
     def _command(self, machine, line, members):
         other = self._random.choice([m for m in members if m != machine] or machine)

@@ -11,7 +11,7 @@ from pathlib import Path
 from keel.errors import Exit
 from keel.remedy import Place
 from keel.unit_names import ETCD_UNIT
-from tests.simulation import hints, judge
+from tests.simulation import hints, judge, space
 from tests.simulation.desk import Missing
 from tests.simulation.fault import Fault
 from tests.simulation.joins import Joins
@@ -83,8 +83,8 @@ class Follower:
                 self.joins.add_machines()
             elif line == JOIN:
                 self.joins.reconnect(machine, source)
-            elif line.startswith(hints.SHELL):
-                self._in_shell(machine, line)
+            elif line.startswith(hints.BY_HAND):
+                self._by_hand(machine, line)
             elif not line.startswith("mesh accept"):  # The desk types that with the join.
                 self._try(advice, machine, line, refused, is_fresh=is_fresh)
                 if advice.is_data and len(site.history) > typed and self._is_stuck(advice):
@@ -164,9 +164,15 @@ class Follower:
                 if unwanted := site.machine_called(name, on=machine):
                     site.discard(unwanted)
 
-    def _in_shell(self, machine, line):
+    def _by_hand(self, machine, line):
         if line.startswith("rm "):
             Path(line.removeprefix("rm ")).unlink(missing_ok=True)
+        elif line.startswith("df -h"):
+            space.make_room(self._site, machine)
+        elif line.startswith(hints.SET_QUOTA):
+            space.set_quota(self._site, machine, line.split()[-1])
+        elif line == hints.DELETE_KEYS:
+            space.delete_ballast(self._site)
         else:
             self._site.nodes[machine].units.stop(ETCD_UNIT)
 
@@ -191,6 +197,7 @@ class Follower:
                     site.discard(other)
                 site.world.net.heal()
                 site.writes.note_new_mesh()
+                space.leave_ballast_behind(site)
             if line == INVITE:
                 self._desk.tokens.clear()
                 self.joins.add_machines()

@@ -29,7 +29,10 @@ ROLES = {
     "a member that can run etcd": Place.ETCD_MEMBER,
     "a member that runs etcd": Place.ETCD_MEMBER,
 }
-SHELL = ("rm ", "systemctl stop etcd")
+SHELL = ("rm ", "systemctl stop etcd", "df -h")
+SET_QUOTA, DELETE_KEYS = "set etcd.quota_mb to", "delete keys"
+BY_HAND = (*SHELL, SET_QUOTA, DELETE_KEYS)
+QUOTA = re.compile(rf"(?P<line>{SET_QUOTA} \d+) in /etc/keel/spec.yaml on (?:{PLACES})")
 DISASTER = re.compile(r"mesh (replace|remove|etcd (reset|recover|signer replace|replace-ca-now))\b")
 READS_ONLY = re.compile(r"mesh (etcd )?(status|log|doctor|backup list|compare)|mesh etcd signer$")
 FOR_ANOTHER_CASE = re.compile(
@@ -74,6 +77,9 @@ def in_text(hint, refused=None, *, is_foreign=False):
     """Return the commands that repair something. `refused` is the line that has got the hint."""
     here = (Place.HERE,)
     found = [Advice(line, here) for line in re.findall("`([^`]+)`", hint) if line.startswith(SHELL)]
+    found += [Advice(edit["line"], _places(edit)) for edit in QUOTA.finditer(hint)]
+    if re.match("delete (unused )?keys", hint):
+        found.append(Advice(DELETE_KEYS, here))
     if refused:
         options = (one for one in OPTION.findall(hint) if one.split()[0] not in refused)
         found += [Advice(f"{refused} {option}", here) for option in options]
@@ -97,7 +103,11 @@ def _implied_conditions(advice):
 
 def commands_in(hint):
     for found in COMMAND.finditer(hint):
-        names = re.findall(NAME, (found["name"] or found["before"] or "").replace(" and ", " "))
-        places = tuple(names) or (ROLES.get(found["role"], found["role"]) or Place.HERE,)
         for line in found["line"].split(" && keel ") if found["line"] else [None]:
-            yield Advice(line, places)
+            yield Advice(line, _places(found))
+
+
+def _places(found):
+    named = found["name"] or found.groupdict().get("before") or ""
+    names = re.findall(NAME, named.replace(" and ", " "))
+    return tuple(names) or (ROLES.get(found["role"], found["role"]) or Place.HERE,)

@@ -21,6 +21,9 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     wipe b            b loses etcd's data
     call d a          set the name a in the spec of d, which is in no mesh
     edit b port       change a setting in b's spec: port, quota, copies, alerts or ipv4
+    quota b 64        set etcd.quota_mb in b's spec, also on a machine that joins later
+    grow 272          the database grows to so many MB, or until it reaches a member's quota
+    fill b 15         b's disk has only so many MB free. With 0, keel and etcd cannot write
     update            apt offers a security update of etcd
     cut ab cd, heal   drop all packets between a or b and c or d; repair all links
     wait 60, days 20  let time pass
@@ -40,7 +43,7 @@ import shutil
 from ipaddress import IPv4Address
 
 from tests.fakes.etcd import UNIT as ETCD_UNIT
-from tests.simulation import copies, expectations, packages
+from tests.simulation import copies, expectations, packages, space
 from tests.simulation.desk import Missing
 from tests.simulation.operator import ALERTS
 from tests.simulation.site import PLAYED_SECONDS, Kill
@@ -167,6 +170,10 @@ class Steps:
         _require(new not in text)
         spec.write_text(text.replace(old, new))
 
+    def _quota(self, machine, megabytes):
+        _require(self._site.is_on(machine))
+        space.set_quota(self._site, machine, megabytes)
+
     def _call(self, machine, name):
         _require(self._site.is_on(machine) and not self._site.node_of(machine))
         spec = self._site.nodes[machine].paths.spec
@@ -232,6 +239,13 @@ class Steps:
         _require(node.paths.etcd_data.exists())
         node.units.stop(ETCD_UNIT)
         shutil.rmtree(node.paths.etcd_data)
+
+    def _grow(self, megabytes):
+        _require(space.grow(self._site, int(megabytes)))
+
+    def _fill(self, machine, free_mb):
+        _require(machine in self._site.running_members())
+        space.fill(self._site, machine, int(free_mb))
 
     def _cut(self, *groups):
         nodes = self._site.nodes
