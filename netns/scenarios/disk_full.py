@@ -1,7 +1,7 @@
 """Full and damaged disks. If /var/lib/keel is full, a join, a sync and a bootstrap stop without
 loss, and succeed once there is free space. keel repairs emptied files. Status shows a full etcd
-disk and a database at its quota, and the manual's commands fix the quota. Malformed requests from a
-member do not harm the channel."""
+disk and a database at its quota, and the manual's commands fix the quota while a voter is down.
+Malformed requests from a member do not harm the channel."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, hints, mesh
 
 NAME = "disk_full"
 LINK = "20ms,2ms,0%"
@@ -130,6 +130,8 @@ def files_lost(lab: Lab, report: Report) -> None:
 def etcd_without_room(lab: Lab, report: Report) -> None:
     """The file system of c's etcd is full. That etcd stops while the other members serve. It starts
     again automatically when there is free space."""
+    report.expect(low_disks(lab, C)[:1] == [C], "c warns about its small disk before it is full")
+    lab.wait(lambda: C in low_disks(lab, A), PATIENCE_SECONDS, "a to warn about c's disk")
     fill(lab, C, ETCD)
     big_values(lab, A)
     lab.wait(lambda: stopped(lab, C), PATIENCE_SECONDS, "c's etcd to stop on the full disk")
@@ -153,7 +155,7 @@ def etcd_without_room(lab: Lab, report: Report) -> None:
 
 
 def quota_reached(lab: Lab, report: Report) -> None:
-    """b's database reaches a small quota, and the manual's commands are run verbatim."""
+    """b's database reaches a small quota. The manual's commands work, although c is down."""
     lab.put(B, SMALL, QUOTA)
     restart_etcd(lab, B)
     output = big_values(lab, B)
@@ -162,12 +164,18 @@ def quota_reached(lab: Lab, report: Report) -> None:
     report.expect(
         not etcdcluster.put(lab, A, "more", "1"), "a shows the warning and rejects writes"
     )
+    hint = hints.expect_raised(lab, report, A, "etcd-full").hint
+    report.expect("b has a quota of only 4 MB" in hint, "the hint names b")
+    lab.exec(C, ["systemctl", "mask", "--now", "etcd.service"])
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
     etcdcluster.wait_for_write(lab, A, "more", "1", PATIENCE_SECONDS)
     report.expect(True, "after the manual's commands, etcd accepts writes")
+    lab.exec(C, ["systemctl", "unmask", "etcd.service"])
+    lab.exec(C, etcdcluster.TEND, check=False)
+    etcdcluster.wait_for_voters(lab, (C,))
     lab.wait(
         # The small disks have no space for a snapshot.
-        lambda: set(warnings(lab, A)) <= {"snapshot-failed"},
+        lambda: set(warnings(lab, A)) <= {"snapshot-failed", "disk-low"},
         PATIENCE_SECONDS,
         "a's other warnings to clear",
     )
@@ -215,6 +223,11 @@ def restart_etcd(lab: Lab, name: Name) -> None:
 
 def warnings(lab: Lab, name: Name) -> list[str]:
     return [str(one["code"]) for one in mesh.status(lab, name)["warnings"]]
+
+
+def low_disks(lab: Lab, name: Name) -> list[str]:
+    found = mesh.status(lab, name)["warnings"]
+    return [str(one["text"]).split()[0] for one in found if one["code"] == "disk-low"]
 
 
 def malformed_requests(lab: Lab, report: Report) -> None:

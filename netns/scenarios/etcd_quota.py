@@ -1,0 +1,103 @@
+"""A cluster has more data than the default quota holds. A member joins, and another member is
+replaced, both with the spec of the package, while no write of a client fails. Then the database
+fills up, the alert arrives before the quota is reached, and the hint is typed."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name, names
+from netns.scenario import Report
+from netns.steps import alerts, etcdcluster, etcdoptions, hints, mesh, replacing
+from netns.steps.writer import Writer
+
+NAME = "etcd_quota"
+LINK = "1ms,0ms,0%"
+MEMBERS = 5
+
+A, B, C, D, E = names(5)
+QUOTA_MB = 340
+LARGE_MB = 260  # more than the default quota, and too little for a warning
+NEARLY_FULL_MB = 310
+PUT = f"""\
+{etcdcluster.ENV}
+[ -e /root/value ] || head -c 1000000 /dev/zero | tr '\\0' x >/root/value
+for number in 1 2 3 4 5; do
+  etcdctl --command-timeout=60s put "large/$1-$number" </root/value || true
+done
+"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    for name in (A, B, C):
+        etcdoptions.write(lab, name, f"quota_mb: {QUOTA_MB}")
+    alerts.add_channel(lab, A)
+    mesh.join_all(lab, (A, B, C))
+    replacing.bring_key(lab, A, replacing.create_key(lab, A, report.note))
+    lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
+    grow(lab, report, LARGE_MB)
+    refuses_small_quota(lab, report)
+
+    writer = Writer(lab, A)
+    mesh.join(lab, D, mesh.invite(lab, A))
+    expect_voter(lab, report, D)
+    lab.exec(A, ["keel", "mesh", "etcd", "leader", A])  # The death of a leader would fail a write.
+    lab.kill(C)
+    mesh.join(lab, E, replacing.replace(lab, A, [C], report.note)[C])
+    expect_voter(lab, report, E)
+    replacing.wait_for_a_write(lab, writer)
+    writer.judge(report, (A, D, E))
+    acked = writer.acked()
+    report.expect(len(acked) == max(acked), f"none of {max(acked)} writes has failed")
+
+    fills_up(lab, report)
+
+
+def refuses_small_quota(lab: Lab, report: Report) -> None:
+    etcdoptions.write(lab, B, "quota_mb: 256")
+    refusal = json.loads(lab.exec(B, ["keel", "spec", "apply", "--json"], check=False).stdout)
+    report.expect(refusal.get("rule") == "quota-too-small", f"b refuses a lower quota: {refusal}")
+    etcdoptions.write(lab, B, f"quota_mb: {QUOTA_MB}")
+
+
+def expect_voter(lab: Lab, report: Report, name: Name) -> None:
+    etcdcluster.wait_for_voters(lab, (name,))
+    metrics = lab.exec(name, ["curl", "--silent", "http://[::1]:2381/metrics"]).stdout
+    (quota,) = re.findall(r"^etcd_server_quota_backend_bytes (\S+)", metrics, re.MULTILINE)
+    report.expect(float(quota) == QUOTA_MB << 20, f"{name} votes, and has the cluster's quota")
+
+
+def fills_up(lab: Lab, report: Report) -> None:
+    grow(lab, report, NEARLY_FULL_MB)
+    warning = hints.expect_raised(lab, report, A, "etcd-fills")
+
+    def sent() -> list[str]:
+        return [one.event for one in alerts.delivered(lab, A) if one.code == "etcd-fills"]
+
+    def has_sent(*events: str) -> bool:
+        # The etcd timer would check within five minutes.
+        lab.exec(A, ["rm", "-f", "/run/keel/looked"])
+        lab.exec(A, ["systemctl", "start", "keel-mesh-etcd.service"], check=False)
+        return sent() == list(events)
+
+    lab.wait(lambda: has_sent("raised"), PATIENCE_SECONDS, "the alert")
+    report.expect(etcdcluster.put(lab, A, "room", "left"), "the alert comes while writes succeed")
+    etcdcluster.query(lab, A, "del", "--prefix", "large/")
+    report.note(warning.type("keel mesh etcd defrag").splitlines()[-1])
+    warning.expect_cleared()
+    lab.wait(lambda: has_sent("raised", "closed"), PATIENCE_SECONDS, "the alert's resolution")
+    report.note("the channel got one alert and its resolution")
+
+
+def grow(lab: Lab, report: Report, megabytes: int) -> None:
+    while (size := size_of(lab, A)) < megabytes << 20:
+        lab.exec(A, ["sh", "-c", PUT, "put", str(size)], timeout=PATIENCE_SECONDS)
+    report.note(f"the database has {size >> 20} MB")
+
+
+def size_of(lab: Lab, name: Name) -> int:
+    """Return the part of the database that is in use."""
+    return int(etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["dbSizeInUse"])
