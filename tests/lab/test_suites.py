@@ -55,6 +55,14 @@ def test_the_shards_have_recorded_times_and_are_balanced():
     assert max(divisible) <= 1.5 * min(totals.values()), totals
 
 
+def test_no_shard_has_more_heavy_work_than_fits_into_ci():
+    """With `make check`, that is about 75 minutes on two slow cores."""
+    heavy = {one.name for one in discover() if one.is_heavy}
+    for shard in SHARDS.values():
+        chosen = {**LISTED[suites.FIXED], **LISTED[shard]}
+        assert 0 < sum(took for name, took in chosen.items() if name in heavy) <= 3000, shard
+
+
 @cases(
     "argv, expected",
     {
