@@ -74,7 +74,8 @@ def test_a_lost_quorum_is_alerted_within_two_minutes(world, name, cause):
 def test_the_message_about_the_quorum_has_the_voters_whose_last_packets_are_recent(world):
     world.sync("a")
     world.net.clock.sleep(40)
-    typed(world, "a", "mesh status")  # Like a keepalive, this is a packet after the last sync.
+    for name in "bc":
+        world.sync(name)  # a notices these packets only at its next sync.
     for name in "bc":
         world.net.nodes[name].power_off()
     for seconds in (1, *[60] * 6):
