@@ -39,7 +39,8 @@ THROW = Path(inside.__file__).parent / "throw.py"
 MEMORY_MIB = 200
 VALUE = "x" * 300_000
 VALUES = 12
-QUOTA = f"[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={4 << 20}\n"
+QUOTA = f"[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={7 << 20}\n"
+"""More than the earlier steps write, because the start guard refuses a smaller quota."""
 SMALL = "/etc/systemd/system/etcd.service.d/override.conf"
 """The drop-in that `systemctl edit etcd` creates."""
 RUNBOOK = Path(__file__).parents[2] / "docs/trouble.md"
@@ -165,7 +166,7 @@ def quota_reached(lab: Lab, report: Report) -> None:
         not etcdcluster.put(lab, A, "more", "1"), "a shows the warning and rejects writes"
     )
     hint = hints.expect_raised(lab, report, A, "etcd-full").hint
-    report.expect("b has a quota of only 4 MB" in hint, "the hint names b")
+    report.expect("b has a quota of only 7 MB" in hint, "the hint names b")
     lab.exec(C, ["systemctl", "mask", "--now", "etcd.service"])
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
     etcdcluster.wait_for_write(lab, A, "more", "1", PATIENCE_SECONDS)
