@@ -20,7 +20,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import DeadlinePassed, EtcdError, Refused, after_change
-from keel.mesh.channel import rpc
+from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
@@ -73,7 +73,7 @@ def defragment(host: Host, node: Node) -> Defragmented:
     alarms = {alarm for db in databases for alarm in db.status.alarms}
     full = sorted(member for member, alarm in alarms if alarm is Alarm.FULL)
     if not full or not any(db.leads for db in databases):
-        _refuse_down(node, down)
+        _refuse_down(host, node, down)
         _refuse_learner(databases)
     before = [db for db in databases if not db.status.learner]  # etcd refuses it on a learner.
     _refuse_small_disks(host, node, before)
@@ -118,7 +118,7 @@ def _disarm(
     """Disarm the quota alarms of the members `full` (E4). Return the databases."""
     after, down = _survey(host, node)
     if not full:
-        _refuse_down(node, down)
+        _refuse_down(host, node, down)
         return after
     _refuse_still_full(host, after, down.values())
     with member_list.etcd_of(host, leader) as etcd:
@@ -197,16 +197,18 @@ def _refuse_learner(databases: Sequence[Database]) -> None:
 
 def _databases(host: Host, node: Node) -> tuple[Database, ...]:
     databases, down = _survey(host, node)
-    _refuse_down(node, down)
+    _refuse_down(host, node, down)
     return databases
 
 
-def _refuse_down(node: Node, down: Mapping[IPv6Address, str]) -> None:
+def _refuse_down(host: Host, node: Node, down: Mapping[IPv6Address, str]) -> None:
+    """A member whose keel responds is not lost, whatever is wrong with its etcd."""
     for address, name in down.items():
         summary = f"every member of etcd must be healthy, but etcd on {name} is not serving"
         remedy = f"run `keel mesh status` on {name} and follow its hints, then try again"
         if_lost = Remedy()
-        if address != node.address and (peer := node.view.by_address(address)):
+        peer = node.view.by_address(address) if address != node.address else None
+        if peer and not broadcast.answered(broadcast.ping(host, node, [peer])):
             if_lost = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
         raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
 

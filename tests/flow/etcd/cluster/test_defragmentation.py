@@ -84,7 +84,11 @@ def test_defrag_is_refused_unless_every_member_is_a_healthy_voter(world):
     world.etcd.shut.add("d")
     with pytest.raises(Refused, match="etcd on d is not serving") as caught:
         defrag(world)
-    # Without this hint, a lost member would keep a full cluster from being defragmented.
+    assert "remove" not in caught.value.remedy()  # keel on d still responds.
+    off(world, "d")
+    with pytest.raises(Refused, match="etcd on d is not serving") as caught:
+        defrag(world)
+    # Without this hint, a lost member would keep the cluster from being defragmented.
     assert "`keel mesh remove d`" in caught.value.remedy()
     off(world, "c")
     assert refused(world) == "space-unhealthy"
