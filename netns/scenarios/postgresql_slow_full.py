@@ -17,7 +17,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.scenario import Report
 from netns.steps import etcdcluster, postgresql, postgresql_faults as faults
-from netns.steps.postgresql import AS_POSTGRES, DATA, LOCAL_PORT
+from netns.steps.postgresql import AS_POSTGRES, DATA, LOCAL_PORT, PATRONICTL
 from netns.steps.postgresql_faults import HOSTS, Database, patroni
 from netns.steps.postgresql_maintenance import expect_check
 
@@ -67,6 +67,7 @@ def run(lab: Lab, report: Report) -> None:
         all_disks_full,
         refusing_primary,
         bulk_write_on_full_disk,
+        hanging_shutdown,
     ):
         step(database)
 
@@ -292,3 +293,17 @@ def bulk_write_on_full_disk(database: Database) -> None:
         faults.fill_disk(lab, primary)
         database.report.expect(not faults.write_bulk(lab, primary, BULK_MB), "a bulk write fails")
         expect_handover(database, primary, writer)
+
+
+def hanging_shutdown(database: Database) -> None:
+    """On a full disk, the shutdown hangs only at times. With a stopped process, it always hangs."""
+    lab = database.lab
+    primary, standby, _ = database.roles()
+    session = postgresql.Session(lab, primary, target="postgres")
+    with writing(database, standby):
+        lab.exec(primary, ["kill", "-STOP", session.ask("select pg_backend_pid()")])
+        argv = [*PATRONICTL, "switchover", "--force", "--candidate", standby]
+        lab.exec(standby, argv, check=False)  # patronictl gives up before Patroni does.
+        successor = wait_for_promotion(database, [name for name in HOSTS if name != primary])
+    session.close()
+    database.report.expect(database.roles()[0] == successor, f"{primary} follows {successor}")

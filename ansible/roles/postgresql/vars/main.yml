@@ -41,6 +41,7 @@ _keel_pg_settings:
   failsafe_mode: true
   check_timeline: true
   member_slots_ttl: 1d
+  primary_stop_timeout: 45
   maximum_lag_on_failover: "{{ 1024**4 }}"
   postgresql:
     use_pg_rewind: true
