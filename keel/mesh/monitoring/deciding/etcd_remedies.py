@@ -21,7 +21,9 @@ from keel.mesh.monitoring.deciding.member_remedies import (
     start_or_replace,
 )
 from keel.mesh.monitoring.deciding.situation import Situation
-from keel.remedy import Case, Place, Remedy, run, when
+from keel.mesh.monitoring.problems.codes import Code
+from keel.record_types import replace
+from keel.remedy import Case, NextCommand, Place, Remark, Remedy, run, when
 from keel.types import SigningKey
 
 RECOVER = "keel mesh etcd recover"
@@ -53,6 +55,22 @@ def _if_quorum_is_gone(seen: Situation) -> Remedy:
     if seen.is_down():
         return replace_if_lost(seen)
     return when(Case.MOST_DATA_LOST, (), _reset(seen, on=Place.WITH_DATA))
+
+
+def with_room_first(seen: Situation, remedy: Remedy) -> Remedy:
+    """Without a quorum, a replacement includes a reset, which a nearly full disk prevents."""
+    if Code.ETCD_NO_QUORUM not in seen.codes:
+        return remedy
+    low = {one.subject for one in seen.problems if one.code == Code.DISK_LOW}
+    steps: list[NextCommand | Remark] = []
+    for step in remedy.steps:
+        if isinstance(step, NextCommand) and step.command.startswith((RESET, "keel mesh replace")):
+            name = seen.node.name if step.on == Place.HERE else step.on
+            if name in low:
+                why = "and free 1 GB there, because a reset copies etcd's data"
+                steps.append(replace(step, command="df -h /var/lib/keel", why=why))
+        steps.append(step)
+    return Remedy(tuple(steps))
 
 
 # --- the quorum
