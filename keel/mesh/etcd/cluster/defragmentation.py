@@ -24,7 +24,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
-from keel.mesh.etcd.local import quota
+from keel.mesh.etcd.local import in_use
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership import commands
@@ -107,7 +107,7 @@ def defragment(host: Host, node: Node) -> Defragmented:
 
 def _is_filling(host: Host, db: Database) -> bool:
     """Deleted keys leave such a database only through a compaction."""
-    quota_mb = quota.ask(host, db.address)
+    quota_mb = in_use.quota_mb(host, db.address)
     return quota_mb is not None and percent(quota_mb, db.size) >= FILLING_PERCENT
 
 
@@ -129,7 +129,7 @@ def _disarm(
 
 def _refuse_still_full(host: Host, databases: Sequence[Database], down: Collection[str]) -> None:
     """Compare each database with the quota that its own etcd runs with."""
-    quotas = {db.name: mb for db in databases if (mb := quota.ask(host, db.address))}
+    quotas = {db.name: mb for db in databases if (mb := in_use.quota_mb(host, db.address))}
     for db in databases:
         if db.name not in quotas or db.size < quotas[db.name] << 20:
             continue

@@ -25,7 +25,7 @@ from collections.abc import Iterable
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.cluster import reset_record
-from keel.mesh.etcd.local import machine_check, start_guard, status as local_status
+from keel.mesh.etcd.local import in_use, machine_check, status as local_status
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
@@ -48,7 +48,7 @@ def count_disk_age(state: State) -> StepResult:
     The step also saves the machine's identity and etcd's member ID, which the guard compares too.
     """
     host, node = state.host, state.node
-    start = loaded.invocation if (loaded := start_guard.loaded_settings(host)) else ""
+    start = loaded.invocation if (loaded := in_use.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
     outruns_copy = (
         clone_watch.is_cloned(host, node)

@@ -13,7 +13,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca.health_probe import capable_others, probe
 from keel.mesh.etcd.cluster import leadership
-from keel.mesh.etcd.local import start_guard, status as local_status
+from keel.mesh.etcd.local import in_use, status as local_status
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
@@ -40,7 +40,7 @@ class ElectionAnswer(Struct, frozen=True, kw_only=True):
 
 def own(host: Host) -> Timeout | None:
     """Return the timeout of this node's etcd, or None if etcd has not started since the boot."""
-    loaded = start_guard.loaded_settings(host)
+    loaded = in_use.loaded_settings(host)
     if loaded is None:
         return None
     age = None if loaded.at is None else max(0, int(host.clock.monotonic() - loaded.at))

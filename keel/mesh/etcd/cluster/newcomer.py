@@ -13,7 +13,7 @@ from keel.errors import EtcdError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.cluster import member_list, version_policy
-from keel.mesh.etcd.local import quota, quota_policy
+from keel.mesh.etcd.local import in_use, quota_policy
 from keel.mesh.etcd.local.status import STATUS_SECONDS
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
@@ -50,7 +50,7 @@ def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberL
     stated = _stated_quota(host, node, new)
     if stated is None or quota_policy.holds(stated, size):
         return
-    cluster_mb = quota.ask(host, etcd.leader_at) or 2 * (size >> 20)
+    cluster_mb = in_use.quota_mb(host, etcd.leader_at) or 2 * (size >> 20)
     if stated < cluster_mb:  # A nearly full cluster must still be able to replace a member.
         raise Refused(
             "replace-quota-too-small",

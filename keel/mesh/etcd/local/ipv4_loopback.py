@@ -11,7 +11,7 @@ Invariants:
 
 from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT
-from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd.local import in_use
 from keel.mesh.etcdconf.envfile import IPV4_LISTENER
 from keel.ports import Host
 from keel.record_types import replace
@@ -23,7 +23,7 @@ FREE_THE_PORT = "stop that program, or set etcd.ipv4_loopback to off. Then run `
 
 def is_loaded(host: Host) -> bool:
     """Whether etcd's last start in this boot had the address."""
-    loaded = start_guard.loaded_settings(host)
+    loaded = in_use.loaded_settings(host)
     return loaded is not None and loaded.ipv4_loopback
 
 

@@ -8,13 +8,12 @@ Invariants:
      the same quota as that cluster may start, and so may a member that a lost quorum needs.
 """
 
-import contextlib
 import re
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcd.local import quota_policy, status as local_status
+from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
 from keel.mesh.etcd.local.quota_policy import Quotas
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate.state import State
@@ -30,7 +29,6 @@ from keel.spec.model import Spec
 VARIABLE = "ETCD_QUOTA_BACKEND_BYTES"
 TOO_SMALL = "quota-too-small"
 HERE = "this node"
-ASK_SECONDS = 3.0  # Short, because a dead member delays a start of etcd by this time.
 MOST_ASKED = 3
 
 
@@ -48,14 +46,6 @@ class Outgrown(StateRecord, frozen=True, kw_only=True):
             f" cluster's database of {self.size_mb} MB, and would stop the writes of all members",
             quota_policy.how_to_raise(self.cluster_mb, HERE),
         )
-
-
-def ask(host: Host, address: IPv6Address) -> int | None:
-    """Return the quota in MB of the etcd at `address`, or None if that etcd reports none."""
-    with contextlib.suppress(EtcdError):
-        if quota := host.etcd_at(address).quota(timeout_seconds=ASK_SECONDS):
-            return max(1, quota >> 20)
-    return None
 
 
 def installed(host: Host) -> int | None:
@@ -150,14 +140,14 @@ def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> 
     """Compare the quota with the data of the first member that responds."""
     for address in list(others)[:MOST_ASKED]:
         try:
-            status = host.etcd_at(address).status(timeout_seconds=ASK_SECONDS)
+            status = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
         except EtcdError:
             continue
         # A member without data gets a copy of the whole file, including its unused part.
         size = status.db_used_bytes if _has_data(host) else status.db_size_bytes
         if not status.leader or size < quota_mb << 20:
             return None
-        theirs = ask(host, address) or 0
+        theirs = in_use.quota_mb(host, address) or 0
         if theirs > quota_mb:
             return Outgrown(quota_mb=quota_mb, cluster_mb=theirs, size_mb=size >> 20)
     return None

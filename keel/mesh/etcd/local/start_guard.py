@@ -28,6 +28,7 @@ from keel.errors import DeadlinePassed, EtcdError, PkiRejected, Refused, StateCo
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import machine_check, quota, status as local_status
+from keel.mesh.etcd.local.in_use import Loaded, loaded_settings
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
 from keel.mesh.etcdconf.envfile import IPV4_LISTENER, needs_feature_gates, options_of_env
@@ -40,9 +41,9 @@ from keel.mesh.node import store
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
-from keel.record_types import StateRecord, replace
+from keel.record_types import replace
 from keel.spec import etcd_overrides
-from keel.spec.model import DEFAULT_ELECTION_MS, Etcd, Switch
+from keel.spec.model import Etcd, Switch
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
@@ -55,16 +56,6 @@ class PeerChecks(Struct, frozen=True, kw_only=True):
     remembered_age: Callable[..., int | None]
     """Returns the highest age of this node's disk that another member remembers, or None if no
     member responds. With `patient=True`, the query is retried for a minute."""
-
-
-class Loaded(StateRecord, frozen=True, kw_only=True):
-    """/run/keel/etcd-loaded.json: the settings that a run of etcd.service loaded."""
-
-    settings: str  # A hash of all settings.
-    invocation: str
-    election_ms: int = DEFAULT_ELECTION_MS
-    ipv4_loopback: bool = False
-    at: float | None = None  # By the monotonic clock. keel 0.3 and older recorded no time.
 
 
 def guard(
@@ -240,11 +231,6 @@ def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
     if loaded is None or host.units.state(ETCD_UNIT).active != "active":
         return False
     return about_to_change or loaded.settings != _settings_hash(host)
-
-
-def loaded_settings(host: Host) -> Loaded | None:
-    """Return the record of the last start that the guard allowed in this boot."""
-    return store.load_hint(host, Loaded, host.paths.etcd_loaded)
 
 
 def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:

@@ -12,6 +12,7 @@ from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import (
+    in_use,
     plan as local_plan,
     quota,
     service as local_etcd,
@@ -204,7 +205,7 @@ def _quotas(
         if member.key == node.key:
             quotas[entry.name] = space.own_quota(host, node)
         elif is_full or (own and _is_filling(quota_of(member) or DEFAULT_QUOTA_MB, own)):
-            quotas[entry.name] = quota.ask(host, member.address) or quota_of(member)
+            quotas[entry.name] = in_use.quota_mb(host, member.address) or quota_of(member)
         else:
             quotas[entry.name] = quota_of(member)
     return {name: quota_mb for name, quota_mb in quotas.items() if quota_mb}

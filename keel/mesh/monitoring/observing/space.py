@@ -6,7 +6,7 @@ record, so every member can warn, and the status needs no request for that.
 
 from pathlib import Path
 
-from keel.mesh.etcd.local import quota, start_guard
+from keel.mesh.etcd.local import in_use
 from keel.mesh.node import space_sample, store
 from keel.mesh.node.space_sample import Sample
 from keel.mesh.node.store import Node
@@ -41,9 +41,9 @@ def own_quota(host: Host, node: Node) -> int | None:
 
 def _quota(host: Host, last: Sample) -> tuple[int | None, str]:
     """The quota is only in etcd's metrics, which are large. So each run of etcd is asked once."""
-    loaded = start_guard.loaded_settings(host)
+    loaded = in_use.loaded_settings(host)
     is_new_run = loaded is not None and loaded.invocation != last.invocation
-    if loaded and is_new_run and (running := quota.ask(host, LOCALHOST)):
+    if loaded and is_new_run and (running := in_use.quota_mb(host, LOCALHOST)):
         return running, loaded.invocation
     return last.quota_mb, last.invocation
 

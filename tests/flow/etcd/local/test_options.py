@@ -3,7 +3,7 @@
 import pytest
 
 from keel.mesh.doctor.etcd_option_checks import CHANGE_SECONDS
-from keel.mesh.etcd.local import start_guard
+from keel.mesh.etcd.local import in_use
 from keel.mesh.etcdconf.envfile import options_of_env
 from keel.spec.model import Etcd
 from keel.unit_names import ETCD_UNIT
@@ -39,7 +39,7 @@ def env(world, name):
 
 
 def loaded(world, name):
-    record = start_guard.loaded_settings(world.host(name))
+    record = in_use.loaded_settings(world.host(name))
     return record.election_ms, record.ipv4_loopback
 
 
