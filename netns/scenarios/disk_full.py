@@ -39,8 +39,7 @@ THROW = Path(inside.__file__).parent / "throw.py"
 MEMORY_MIB = 200
 VALUE = "x" * 300_000
 VALUES = 12
-QUOTA = f"[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={7 << 20}\n"
-"""More than the earlier steps write, because the start guard refuses a smaller quota."""
+QUOTA = "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={}\n"
 SMALL = "/etc/systemd/system/etcd.service.d/override.conf"
 """The drop-in that `systemctl edit etcd` creates."""
 RUNBOOK = Path(__file__).parents[2] / "docs/trouble.md"
@@ -157,7 +156,10 @@ def etcd_without_room(lab: Lab, report: Report) -> None:
 
 def quota_reached(lab: Lab, report: Report) -> None:
     """b's database reaches a small quota. The manual's commands work, although c is down."""
-    lab.put(B, SMALL, QUOTA)
+    statuses = (etcdcluster.query(lab, name, "endpoint", "status")[0] for name in (A, B, C))
+    # The start guard refuses a quota of which the database has 90 %.
+    quota_mb = (max(one["Status"]["dbSize"] for one in statuses) * 10 // 9 >> 20) + 1
+    lab.put(B, SMALL, QUOTA.format(quota_mb << 20))
     restart_etcd(lab, B)
     output = big_values(lab, B)
     report.expect("database space exceeded" in output, "b's database is at its quota")
@@ -166,7 +168,7 @@ def quota_reached(lab: Lab, report: Report) -> None:
         not etcdcluster.put(lab, A, "more", "1"), "a shows the warning and rejects writes"
     )
     hint = hints.expect_raised(lab, report, A, "etcd-full").hint
-    report.expect("b has a quota of only 7 MB" in hint, "the hint names b")
+    report.expect(f"b has a quota of only {quota_mb} MB" in hint, "the hint names b")
     lab.exec(C, ["systemctl", "mask", "--now", "etcd.service"])
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
     etcdcluster.wait_for_write(lab, A, "more", "1", PATIENCE_SECONDS)

@@ -98,7 +98,7 @@ def unusable(state: State, own: EtcdStatus | None) -> Refused | None:
         return None
     return Refused(
         TOO_SMALL,
-        f"etcd.quota_mb: {stated} MB are too little for etcd's database of"
+        f"etcd.quota_mb: {stated} MB is too small for etcd's database of"
         f" {own.db_size_bytes >> 20} MB, so etcd keeps its quota of {kept} MB",
         quota_policy.how_to_raise(kept, HERE),
     )
@@ -130,22 +130,21 @@ def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]
 def refuse_restart(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
     """Make the start guard's check before etcd is stopped. This changes nothing."""
     own = local_status.status(host)
-    if quota_mb is None or own is None or own.db_used_bytes < quota_mb << 20:
+    if quota_mb is None or own is None or quota_policy.holds(quota_mb, own.db_size_bytes):
         return
     if outgrown := _find_outgrown(host, quota_mb, others):
         raise outgrown.refusal()
 
 
 def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> Outgrown | None:
-    """Compare the quota with the data of the first member that responds."""
+    """Compare the quota with the database of the first member that responds."""
     for address in list(others)[:MOST_ASKED]:
         try:
             status = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
         except EtcdError:
             continue
-        # A member without data gets a copy of the whole file, including its unused part.
-        size = status.db_used_bytes if _has_data(host) else status.db_size_bytes
-        if not status.leader or size < quota_mb << 20:
+        size = status.db_size_bytes  # A member that lags gets the whole file, with its unused part.
+        if not status.leader or quota_policy.holds(quota_mb, size):
             return None
         theirs = in_use.quota_mb(host, address) or 0
         if theirs > quota_mb:

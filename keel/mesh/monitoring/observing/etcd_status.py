@@ -190,7 +190,7 @@ def _collect(
 def _quotas(
     state: State, members: Sequence[ClusterMember], roles: Roles, own: EtcdStatus | None
 ) -> dict[str, int]:
-    """Return the announced quotas of the members that serve, because only those limit the cluster.
+    """Return the announced quotas of etcd's members. A silent member may return with its quota.
 
     Before a warning names a member, its etcd is asked. The announcement may be a minute old, and a
     member of keel 0.6 announces no quota.
@@ -200,9 +200,11 @@ def _quotas(
     quotas = {}
     for entry in members:
         member = node.view.by_address(entry.address)
-        if member is None or roles.get(member.key) not in (Role.VOTER, Role.LEARNER):
+        if member is None:
             continue
-        if member.key == node.key:
+        if roles.get(member.key) not in (Role.VOTER, Role.LEARNER):
+            quotas[entry.name] = quota_of(member)
+        elif member.key == node.key:
             quotas[entry.name] = space.own_quota(host, node)
         elif is_full or (own and _is_filling(quota_of(member) or DEFAULT_QUOTA_MB, own)):
             quotas[entry.name] = in_use.quota_mb(host, member.address) or quota_of(member)

@@ -157,6 +157,23 @@ def test_a_returning_member_with_a_small_quota_stays_down_and_names_the_setting(
     assert (running(world, "c"), codes(world, "c")) == (512, [])
 
 
+def test_a_returning_member_is_judged_by_the_whole_file_that_it_may_get(tmp_path):
+    world = three_voters(tmp_path)
+    apply(world, "ab", "quota_mb: 512")
+    off(world, "c")
+    world.etcd.used, world.etcd.free = 200 * MB, dict.fromkeys("ab", 150 * MB)
+    world.boot("c")
+    assert "c" not in world.etcd.processes or running(world, "c") == 512
+
+
+def test_the_quota_of_a_silent_member_still_limits_the_data(tmp_path):
+    world = three_voters(tmp_path)
+    apply(world, "ab", "quota_mb: 512")
+    off(world, "c")
+    world.etcd.used = 220 * MB
+    assert "on c, and run" in hint_of(world, "a", "etcd-fills")
+
+
 def test_a_member_that_the_quorum_needs_starts_with_any_quota(tmp_path):
     world = outgrown_while_off(tmp_path, "quota_mb: 256")
     off(world, "b")
