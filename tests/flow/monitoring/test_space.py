@@ -47,7 +47,11 @@ def test_a_nearly_full_database_raises_one_alert_at_once_and_the_hint_ends_it(wo
 @pytest.mark.lives
 @cases(
     "hour, expected",
-    {"a swing": ((45, 55, 65, 75, 82, 88), []), "lasting data": ((81, 82, 83) * 2, ["raised"])},
+    {
+        "a swing": ((45, 55, 65, 75, 82, 88), []),
+        "a swing with short pauses": ((75, 78, 81, 83, 85, 88), []),
+        "lasting data": ((81, 82, 83) * 2, ["raised"]),
+    },
 )
 def test_only_data_that_outlasts_a_compaction_raises_an_alert(world, hour, expected):
     for percent in hour * 3:

@@ -112,7 +112,8 @@ def _awaiting_resolution(alert: Alert) -> tuple[str, ...]:
 
 
 def _opened(new: Alert, earlier: Recent | None) -> Alert:
-    if earlier is None:
+    # The size of etcd's data swings between compactions, and those swings must not add up.
+    if earlier is None or new.code == Code.ETCD_FILLS:
         return new
     alert = replace(new, episodes=earlier.episodes + 1)
     if alert.episodes < INTERMITTENT:

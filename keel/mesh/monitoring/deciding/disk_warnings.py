@@ -19,9 +19,9 @@ OWN_DISK = "own-disk"  # A value of `Problem.reason`.
 
 
 def low_elsewhere(mesh: MeshReport) -> Iterator[Problem]:
-    """A silent member has a warning already, and its word may be outdated."""
+    """A member that is down has a warning already. A reboot must not resolve this warning."""
     for report in mesh.members:
-        if report.member.speaks(LOW_DISK) and report.state is Liveness.UP:
+        if report.member.speaks(LOW_DISK) and report.state in (Liveness.UP, Liveness.SUSPECT):
             paths = "/var/lib/keel" + (" /var/lib/keel-etcd" if report.member.capable else "")
             yield warn(Code.DISK_LOW, subject=report.member.display, detail=paths)
 
