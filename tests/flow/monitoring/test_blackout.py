@@ -64,5 +64,7 @@ def test_a_member_that_does_not_return_does_not_hide_the_power_cut(world):
     world.net.nodes["c"].power_off()
     power_cut(world, "ab", 240)
     minutes(world, 8)
+    assert "mesh-down" not in str(messages(world, "a"))  # c may be running behind a dead router.
+    minutes(world, 10)
     assert "a and b were down at the same time" in [line["text"] for line in outages(world)]
     assert "mesh-down" in str(messages(world, "a"))

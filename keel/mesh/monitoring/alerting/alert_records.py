@@ -15,7 +15,7 @@ from keel.remedy import NextCommand
 JOURNAL = "journal"  # This channel always exists.
 NOT_SENT_KEY = (Code.ETCD_FAILED, "alerts")  # The alert about a channel that fails.
 NOT_RUNNING = "not-running"  # The code of an episode in which a member itself was off.
-SHORTEST_DOWNTIME = timedelta(seconds=150)
+SHORTEST_DOWNTIME = timedelta(seconds=210)
 """A reboot seems up to a minute longer than it was, and must not count as an outage."""
 MAX_OPEN = 256
 MAX_HISTORY = 100

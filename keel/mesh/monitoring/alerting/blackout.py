@@ -33,12 +33,15 @@ def report(host: Host, node: Node, channels: Collection[str]) -> None:
     own = store.load_hint(host, Episode, host.paths.downtime)
     if own is None:
         return
-    if alert := _alert(host, node, own, channels):
+    is_late = own.until is None or abs(host.clock.now() - own.until) >= ASK_FOR
+    # A silent member may have been running all the time, while this site's router is still booting.
+    needed = len(node.view.members) // 2 + 1 if is_late else len(node.view.members)
+    if alert := _alert(host, node, own, channels, needed):
         with store.locked(host):
             alerts = load_alerts(host)
             others = (one for one in alerts.open if one.code != CODE)
             store.save_anyway(host, host.paths.alerts, replace(alerts, open=(*others, alert)))
-    if alert or own.until is None or abs(host.clock.now() - own.until) >= ASK_FOR:
+    if alert or is_late:
         host.files.remove(host.paths.downtime)
 
 
@@ -51,13 +54,15 @@ def _responding(host: Host, node: Node) -> Iterator[Member]:
             yield member
 
 
-def _alert(host: Host, node: Node, own: Episode, channels: Collection[str]) -> Alert | None:
-    """Most members must respond, and all of those must have been off. Another may be dead."""
+def _alert(
+    host: Host, node: Node, own: Episode, channels: Collection[str], needed: int
+) -> Alert | None:
+    """`needed` members must respond, and all that respond must have been off."""
     asked = [member for member in _responding(host, node) if member.speaks(HISTORY)]
     answers = rpc.poll(host, node, asked, Ask(), HISTORY, History)
     histories = {member.display: history for member, history in answers.items()}
     histories[node.name] = History(episodes=(own,))
-    if 2 * len(histories) <= len(node.view.members):
+    if len(histories) < needed:
         return None
     for off in timeline.downtimes(histories):
         if off.names == histories.keys():
