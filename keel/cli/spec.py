@@ -40,7 +40,11 @@ def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.
 
 @reads("keel spec show", needs_root=False)
 def show(host: Host) -> Report:
-    """Print this node's configuration, /etc/keel/spec.yaml, with all defaults filled in."""
+    """Print this node's configuration, /etc/keel/spec.yaml, with all defaults filled in.
+
+    Without etcd.quota_mb or etcd.election_ms in the file, etcd takes the value of most members
+    instead of the default that is shown.
+    """
     # With a path, the spec is not compared with the node's state, which only root can read.
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
     return report("keel.spec/1", parse.render_spec(spec), spec=parse.as_document(spec))

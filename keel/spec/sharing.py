@@ -39,6 +39,8 @@ from keel.spec.parse import READERS
 KEEP = "backup.keep"
 RECIPIENT = "backup.recipient"
 IPV4_RANGE = "network.ipv4_range"
+QUOTA = "etcd.quota_mb"
+ELECTION = "etcd.election_ms"
 IPV4_LOOPBACK = "etcd.ipv4_loopback"
 SHARED = (
     "monitor.channels",
@@ -46,8 +48,8 @@ SHARED = (
     RECIPIENT,  # Without it, the copies would have another key, or none.
     KEEP,  # With a lower number, a successor would delete the copies of its predecessor.
     IPV4_RANGE,
-    "etcd.quota_mb",
-    "etcd.election_ms",
+    QUOTA,
+    ELECTION,
     IPV4_LOOPBACK,
 )
 MAX_ENTRIES = 32  # of one list, and of an offer; the operator must be able to read the change
@@ -109,11 +111,20 @@ class Comparison(Struct, frozen=True, kw_only=True):
 def offer_of(spec: Spec) -> Offer:
     values = {}
     for setting in SHARED:
-        value = attrgetter(setting)(spec)
-        if value != attrgetter(setting)(Spec()):
+        value = _value_in(spec, setting)
+        if value != _value_in(Spec(), setting):
             is_list = isinstance(value, tuple)
             values[setting] = codec.to_json([*map(_without_arguments, value)] if is_list else value)
     return Offer(values=values, has_heartbeat=spec.monitor.heartbeat is not None)
+
+
+def _value_in(spec: Spec, setting: str) -> Any:
+    """A spec without a quota or a timeout takes the cluster's, so a stated default counts."""
+    if setting == QUOTA:
+        return spec.etcd.stated("quota_mb")
+    if setting == ELECTION:
+        return spec.etcd.stated("election_ms")
+    return attrgetter(setting)(spec)
 
 
 def _without_arguments(entry: Entry) -> Entry:
@@ -131,7 +142,7 @@ def compare(
     kept: list[Remark] = []
     surplus: list[tuple[Change, Remark]] = []  # What an exact copy does, and what another one says.
     for setting in SHARED:
-        ours, default = attrgetter(setting)(own), attrgetter(setting)(Spec())
+        ours, default = _value_in(own, setting), _value_in(Spec(), setting)
         theirs = offered.get(setting, default)
         if isinstance(ours, tuple):
             lists = _Lists(setting=setting, ours=ours, theirs=theirs, source=source)

@@ -140,3 +140,11 @@ def test_an_exact_copy_removes_nothing_of_a_setting_that_it_cannot_read():
     own = {"monitor": {"channels": hooks("SECRET")}, "backup": {"keep": 30}}
     comparison = exactly({CHANNELS: [{"type": "pigeon"}], "backup.keep": "all"}, own)
     assert (comparison.changes, len(comparison.kept)) == ((), 2)
+
+
+def test_a_stated_default_differs_from_a_quota_that_is_inherited():
+    stated = spec_of({"etcd": {"quota_mb": 256}})
+    (change,) = sharing.compare(Spec(), sharing.offer_of(stated)).changes
+    assert change.value == 256
+    (removal,) = sharing.compare(stated, sharing.offer_of(Spec()), exact=True).changes
+    assert removal.value is None
