@@ -17,7 +17,7 @@ from keel.mesh.etcd.backup import copies, daily, restore_record, snapshots
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
-from keel.mesh.etcd.local.start_guard import Loaded
+from keel.mesh.etcd.local.in_use import Loaded
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer.export import Exported
 from keel.mesh.etcd.signer.state import SignerState

@@ -209,8 +209,7 @@ def _refused_clients(host: Host) -> tuple[str, dict[str, Any]]:
     kept = [member for member, can in can_close.items() if can is False]
     lines += [
         f"  {member} cannot close connections, so its connected programs were not tested\n"
-        f"    hint: run `keel mesh status --wait 10m && systemctl restart etcd` once on {member},"
-        " one member at a time. Then check this list again"
+        f"    hint: run `keel mesh etcd restart` once on {member}. Then check this list again"
         for member in kept
     ]
     lines += [

@@ -169,7 +169,7 @@ def test_members_that_cannot_close_connections_are_not_counted_as_checked(world)
     assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b"]
     out = typed(world, "a", ROTATE)[1]
     assert "b cannot close connections, so its connected programs were not tested" in out
-    assert "systemctl restart etcd` once on b" in out
+    assert "keel mesh etcd restart` once on b" in out
     assert "c has not said whether it can close connections" in out
 
 
