@@ -203,7 +203,8 @@ def _quotas(
         if member is None:
             continue
         if roles.get(member.key) not in (Role.VOTER, Role.LEARNER):
-            quotas[entry.name] = quota_of(member)
+            # The cure for a full database must not wait for a member that is down.
+            quotas[entry.name] = None if is_full else quota_of(member)
         elif member.key == node.key:
             quotas[entry.name] = space.own_quota(host, node)
         elif is_full or (own and _is_filling(quota_of(member) or DEFAULT_QUOTA_MB, own)):
