@@ -219,6 +219,7 @@ def test_the_status_names_the_members_that_lack_settings_and_its_hint_works(worl
     assert [note["text"] for note in notes.values()] == [
         "alerts are set up on a, but not on b and c",
         "copies of snapshots are set up on a, but not on b and c",
+        "network.ipv4_range is set on a, but no IPv4 packet of the mesh reaches b and c",
     ]
     assert typed(world, "c", "mesh status --check")[0] == 0
     follow_next(world, "c", notes["member-without-alerts"])
@@ -234,7 +235,7 @@ def test_a_member_without_etcd_needs_alerts_but_no_copies(world):
     for name in "bc":
         run(world, name, "spec copy a")
     world.admit("x", mode="cloud")
-    assert list(advice(world)) == ["member-without-alerts"]
+    assert list(advice(world)) == ["member-without-alerts", "member-without-ipv4"]
 
 
 def test_a_member_without_etcd_does_not_hide_that_the_copies_have_ended(world):
