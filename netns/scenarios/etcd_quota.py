@@ -6,6 +6,8 @@ from __future__ import annotations
 
 import json
 import re
+import time
+from collections.abc import Sequence
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -16,17 +18,18 @@ from netns.steps.writer import Writer
 
 NAME = "etcd_quota"
 LINK = "1ms,0ms,0%"
+HEAVY = True
 MEMBERS = 5
 
 A, B, C, D, E = names(5)
-QUOTA_MB = 340
-LARGE_MB = 260  # more than the default quota, and too little for a warning
-NEARLY_FULL_MB = 310
+QUOTA_MB = 400  # The file can be a quarter larger than the data.
+LARGE_MB = 260  # of data: more than the default quota, and too little for a warning
+NEARLY_FULL_MB = 365  # of the largest file, because each member compares its own with the quota
 PUT = f"""\
 {etcdcluster.ENV}
 [ -e /root/value ] || head -c 1000000 /dev/zero | tr '\\0' x >/root/value
 for number in 1 2 3 4 5; do
-  etcdctl --command-timeout=60s put "large/$1-$number" </root/value || true
+  etcdctl --command-timeout=60s put "large/$1-$number" </root/value || exit
 done
 """
 
@@ -34,11 +37,10 @@ done
 def run(lab: Lab, report: Report) -> None:
     for name in (A, B, C):
         etcdoptions.write(lab, name, f"quota_mb: {QUOTA_MB}")
-    alerts.add_channel(lab, A)
     mesh.join_all(lab, (A, B, C))
     replacing.bring_key(lab, A, replacing.create_key(lab, A, report.note))
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
-    grow(lab, report, LARGE_MB)
+    grow(lab, report, [A], "dbSizeInUse", LARGE_MB)
     refuses_small_quota(lab, report)
 
     writer = Writer(lab, A)
@@ -71,16 +73,18 @@ def expect_voter(lab: Lab, report: Report, name: Name) -> None:
 
 
 def fills_up(lab: Lab, report: Report) -> None:
-    grow(lab, report, NEARLY_FULL_MB)
-    warning = hints.expect_raised(lab, report, A, "etcd-fills")
+    for member in (A, B, D, E):
+        alerts.add_channel(lab, member)
+    name = grow(lab, report, (A, B, D, E), "dbSize", NEARLY_FULL_MB)
+    warning = hints.expect_raised(lab, report, name, "etcd-fills")
 
     def sent() -> list[str]:
-        return [one.event for one in alerts.delivered(lab, A) if one.code == "etcd-fills"]
+        return [one.event for one in alerts.delivered(lab, name) if one.code == "etcd-fills"]
 
     def has_sent(*events: str) -> bool:
         # The etcd timer would check within five minutes.
-        lab.exec(A, ["rm", "-f", "/run/keel/looked"])
-        lab.exec(A, ["systemctl", "start", "keel-mesh-etcd.service"], check=False)
+        lab.exec(name, ["rm", "-f", "/run/keel/looked"])
+        lab.exec(name, ["systemctl", "start", "keel-mesh-etcd.service"], check=False)
         return sent() == list(events)
 
     lab.wait(lambda: has_sent("raised"), PATIENCE_SECONDS, "the alert")
@@ -92,12 +96,15 @@ def fills_up(lab: Lab, report: Report) -> None:
     report.note("the channel got one alert and its resolution")
 
 
-def grow(lab: Lab, report: Report, megabytes: int) -> None:
-    while (size := size_of(lab, A)) < megabytes << 20:
-        lab.exec(A, ["sh", "-c", PUT, "put", str(size)], timeout=PATIENCE_SECONDS)
-    report.note(f"the database has {size >> 20} MB")
+def grow(lab: Lab, report: Report, members: Sequence[Name], field: str, megabytes: int) -> Name:
+    """Write until this field of a member's status has the size, and return that member."""
+    while True:
+        size, name = max((size_of(lab, one, field), one) for one in members)
+        if size >= megabytes << 20:
+            report.note(f"the database of {name} has {size >> 20} MB ({field})")
+            return name
+        lab.exec(A, ["sh", "-c", PUT, "put", str(time.time_ns())], timeout=PATIENCE_SECONDS)
 
 
-def size_of(lab: Lab, name: Name) -> int:
-    """Return the part of the database that is in use."""
-    return int(etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["dbSizeInUse"])
+def size_of(lab: Lab, name: Name, field: str) -> int:
+    return int(etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"][field])
