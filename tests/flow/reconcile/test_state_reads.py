@@ -59,13 +59,20 @@ TEND = {
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
     "the cluster record must carry the envelope of the signer's statement": "holder",
     "the newest snapshot's note has its cluster, and whether it is readable": "snapshot-note",
+    "the installed quota determines the wanted drop-in": "50-keel.conf",
 }
 STATUS = {
+    "the installed quota determines the wanted drop-in again": "50-keel.conf",
+    "the warnings about the disk and about the quota use the sample": "space-sample.json " * 2,
+    "the sample's quota is valid only for the same run of etcd": "etcd-loaded.json",
     "status reads it on both sides of its ping": "window.json cluster.json",
     "before the ping, to give a silent member a short timeout": "liveness.json paths.json",
 }
 LOCAL_ETCD = {
     "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
+    "the step and the status both need the running quota": "space-sample.json",
+    "the step and the status both choose the next quota": "etcd-outgrown.json",
+    "the status counts the recent elections, and judges a failed delivery": "alerts.json " * 2,
     "status reports what the step `updates` recorded": "etcd-package.json",
     "both the disk's age and status depend on a clone": "self-signed.json",
 }
@@ -77,6 +84,7 @@ SYNC = {
     "for the peers, and under the lock before the hints are written": "reach.json " * 2,
     "the members' answers may have made a token needless": "invite " * 2,
     "the members' answers may have brought host names": "reach.json",
+    "the self record announces the new sample of the space": "space-sample.json",
     "the new samples show whether an outage has begun or ended": "liveness.json",
 }
 READ_AGAIN = {
@@ -99,7 +107,7 @@ def test_an_idle_signer_reads_each_file_once(world, run):
     kinds = {"invites": "invite", "snapshots": "snapshot-note"}
     again = Counter(kinds.get(path.parent.name, path.name) for path in repeats)
     allowed = Counter(" ".join(READ_AGAIN[run].values()).split())
-    assert not again - allowed
+    assert again - allowed == {}
 
 
 def tend_interrupted(world, at_read: int, event: Callable[[], object]) -> bool:
