@@ -1,6 +1,6 @@
 """Services on a need the mesh's names and addresses at boot, and have no drop-in.
 
-Every boot writes /etc/hosts anew. The services also start without a network. The operator can log
+Every boot rewrites /etc/hosts. The services also start without a network. The operator can log
 in although keel hangs, or although its state is destroyed.
 """
 
