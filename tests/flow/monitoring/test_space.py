@@ -44,6 +44,17 @@ def test_a_nearly_full_database_raises_one_alert_at_once_and_the_hint_ends_it(wo
     assert (codes(world), events(world, FILLS)) == ([], ["raised", "closed"])
 
 
+def test_the_alert_stays_open_while_the_size_cannot_be_seen(world):
+    use(world, 91)
+    later(world, 5)
+    world.etcd.guards["a"] = lambda: False
+    world.off("a")
+    world.boot("a")
+    later(world, 5)
+    assert FILLS not in codes(world, "a")
+    assert events(world, FILLS) == ["raised"]
+
+
 @pytest.mark.lives
 @cases(
     "hour, expected",

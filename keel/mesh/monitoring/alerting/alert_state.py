@@ -11,7 +11,7 @@ Invariants:
      resolved only after a long pause, so an intermittent problem is one alert.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from keel.mesh.monitoring.alerting.alert_records import (
@@ -58,9 +58,13 @@ def update(
     now: datetime,
     *,
     complete: bool = True,
+    unmeasured: Collection[str] = (),
     etcd_serves: bool = False,
 ) -> Alerts:
-    """If the list of warnings is not `complete`, no alert is resolved."""
+    """If the list of warnings is not `complete`, no alert is resolved.
+
+    Nor is a raised alert whose code is `unmeasured`: its problem may go on unseen.
+    """
     found = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
     recent = {
         (one.code, one.subject): one for one in alerts.recent if abs(now - one.cleared) < PAUSE
@@ -70,7 +74,7 @@ def update(
     for old in alerts.open:
         if old.key in found and old.over is None:
             current.append(_continued(old, found.pop(old.key), now))
-        elif old.is_present and complete:
+        elif old.is_present and complete and not (old.told and old.code in unmeasured):
             current.append(replace(old, cleared=now))
             ended += [_episode(old, now)] if old.is_outage else []
         elif old.key in found:  # A warning that returns after its resolution is a new alert.

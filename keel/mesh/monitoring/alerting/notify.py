@@ -9,7 +9,8 @@ Invariants:
 (A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
      alert.
 (A3) A failure to write the metrics stops no alert, because the metrics are written last.
-(A4) A status that cannot be collected resolves no alert.
+(A4) A status that cannot be collected resolves no alert. Nor does a stopped etcd resolve the alert
+     about the size of its database.
 (A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
      stays in alerts.json, and is sent after the node has joined again.
 (A6) A delivery that failed while members were silent says nothing about the channel. Once they
@@ -22,6 +23,8 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from urllib.parse import urlsplit
+
+from msgspec import Struct
 
 from keel import codec
 from keel.errors import AlertFailed, KeelError, Refused
@@ -45,6 +48,7 @@ from keel.mesh.monitoring.alerting.notices import (
 )
 from keel.mesh.monitoring.alerting.textfile import Gauge
 from keel.mesh.monitoring.deciding import silent_members, status_warnings, verdict
+from keel.mesh.monitoring.deciding.verdict import Verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
 from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
@@ -73,6 +77,13 @@ SERVING = (verdict.ClusterState.SERVING, verdict.ClusterState.HAS_LEADER)
 REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
 
 
+class _Found(Struct, frozen=True, kw_only=True):
+    warnings: Sequence[Problem]
+    gauges: Sequence[Gauge] = ()
+    verdict: Verdict | None = None  # None if the status cannot be collected.
+    unmeasured: tuple[Code, ...] = ()
+
+
 def raise_alerts(state: State, failures: Failures) -> StepResult:
     """Check the status, update alerts and metrics, and start the unit that sends the alerts."""
     host = state.host
@@ -86,7 +97,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         return nothing("skipped, because the last check was recent")
     now = host.clock.now()
     current = _without_outdated(host, failures)
-    warnings, gauges, seen = _take_status(state, current, now, leader_lost=leader_lost)
+    found = _take_status(state, current, now, leader_lost=leader_lost)
+    warnings, seen = found.warnings, found.verdict
     if leader_lost:
         warnings = [
             replace(w, at_once=True) if w.code == Code.ETCD_NO_QUORUM else w for w in warnings
@@ -94,9 +106,14 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
     blackout.report(host, state.node, channels)
     with store.locked(host):
         before = load_alerts(host)
-        serves = seen is not None and seen.etcd in SERVING
-        is_complete = seen is not None  # (A4)
-        alerts = alert_state.update(before, warnings, now, complete=is_complete, etcd_serves=serves)
+        alerts = alert_state.update(
+            before,
+            warnings,
+            now,
+            complete=seen is not None,  # (A4)
+            unmeasured=found.unmeasured,
+            etcd_serves=seen is not None and seen.etcd in SERVING,
+        )
         alerts = keep_channels(alerts, channels)
         notices = due(alerts, JOURNAL, now)
         alerts = mark_logged(alerts, notices, now)
@@ -111,7 +128,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         unit_failed = _has_unit_failed(host)
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    write_textfile(host, now, warnings, gauges)  # (A3)
+    write_textfile(host, now, warnings, found.gauges)  # (A3)
     _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
     if notices:
         return done("; ".join(notice.text for notice in notices))
@@ -158,10 +175,8 @@ def _is_status_recent(host: Host, failures: Failures) -> bool:
     return not (load_alerts(host).open or failures.entries) or age < STATUS_INTERVAL_SECONDS
 
 
-def _take_status(
-    state: State, failures: Failures, now: datetime, *, leader_lost: bool
-) -> tuple[list[Problem], list[Gauge], verdict.Verdict | None]:
-    """Return the warnings, the gauges, and the verdict or None if the status cannot be collected.
+def _take_status(state: State, failures: Failures, now: datetime, *, leader_lost: bool) -> _Found:
+    """Collect the status for the alerts and the metrics.
 
     A failed step usually raises an alert immediately. So each failure gets its own warning, even if
     the status has merged it into another warning, or if the status cannot be collected.
@@ -174,12 +189,17 @@ def _take_status(
         warnings = status_warnings.detect(state.spec, mesh, etcd, now)
     except KeelError as error:
         failed.append(task_failed("status", error.rule, error.summary(), error.remedy()))
-        return failed, [], None
+        return _Found(warnings=failed)
     shown = {(warning.code, warning.subject) for warning in warnings}
     merged = [warning for warning in failed if (warning.code, warning.subject) not in shown]
     found = status_warnings.explain([*warnings, *merged], mesh, etcd, now)
     gauges = [*metrics.gauges(mesh, etcd), *metrics.check_gauges(checks.current(state.host))]
-    return list(found), gauges, verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings)
+    return _Found(
+        warnings=found,
+        gauges=gauges,
+        verdict=verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings),
+        unmeasured=(Code.ETCD_FILLS,) if etcd.in_cluster and etcd.status is None else (),
+    )
 
 
 def deliver(
