@@ -193,14 +193,17 @@ def _maintain(state: State, snapshot: ClusterSnapshot) -> list[str]:
             "learner-silent",
             f"the learner {silent.name} has not responded for a day, and blocks the addition of"
             f" {', '.join(node.name for node in snapshot.view.line)}",
-            f"start {silent.name} and its etcd. {_if_learner_is_lost(silent, state.node)}",
+            _silent_learner_remedy(silent, state.node, snapshot.answers),
         )
     return notes
 
 
-def _if_learner_is_lost(learner: ClusterMember, signer: Node) -> str:
+def _silent_learner_remedy(learner: ClusterMember, signer: Node, answers: Answers) -> str:
+    """A learner whose keel responds is not lost, whatever is wrong with its etcd."""
+    if any(member.key == learner.key for member in answers):
+        return f"run `keel mesh status` on {learner.name} and follow its hints"
     return (
-        f"If {learner.name} is permanently lost, run"
+        f"start {learner.name} and its etcd. If {learner.name} is permanently lost, run"
         f" `keel mesh etcd form --replace-learner {learner.name}` on {signer.name}"
     )
 
@@ -292,7 +295,7 @@ def _readd(
     if learner is not None and learner.address != asker.address:
         why = learner_plan.ONE_AT_A_TIME
         if learner.health is None:
-            why += f". {_if_learner_is_lost(learner, node)}"
+            why += f". To go on, {_silent_learner_remedy(learner, node, snapshot.answers)}"
         return Waiting(what=what, waiting_for=learner.name, why=why)
     return snapshot.etcd.members if is_fresh else _add(host, asker.address, asker.display, snapshot)
 

@@ -156,10 +156,21 @@ def test_a_dead_learner_is_not_promoted_and_is_reported_after_a_day(world):
     assert voters(world) == "abc"
     (failure,) = files.load_failures(world.host("a")).entries
     assert failure.code == "learner-silent"
+    assert "--replace-learner d" in failure.remedy
     world.boot("d")
     grow(world, *"abcde")
     world.timers("a")
     assert files.load_failures(world.host("a")).entries == ()
+
+
+def test_the_hint_does_not_offer_to_drop_a_silent_learner_whose_keel_responds(world):
+    a_dead_learner(world)
+    world.etcd.guards["d"] = lambda: False
+    world.boot("d")
+    world.join("e", world.invite("a"))
+    pass_by(world, *"abcde", seconds=5 * 3600.0, rounds=6)
+    (failure,) = files.load_failures(world.host("a")).entries
+    assert failure.remedy == "run `keel mesh status` on d and follow its hints"
 
 
 # --- what keeps the signer from adding a learner
