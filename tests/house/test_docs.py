@@ -8,6 +8,7 @@ import re
 import pytest
 
 from keel import errors
+from keel.mesh.monitoring.alerting import blackout
 from keel.mesh.monitoring.problems.catalog import WARNINGS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
@@ -48,7 +49,8 @@ def reasons_in(source):
 def in_code():
     modules = sorted((REPOSITORY / "keel").rglob("*.py"))
     reasons = {reason for path in modules for reason in reasons_in(path.read_text())}
-    return reasons | set(WARNINGS) | {error.code for error in error_classes(errors.KeelError)}
+    alerts = {*WARNINGS, blackout.CODE}
+    return reasons | alerts | {error.code for error in error_classes(errors.KeelError)}
 
 
 def chapters():
