@@ -10,6 +10,7 @@ from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.doctor.doctor_kit import diagnosis
+from tests.flow.etcd.quota_kit import write
 from tests.flow.growing import the_cluster, three_in_a_cluster
 from tests.flow.lifecycle.rotate_key_kit import kill, starts_push
 
@@ -18,12 +19,6 @@ world = given(three_in_a_cluster)
 SHORT = "election_ms: 1500"
 IPV4 = "ipv4_loopback: on"
 OTHER = "etcd (process 7)"
-
-
-def write(world, name, options):
-    spec = world.host(name).paths.spec
-    kept = [line for line in spec.read_text().splitlines() if not line.startswith("etcd:")]
-    spec.write_text("\n".join([*kept, f"etcd: {{{options}}}\n"]))
 
 
 def apply(world, names, options):
