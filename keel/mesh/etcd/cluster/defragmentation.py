@@ -217,12 +217,7 @@ def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Addr
     """Return the serving members' databases, the leader's last, and the other members' names."""
     listed = member_list.read_list(host, [peer.address for peer in capable_others(node)])
     if isinstance(listed, member_list.NoQuorum):
-        raise Refused(
-            "space-no-leader",
-            f"cannot reach the leader of etcd: {listed.why}",
-            "run `keel mesh etcd status` to see which voters are down. Start those voters, then"
-            " run this command again",
-        )
+        raise listed.refusal("space-no-leader")
     databases = []
     down = {}
     for member in listed.members:

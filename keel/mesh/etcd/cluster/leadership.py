@@ -23,12 +23,7 @@ def move(host: Host, node: Node, name: str) -> bool:
     serving = [member.address for member in member_list.with_leader(host, node, answers)]
     listed = member_list.read_list(host, serving)
     if isinstance(listed, member_list.NoQuorum):
-        raise Refused(
-            "leader-none",
-            f"cannot reach the leader of etcd: {listed.why}",
-            "run `keel mesh etcd status` to see which voters are down. Start those voters, then"
-            " run this command again",
-        )
+        raise listed.refusal("leader-none")
     target = member_list.by_address(listed.members, address)
     if target is None or target.learner or address not in serving:
         raise Refused(

@@ -20,7 +20,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.errors import EtcdError
+from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.etcd.cluster.listing import (
@@ -57,6 +57,14 @@ class NoQuorum(Struct, frozen=True, kw_only=True):
     """No reachable etcd gave a list. `why` describes the last etcd that was queried."""
 
     why: str
+
+    def refusal(self, rule: str) -> Refused:
+        """Only the status can tell voters that are off from voters that need a replacement."""
+        return Refused(
+            rule,
+            f"cannot reach the leader of etcd: {self.why}",
+            "run `keel mesh status` and follow its hints, then try again",
+        )
 
 
 def read_list(host: Host, others: Etcds = ()) -> MemberList | NoQuorum:
