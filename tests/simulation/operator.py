@@ -97,9 +97,16 @@ class Operator:
             self._site.say(f"       hint: {trouble.hint}")
 
     def _take_turn(self, troubles, *, is_first):
-        """Critical warnings come first, because the other warnings often follow from them."""
+        """Critical warnings come first, because the other warnings often follow from them.
+
+        Only a full disk comes before them. Their hints begin with a look at each member's status,
+        because a member that cannot write cannot announce its disk.
+        """
         follower = self._follower
         follower.attempts.clear()
+        for trouble in troubles:
+            if trouble.code == "disk-space":
+                self._follow(trouble)
         critical = [trouble for trouble in troubles if trouble.is_critical]
         for trouble in critical:
             self._follow(trouble)
