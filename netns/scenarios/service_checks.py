@@ -62,7 +62,7 @@ ODD_CHECKS = {
 }
 TEST = ["keel", "mesh", "etcd", "alert", "--test"]
 ALERT_SECONDS = 600.0 + PATIENCE_SECONDS
-POWER_CUT_SECONDS = 155.0  # just longer than what keel takes for a reboot
+POWER_CUT_SECONDS = 240.0  # keel takes a much shorter time for a reboot.
 
 
 def run(lab: Lab, report: Report) -> None:
