@@ -18,7 +18,7 @@ from keel import codec
 from keel.errors import Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
-from keel.mesh.etcd.local import ipv4_loopback
+from keel.mesh.etcd.local import ipv4_loopback, quota
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SETTINGS
@@ -147,6 +147,8 @@ def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
     elif change.setting == sharing.IPV4_LOOPBACK:
         etcd = replace(own.etcd, ipv4_loopback=change.value)
         ipv4_loopback.refuse_taken_port(host, replace(own, etcd=etcd))
+    elif change.setting == sharing.QUOTA:
+        quota.refuse_unusable(host, parse.parse_spec(_edited(host, [change])))
 
 
 def _edited(host: Host, changes: Sequence[Change]) -> bytes:
