@@ -1,8 +1,12 @@
 """The warnings that come before a full database or a full disk."""
 
+from contextlib import suppress
+
 import pytest
 
+from keel.errors import EtcdError
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
+from keel.types import LOCALHOST
 from tests.cases import cases
 from tests.flow.arranged import given
 from tests.flow.etcd.quota_kit import MB, apply, follow
@@ -53,6 +57,30 @@ def test_the_alert_stays_open_while_the_size_cannot_be_seen(world):
     later(world, 5)
     assert FILLS not in codes(world, "a")
     assert events(world, FILLS) == ["raised"]
+
+
+def test_a_full_database_does_not_resolve_the_alert(world):
+    use(world, 91)
+    later(world, 5)
+    use(world, 100)
+    with suppress(EtcdError):
+        world.host("a").etcd_at(LOCALHOST).put(b"key", b"value")
+    later(world, 5)
+    assert (events(world, FILLS), set(events(world, "etcd-full"))) == (["raised"], {"raised"})
+
+
+@pytest.mark.lives
+def test_a_power_cut_does_not_resolve_the_alert_about_that_member_s_disk(world):
+    world.net.nodes["c"].machine.free = 400 * MB
+    for _ in range(3):
+        later(world, 5)
+    assert events(world, LOW) == ["raised"]
+    world.off("c")
+    for _ in range(2):
+        world.net.clock.leap(300)
+        world.timers(*"ab", seconds=1.0)
+    assert LOW not in codes(world, "a")
+    assert events(world, LOW) == ["raised"]
 
 
 @pytest.mark.lives

@@ -58,12 +58,12 @@ def update(
     now: datetime,
     *,
     complete: bool = True,
-    unmeasured: Collection[str] = (),
+    unmeasured: Collection[tuple[str, str]] = (),
     etcd_serves: bool = False,
 ) -> Alerts:
     """If the list of warnings is not `complete`, no alert is resolved.
 
-    Nor is a raised alert whose code is `unmeasured`: its problem may go on unseen.
+    Nor is a raised alert whose key is `unmeasured`: its problem may go on unseen.
     """
     found = {(warning.code, warning.subject): new_alert(warning, now) for warning in warnings}
     recent = {
@@ -74,7 +74,7 @@ def update(
     for old in alerts.open:
         if old.key in found and old.over is None:
             current.append(_continued(old, found.pop(old.key), now))
-        elif old.is_present and complete and not (old.told and old.code in unmeasured):
+        elif old.is_present and complete and not (old.told and old.key in unmeasured):
             current.append(replace(old, cleared=now))
             ended += [_episode(old, now)] if old.is_outage else []
         elif old.key in found:  # A warning that returns after its resolution is a new alert.

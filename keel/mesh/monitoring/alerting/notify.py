@@ -9,8 +9,8 @@ Invariants:
 (A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
      alert.
 (A3) A failure to write the metrics stops no alert, because the metrics are written last.
-(A4) A status that cannot be collected resolves no alert. Nor does a stopped etcd resolve the alert
-     about the size of its database.
+(A4) A status that cannot be collected resolves no alert. Nor is an alert about space resolved
+     while that space cannot be seen, as after a power cut.
 (A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
      stays in alerts.json, and is sent after the node has joined again.
 (A6) A delivery that failed while members were silent says nothing about the channel. Once they
@@ -19,7 +19,7 @@ Invariants:
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from urllib.parse import urlsplit
@@ -30,6 +30,7 @@ from keel import codec
 from keel.errors import AlertFailed, KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import LOW_DISK
 from keel.mesh.monitoring.alerting import alert_state, blackout, chat_text, metrics
 from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alerts, Event
 from keel.mesh.monitoring.alerting.alert_watch import (
@@ -47,7 +48,9 @@ from keel.mesh.monitoring.alerting.notices import (
     mark_sent,
 )
 from keel.mesh.monitoring.alerting.textfile import Gauge
-from keel.mesh.monitoring.deciding import silent_members, status_warnings, verdict
+from keel.mesh.monitoring.deciding import etcd_space, silent_members, status_warnings, verdict
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.deciding.verdict import Verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
 from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
@@ -81,7 +84,7 @@ class _Found(Struct, frozen=True, kw_only=True):
     warnings: Sequence[Problem]
     gauges: Sequence[Gauge] = ()
     verdict: Verdict | None = None  # None if the status cannot be collected.
-    unmeasured: tuple[Code, ...] = ()
+    unmeasured: Sequence[tuple[Code, str]] = ()  # The codes and subjects of alerts (A4).
 
 
 def raise_alerts(state: State, failures: Failures) -> StepResult:
@@ -198,8 +201,16 @@ def _take_status(state: State, failures: Failures, now: datetime, *, leader_lost
         warnings=found,
         gauges=gauges,
         verdict=verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings),
-        unmeasured=(Code.ETCD_FILLS,) if etcd.in_cluster and etcd.status is None else (),
+        unmeasured=list(_unmeasured(mesh, etcd)),
     )
+
+
+def _unmeasured(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Code, str]]:
+    if etcd.in_cluster and not etcd_space.is_measured(etcd, mesh.node.name):
+        yield Code.ETCD_FILLS, ""
+    for report in mesh.members:
+        if report.member.speaks(LOW_DISK):
+            yield Code.DISK_LOW, report.member.display
 
 
 def deliver(

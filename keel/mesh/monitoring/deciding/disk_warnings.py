@@ -19,7 +19,7 @@ OWN_DISK = "own-disk"  # A value of `Problem.reason`.
 
 
 def low_elsewhere(mesh: MeshReport) -> Iterator[Problem]:
-    """A member that is down has a warning already. A reboot must not resolve this warning."""
+    """A member that is down has a warning already."""
     for report in mesh.members:
         if report.member.speaks(LOW_DISK) and report.state in (Liveness.UP, Liveness.SUSPECT):
             paths = "/var/lib/keel" + (" /var/lib/keel-etcd" if report.member.capable else "")

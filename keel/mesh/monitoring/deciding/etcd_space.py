@@ -63,20 +63,29 @@ def _is_full(etcd: EtcdReport) -> bool:
     return etcd.status is not None and any(alarm is Alarm.FULL for _, alarm in etcd.status.alarms)
 
 
+def is_measured(etcd: EtcdReport, own_name: str) -> bool:
+    """Whether the status would show `etcd-fills`. A full database has a warning of its own."""
+    return etcd.status is not None and own_name in etcd.quotas and not _is_full(etcd)
+
+
 def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
     """All members have the same data, but each member's file has its own unused part."""
     status, quotas = etcd.status, etcd.quotas
-    if status is None or own_name not in quotas or _is_full(etcd):
+    if status is None or not is_measured(etcd, own_name):
         return None
     smallest = min(quotas.values())
     data = percent(smallest, status.db_used_bytes)
     file = percent(quotas[own_name], status.db_size_bytes)
     if data >= FILLING_PERCENT:
-        found = warn(Code.ETCD_FILLS, detail=f"{data} % of the quota of {smallest} MB")
-        if smaller := _smaller(quotas):
+        largest = max(quotas.values())
+        if (everywhere := percent(largest, status.db_used_bytes)) >= FILLING_PERCENT:
+            # Equal quotas would not end the warning.
+            found = warn(Code.ETCD_FILLS, detail=f"{everywhere} % of the quota of {largest} MB")
+        else:
+            smaller = _smaller(quotas)
             limiting = join_names(name for name in smaller if quotas[name] == smallest)
             detail = f"{data} % of the quota of {limiting}, which is only {smallest} MB"
-            remedy = how_to_raise(max(quotas.values()), join_names(smaller))
+            remedy = how_to_raise(largest, join_names(smaller))
             found = warn(Code.ETCD_FILLS, detail=detail, remedy=remedy)
     elif file >= FILLING_PERCENT:
         detail = f"{file} % of this node's quota of {quotas[own_name]} MB"
