@@ -128,6 +128,7 @@ class Paths:
         self.etcd_next_data = root / "var/lib/keel-etcd/next"
         """The data that replaces `etcd_data` at a reset."""
         self.etcd_log = self.etcd_data / "member/wal"
+        self.etcd_raft_snapshots = self.etcd_data / "member/snap"
         self.etcd_marker = root / "var/lib/keel-etcd/marker.json"
         """The formation and attempt of the only bootstrap that may use `etcd_data`."""
         self.stray_data = root / "var/lib/etcd/default"

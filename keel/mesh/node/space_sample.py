@@ -16,6 +16,7 @@ class Sample(StateRecord, frozen=True, kw_only=True):
     quota_mb: int | None = None
     invocation: str = ""  # the run of etcd.service that has this quota
     low_disk: bool = False
+    replay_mb: int = 0  # the size of the log, if a new member would have to replay all of it
 
 
 def load(host: Host, me: Member | None) -> Sample:

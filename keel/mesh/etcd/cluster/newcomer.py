@@ -19,10 +19,10 @@ from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import QUOTA, SETTINGS
-from keel.mesh.node import spec_file
+from keel.mesh.node import space_sample, spec_file
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.spec.model import DEFAULT_QUOTA_MB, MIN_QUOTA_MB
+from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 from keel.spec.sharing import Offer
 
 
@@ -42,22 +42,33 @@ def refuse_unfit(host: Host, node: Node, new: Member, etcd: member_list.MemberLi
 
 
 def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
-    """A learner gets a copy of the leader's file, including its unused part."""
+    """A learner gets a copy of the leader's file, including its unused part.
+
+    In a young cluster, the learner instead repeats every write, also of keys that were deleted
+    since. Its file then grows for a while, however small the leader's file is.
+    """
     with member_list.etcd_of(host, etcd.leader_at) as leader:
         size = leader.status(timeout_seconds=STATUS_SECONDS).db_size_bytes
-    if quota_policy.holds(MIN_QUOTA_MB, size):  # The usual case needs no request to the node.
+    replay = space_sample.load(host, node.me).replay_mb << 20
+    needed = max(size, replay)
+    if quota_policy.holds(MIN_QUOTA_MB, needed):  # The usual case needs no request to the node.
         return
     stated = _stated_quota(host, node, new)
-    if stated is None or quota_policy.holds(stated, size):
+    cluster_mb = in_use.quota_mb(host, etcd.leader_at) or 2 * (needed >> 20)
+    quota_mb = stated or cluster_mb
+    if not quota_policy.holds(quota_mb, replay) and quota_mb < MAX_QUOTA_MB:
+        cause = f"a new member repeats {replay >> 20} MB of earlier writes"
+    elif not quota_policy.holds(quota_mb, size) and quota_mb < cluster_mb:
+        # With the cluster's own quota, a nearly full cluster can still replace a member.
+        cause = f"its database has {size >> 20} MB"
+    else:
         return
-    cluster_mb = in_use.quota_mb(host, etcd.leader_at) or 2 * (size >> 20)
-    if stated < cluster_mb:  # A nearly full cluster must still be able to replace a member.
-        raise Refused(
-            "replace-quota-too-small",
-            f"{new.display} has etcd.quota_mb: {stated}, {version_policy.MISMATCH} (its database"
-            f" has {size >> 20} MB)",
-            quota_policy.how_to_raise(cluster_mb, new.display),
-        )
+    has = f"has etcd.quota_mb: {stated}" if stated else f"would have a quota of {quota_mb} MB"
+    raise Refused(
+        "replace-quota-too-small",
+        f"{new.display} {has}, {version_policy.MISMATCH} ({cause})",
+        quota_policy.how_to_raise(quota_policy.enough(needed, cluster_mb), new.display),
+    )
 
 
 def _stated_quota(host: Host, node: Node, new: Member) -> int | None:

@@ -39,12 +39,16 @@ class Outgrown(StateRecord, frozen=True, kw_only=True):
     cluster_mb: int
     size_mb: int
 
+    @property
+    def wanted_mb(self) -> int:
+        return quota_policy.enough(self.size_mb << 20, self.cluster_mb)
+
     def refusal(self) -> Refused:
         return Refused(
             TOO_SMALL,
             f"cannot start etcd: its quota of {self.quota_mb} MB (etcd.quota_mb) cannot hold the"
             f" cluster's database of {self.size_mb} MB, and would stop the writes of all members",
-            quota_policy.how_to_raise(self.cluster_mb, HERE),
+            quota_policy.how_to_raise(self.wanted_mb, HERE),
         )
 
 
@@ -77,7 +81,7 @@ def _of_cluster(state: State) -> list[int]:
     """Return the known quotas of etcd's members. This member counts once its etcd has data."""
     host, node = state.host, state.node
     if outgrown := store.load_hint(host, Outgrown, host.paths.etcd_outgrown):
-        return [outgrown.cluster_mb]  # Members of keel 0.6 announce no quota.
+        return [outgrown.wanted_mb]  # Members of keel 0.6 announce no quota.
     record = savereceived.current_record(state)
     members = (m for m in node.view.members if record and m.address in record.members)
     quotas = (quota_of(m) for m in members if m.key != node.key or _has_data(host))
@@ -102,6 +106,15 @@ def unusable(state: State, own: EtcdStatus | None) -> Refused | None:
         f" {own.db_size_bytes >> 20} MB, so etcd keeps its quota of {kept} MB",
         quota_policy.how_to_raise(kept, HERE),
     )
+
+
+def unusable_for_recovery(state: State, voters: Iterable[IPv6Address]) -> Refused | None:
+    """Return why the signer would refuse this member, which has lost its data, a new copy."""
+    stated = state.spec.etcd.stated("quota_mb")
+    if stated is None or _has_data(state.host):
+        return None
+    outgrown = _find_outgrown(state.host, stated, voters)
+    return outgrown.refusal() if outgrown else None
 
 
 def refuse_unusable(host: Host, spec: Spec) -> None:

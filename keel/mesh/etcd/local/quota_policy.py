@@ -45,6 +45,14 @@ def holds(quota_mb: int, size_bytes: int) -> bool:
     return percent(quota_mb, size_bytes) < NEARLY_FULL_PERCENT
 
 
+def enough(size_bytes: int, usual_mb: int) -> int:
+    """Return the quota for a hint: the cluster's usual one, unless that is nearly full too."""
+    if holds(usual_mb, size_bytes):
+        return usual_mb
+    needed_mb = (size_bytes >> 20) * 100 // FILLING_PERCENT
+    return (needed_mb // MIN_QUOTA_MB + 1) * MIN_QUOTA_MB
+
+
 def percent(quota_mb: int, size_bytes: int) -> int:
     return size_bytes * 100 // (quota_mb << 20)
 

@@ -148,6 +148,8 @@ def _collect(
     package = etcd_package.recorded(host, unit) if stage is Stage.FORMED else None
     members = _identify(node, known)
     unusable = quota.unusable(state, local.status)
+    if stage is Stage.FORMED and local.status is None:
+        unusable = quota.unusable_for_recovery(state, voters)
     return EtcdReport(
         phase=phase,
         roles=roles,

@@ -28,7 +28,9 @@ def sample(host: Host, node: Node) -> bool:
     last = space_sample.load(host, node.me)
     quota_mb, invocation = _quota(host, last)
     low_disk = low_directory(host, was_low=last.low_disk) is not None
-    new = Sample(quota_mb=quota_mb, invocation=invocation, low_disk=low_disk)
+    new = Sample(
+        quota_mb=quota_mb, invocation=invocation, low_disk=low_disk, replay_mb=_replay_mb(host)
+    )
     if new != last:
         store.save_hint(host, host.paths.space_sample, new)
     return space_sample.words(new) != space_sample.words(last)
@@ -46,6 +48,19 @@ def _quota(host: Host, last: Sample) -> tuple[int | None, str]:
     if loaded and is_new_run and (running := in_use.quota_mb(host, LOCALHOST)):
         return running, loaded.invocation
     return last.quota_mb, last.invocation
+
+
+def _replay_mb(host: Host) -> int:
+    """Until etcd's first Raft snapshot, a new member gets the whole log instead of the database.
+
+    etcd allocates each file of the log in advance, so the size of a single file means nothing.
+    """
+    paths = host.paths
+    log = [name for name in host.files.names(paths.etcd_log) if name.endswith(".wal")]
+    snapshots = host.files.names(paths.etcd_raft_snapshots)
+    if len(log) < 2 or any(name.endswith(".snap") for name in snapshots):
+        return 0
+    return sum(host.snapshots.size(paths.etcd_log / name) for name in log) >> 20
 
 
 def low_directory(host: Host, *, was_low: bool) -> Path | None:

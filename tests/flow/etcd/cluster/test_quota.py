@@ -41,6 +41,12 @@ def accepts_writes(world):
     return True
 
 
+def lose_data(world, name):
+    node = world.net.nodes[name]
+    node.units.stop(ETCD_UNIT)
+    shutil.rmtree(node.paths.etcd_data)
+
+
 def join_d(world):
     world.join("d", world.invite("a"))
     world.timers(*"abcd", seconds=7.0, rounds=3)
@@ -90,16 +96,35 @@ def test_a_node_whose_quota_cannot_hold_the_data_is_not_added(world):
 
 
 def test_a_recovery_is_refused_until_the_quota_holds_the_data(world):
-    node = world.net.nodes["c"]
-    node.units.stop(ETCD_UNIT)
-    shutil.rmtree(node.paths.etcd_data)
+    lose_data(world, "c")
     write(world, "c", "quota_mb: 128")
+    assert "otherwise set etcd.quota_mb to 512" in hint_of(world, "c", "etcd-down").lower()
     status, refusal = document(world, "c", "mesh etcd recover")
     assert (status, refusal["rule"], voters(world)) == (3, "replace-quota-too-small", "abc")
     write(world, "c", "")
     assert document(world, "c", "mesh etcd recover")[0] == 0
     grow(world, *"abc")
     assert (running(world, "c"), accepts_writes(world)) == (512, True)
+
+
+@pytest.mark.parametrize("has_raft_snapshot", [False, True])
+def test_a_young_cluster_s_log_must_fit_although_the_database_is_small(tmp_path, has_raft_snapshot):
+    world = three_voters(tmp_path)
+    paths = world.host("a").paths
+    with (paths.etcd_log / "0-0.wal").open("wb") as file:
+        file.truncate(300 * MB)
+    if has_raft_snapshot:
+        paths.etcd_raft_snapshots.mkdir(exist_ok=True)
+        (paths.etcd_raft_snapshots / "2-2711.snap").touch()
+    world.sync("a")
+    lose_data(world, "c")
+    status, result = document(world, "c", "mesh etcd recover")
+    if not has_raft_snapshot:
+        assert (status, result["rule"]) == (3, "replace-quota-too-small")
+        assert result["remedy"].startswith("set etcd.quota_mb to 384 in /etc/keel/spec.yaml on c")
+        write(world, "c", "quota_mb: 384")
+        status, result = document(world, "c", "mesh etcd recover")
+    assert status == 0, result
 
 
 def test_a_quota_that_is_too_small_is_refused_and_never_reaches_etcd(world):
@@ -155,6 +180,16 @@ def test_a_returning_member_with_a_small_quota_stays_down_and_names_the_setting(
     follow(world, hint_of(world, "c", "etcd-down"), here="c")
     world.timers(*"abc", seconds=7.0, rounds=2)
     assert (running(world, "c"), codes(world, "c")) == (512, [])
+
+
+def test_no_hint_names_a_quota_that_is_nearly_full_too(tmp_path):
+    world = three_voters(tmp_path)
+    apply(world, "c", "quota_mb: 128")
+    off(world, "c")
+    world.etcd.used = 245 * MB
+    assert hint_of(world, "a", "etcd-fills").startswith("delete keys")
+    world.boot("c")
+    assert "set etcd.quota_mb to 320 " in hint_of(world, "c", "etcd-down")
 
 
 def test_a_returning_member_is_judged_by_the_whole_file_that_it_may_get(tmp_path):
