@@ -97,6 +97,8 @@ def fills_up(lab: Lab, report: Report) -> None:
 
 
 def recovers_after_the_deletion(lab: Lab, report: Report) -> None:
+    """Another round of writes makes the log larger than the quota."""
+    grow(lab, report, [A], "dbSizeInUse", QUOTA_MB - LARGE_MB)
     lab.exec(A, ["keel", "mesh", "sync"])
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     lab.exec(D, ["sh", "-c", "systemctl stop etcd && rm -r /var/lib/keel-etcd/data"])
