@@ -25,6 +25,9 @@ from keel.ports import Host
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 from keel.spec.sharing import Offer
 
+REPLAY_MARGIN = 1.125
+"""With the margin of `quota_policy.holds`, the file may be a quarter larger than the log."""
+
 
 class QuotaAnswer(Struct, frozen=True, kw_only=True):
     quota_mb: int | None = None  # None if the member takes the cluster's quota.
@@ -49,7 +52,8 @@ def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberL
     """
     with member_list.etcd_of(host, etcd.leader_at) as leader:
         size = leader.status(timeout_seconds=STATUS_SECONDS).db_size_bytes
-    replay = space_sample.load(host, node.me).replay_mb << 20
+    log_mb = space_sample.load(host, node.me).replay_mb
+    replay = int(log_mb * REPLAY_MARGIN) << 20
     needed = max(size, replay)
     if quota_policy.holds(MIN_QUOTA_MB, needed):  # The usual case needs no request to the node.
         return
@@ -57,7 +61,7 @@ def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberL
     cluster_mb = in_use.quota_mb(host, etcd.leader_at) or 2 * (needed >> 20)
     quota_mb = stated or cluster_mb
     if not quota_policy.holds(quota_mb, replay) and quota_mb < MAX_QUOTA_MB:
-        cause = f"a new member repeats {replay >> 20} MB of earlier writes"
+        cause = f"a new member repeats {log_mb} MB of earlier writes"
     elif not quota_policy.holds(quota_mb, size) and quota_mb < cluster_mb:
         # With the cluster's own quota, a nearly full cluster can still replace a member.
         cause = f"its database has {size >> 20} MB"

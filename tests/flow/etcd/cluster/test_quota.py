@@ -121,8 +121,8 @@ def test_a_young_cluster_s_log_must_fit_although_the_database_is_small(tmp_path,
     status, result = document(world, "c", "mesh etcd recover")
     if not has_raft_snapshot:
         assert (status, result["rule"]) == (3, "replace-quota-too-small")
-        assert result["remedy"].startswith("set etcd.quota_mb to 384 in /etc/keel/spec.yaml on c")
-        write(world, "c", "quota_mb: 384")
+        assert result["remedy"].startswith("set etcd.quota_mb to 448 in /etc/keel/spec.yaml on c")
+        write(world, "c", "quota_mb: 448")
         status, result = document(world, "c", "mesh etcd recover")
     assert status == 0, result
 
