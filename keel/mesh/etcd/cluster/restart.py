@@ -6,7 +6,8 @@ Invariants:
 (S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A
      voter that does not respond has not consented. A voter of 0.1 cannot consent, and only has to
      report a leader.
-(S2) A voter consents only if its own etcd is serving, and it has no request of its own.
+(S2) A voter consents only if its own etcd is serving, and it has no request of its own. With
+     three or more voters, it must also reach a quorum that does not include the asking member.
 (S3) A member saves its request before it asks. So of two members that ask at the same time, at most
      one proceeds. If both are refused, the member with the lower ID retries first.
 (S4) A consent expires after PERMISSION_SECONDS, counted from before the request.
@@ -24,8 +25,8 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
-from keel.errors import KeelError, Refused
-from keel.mesh.channel import rpc
+from keel.errors import EtcdError, KeelError, Refused
+from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_list
@@ -34,6 +35,7 @@ from keel.mesh.etcd.local import start_guard, status as local_status
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import list_names
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.node.store import Node, others
@@ -41,6 +43,7 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdMember
 from keel.record_types import replace
+from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
 
 RESTARTING = "the restart of this node's etcd"
@@ -55,6 +58,8 @@ ALONE_SECONDS = 60.0
 POLL_SECONDS = 0.25
 TURN_SECONDS = 15.0  # Long enough for two other voters to restart.
 BACKOFF_SECONDS = 1.0
+REACH_SECONDS = 5.0
+"""A voter waits this long for the other voters, so that its own response is still in time."""
 NOT_SERVING = "that member's etcd is not serving"
 BUSY = "that member has its own etcd maintenance in progress"
 """A request may be for a restart, a defragmentation, or the reopening of connections."""
@@ -139,7 +144,26 @@ def answer(request: Request) -> RestartAnswer:
     asking = store.load_hint(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why=BUSY)
-    return RestartAnswer(why=None if local_status.serves(host) else NOT_SERVING)
+    return RestartAnswer(why=_why_no_quorum(request) if local_status.serves(host) else NOT_SERVING)
+
+
+def _why_no_quorum(request: Request) -> str | None:
+    """Return why this voter would have no quorum without the sender, or None (S2).
+
+    All voters may be serving only because each of them reaches the sender, which is their leader.
+    """
+    host, node = request.host, request.node
+    try:
+        listed = host.etcd_at(LOCALHOST).listed(timeout_seconds=local_status.STATUS_SECONDS)
+    except EtcdError:
+        return NOT_SERVING
+    voters = [member.address for member in listed if not member.learner]
+    peers = [one for one in others(node) if one.address in voters and one.key != request.member.key]
+    reached = broadcast.answered(broadcast.ping(host, node, peers, timeout_seconds=REACH_SECONDS))
+    silent = [peer for peer in peers if peer not in reached]
+    if not silent or 1 + len(reached) > len(voters) // 2:
+        return None
+    return f"that member does not reach {list_names(silent)}, and would lose the quorum"
 
 
 def _own_status(host: Host) -> LocalStatus:
@@ -228,7 +252,9 @@ def _first_objection(
     peers = [peer for peer in others(node) if peer.address in voters]
     asked = {peer: Ask() for peer in peers}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
-    for address, name in voters.items():
+    # A voter that does not respond comes first, because it explains the objections of the others.
+    responding = {peer.address for peer in rpc.bodies(replies)}
+    for address, name in sorted(voters.items(), key=lambda voter: voter[0] in responding):
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:
             voter = member_list.name_at(node, address) if address else name
