@@ -45,6 +45,10 @@ class ProgramsAnswer(Struct, frozen=True, kw_only=True):
     programs: tuple[Program, ...] = ()
 
 
+class ClientPortAnswer(Struct, frozen=True, kw_only=True):
+    certificate: bytes | None = None
+
+
 class IssuedCredential(Struct, frozen=True, kw_only=True):
     member: SigningKey
     name: str

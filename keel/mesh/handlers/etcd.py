@@ -19,7 +19,11 @@ from keel.mesh.etcd.cluster import (
     reset_record,
     restart,
 )
-from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
+from keel.mesh.etcd.credentials import (
+    client_port,
+    programs as credentials,
+    signing as credential_signing,
+)
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import kept_connections, member
@@ -40,6 +44,7 @@ from keel.mesh.membership.records import (
     HEALTH,
     HISTORY,
     PACKAGE,
+    PORT_CERTIFICATE,
     QUOTA,
     REACH,
     RECOVERY_FILE,
@@ -89,6 +94,7 @@ def kinds() -> Mapping[str, Handler]:
         credentialmessages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
         credentialmessages.LIST: Handler(Ask, _credentials),
         credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
+        PORT_CERTIFICATE: Handler(Ask, lambda req: client_port.report(req.host)),
         ROTATION: Handler(Ask, member.answer),
         ROTATION_PHASE: Handler(Ask, _rotation_phase),
         REFUSED_CLIENTS: Handler(Ask, _refused_clients),

@@ -58,6 +58,7 @@ REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace
 REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
 SOCKETS = "sockets"  # asks a member whether its kernel can close connections
+PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's client port
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
@@ -426,6 +427,7 @@ _MESSAGES = (
     REACH,
     CALL_BACK,
     SOCKETS,
+    PORT_CERTIFICATE,
     SETTINGS,
     QUOTA,
     DOMAIN_NAME,

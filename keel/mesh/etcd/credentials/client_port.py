@@ -1,19 +1,26 @@
-"""Renews the certificate of etcd's client port, which the signer signs directly with the root."""
+"""Renews and reports the certificate of etcd's client port, which the root signs directly."""
+
+from collections.abc import Container
 
 from cryptography import x509
 
 from keel import codec
 from keel.errors import Refused
+from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.renew import WHAT
 from keel.mesh.etcd.credentials import programs
+from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
+from keel.mesh.etcdmsg.credentialmessages import ClientPortAnswer
 from keel.mesh.etcdpki import certs, profile
 from keel.mesh.etcdpki.renewalpolicy import Term
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node.store import Node
+from keel.mesh.membership.records import PORT_CERTIFICATE
+from keel.mesh.node.store import Node, others
 from keel.outcome import StepResult, Waiting, done, nothing, waits
-from keel.types import NAME_DOMAIN
+from keel.ports import Host
+from keel.types import NAME_DOMAIN, SigningKey
 
 
 def renew(state: State) -> StepResult:
@@ -58,3 +65,20 @@ def _lacks_name(node: Node, leaf: x509.Certificate) -> bool:
     if me is None or not node.view.has_own_name(me):
         return False
     return f"{me.name}.{NAME_DOMAIN}" not in profile.dns_names(leaf)
+
+
+def report(host: Host) -> ClientPortAnswer:
+    server = files.load_server(host)
+    return ClientPortAnswer(certificate=certs.der(server[1].leaf) if server else None)
+
+
+def fetch(host: Host, node: Node, members: Container[SigningKey]) -> dict[SigningKey, bytes]:
+    """Return the members' newest certificates, unverified. Silent members are left out."""
+    asked = [one for one in others(node) if one.key in members and one.speaks(PORT_CERTIFICATE)]
+    replies = rpc.poll(
+        host, node, asked, Ask(), PORT_CERTIFICATE, ClientPortAnswer, timeout_seconds=PROBE_SECONDS
+    )
+    answers = {member.key: answer for member, answer in replies.items()}
+    if node.key in members:
+        answers[node.key] = report(host)
+    return {key: answer.certificate for key, answer in answers.items() if answer.certificate}

@@ -171,22 +171,31 @@ def _list_newest(host: Host) -> tuple[IssuedCredential, ...]:
 
 
 def recover_ledger(
-    host: Host, node: Node, reports: Mapping[SigningKey, Mapping[str, Program]]
+    host: Host,
+    node: Node,
+    reports: Mapping[SigningKey, Mapping[str, Program]],
+    client_ports: Mapping[SigningKey, bytes],
 ) -> None:
     """Add the certificates that members report and that the ledger lacks. Takes the lock."""
     with store.locked(host):
         for member in node.view.members:
             for program in reports.get(member.key, {}).values():
                 _recover_line(host, member, program.name, program.certificate)
+            if member.key in client_ports:
+                _recover_line(host, member, None, client_ports[member.key])
 
 
-def _recover_line(host: Host, member: Member, name: str, raw: bytes) -> None:
+def _recover_line(host: Host, member: Member, name: str | None, raw: bytes) -> None:
+    """Without `name`, the certificate must be that of the member's client port."""
     try:
         certificate = certs.parse_certificate(raw)
         root = chain.issuer_of(certificate, files.load_roots(host))
-        chain.check_program_name(certificate, root, address=member.address, name=name)
+        if name is None:
+            profile.profile_check(CertificateKind.SERVER, certificate, root, address=member.address)
+        else:
+            chain.check_program_name(certificate, root, address=member.address, name=name)
     except PkiRejected:
-        return  # No trusted root signed the certificate for this program.
+        return  # No trusted root signed the certificate for this purpose.
     signed_at = certificate.not_valid_before_utc
     line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, signed_at, name)
     if line.serial not in {known.serial for known in files.load_ledger(host).lines}:

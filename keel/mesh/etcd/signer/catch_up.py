@@ -20,7 +20,11 @@ from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe
 from keel.mesh.etcd.cluster import bootstrap, member_list
-from keel.mesh.etcd.credentials import programs as credentials, signing as credential_signing
+from keel.mesh.etcd.credentials import (
+    client_port,
+    programs as credentials,
+    signing as credential_signing,
+)
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
@@ -35,6 +39,7 @@ from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
 from keel.record_types import replace
 from keel.remedy import Case, Remedy, run, when
+from keel.types import SigningKey
 
 WHAT = "the signing of certificates"
 NEEDS_MAJORITY = (
@@ -71,8 +76,7 @@ def catch_up(state: State) -> StepResult:
     evidence = rpc.poll(host, node, store.others(node), Tell(), stale_signer.TELL, TellAnswer)
     # A new signer has received certificates and CRLs that its imported files may lack.
     evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
-    programs = credentials.fetch_programs(host, node, {m.key for m in evidence})
-    credential_signing.recover_ledger(host, node, programs)
+    _recover_credentials(host, node, {member.key for member in evidence})
     unready = _until_root_loaded(host, (member for member in evidence if member.capable))
     with store.locked(host):
         if files.load_restored(host) is None:
@@ -147,13 +151,18 @@ def _is_behind(state: State) -> bool:
     answers = probe(State(host, state.node), store.others(state.node))
     if files.load_restored(host) is not None:
         return True
-    if state.cluster.stage is Stage.FORMED:  # A probe does not cover programs' certificates.
-        keys = {state.node.key, *(member.key for member in answers)}
-        programs = credentials.fetch_programs(host, state.node, keys)
-        credential_signing.recover_ledger(host, state.node, programs)
+    if state.cluster.stage is Stage.FORMED:  # A probe covers only intermediate certificates.
+        _recover_credentials(host, state.node, {state.node.key, *(one.key for one in answers)})
     if sum(member.capable for member in answers) * 2 > len(capable_others(state.node)):
         store.save_hint(host, host.paths.signer_compared, b"")
     return False
+
+
+def _recover_credentials(host: Host, node: Node, keys: Collection[SigningKey]) -> None:
+    """The root signs the certificates of programs and client ports directly. So revoking a member's
+    intermediate certificate does not end them, and the ledger must list each of them."""
+    programs = credentials.fetch_programs(host, node, keys)
+    credential_signing.recover_ledger(host, node, programs, client_port.fetch(host, node, keys))
 
 
 def _report_unproven(host: Host, node: Node) -> None:
