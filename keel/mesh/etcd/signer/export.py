@@ -19,6 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
+from typing import NoReturn
 
 from msgspec import Struct, structs
 
@@ -167,12 +168,33 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
         host.console.waiting(f"Checking whether the signer {name} responds")
         answers = broadcast.ping(host, node, (member,))
         if broadcast.answered(answers):
-            raise Refused(
-                "signer-answers",
-                f"cannot replace the signer: {name} still responds",
-                run(f"keel mesh etcd signer move {node.name}", on=name),
-            )
+            _refuse_responding(state, member)
     return key
+
+
+def _refuse_responding(state: State, member: Member) -> NoReturn:
+    """Advise a move only if the member is still the signer. It may have handed over its keys."""
+    answers = health_probe.probe(state, (member,))
+    _refuse_outdated(state, answers)
+    name = member.display
+    move = run(f"keel mesh etcd signer move {state.node.name}", on=name)
+    sync = Remedy.of(run("keel mesh sync", on=name), run("keel mesh sync"), "then try again")
+    text = f"cannot replace the signer: {name} still responds"
+    raise Refused("signer-answers", text, move if answers else sync)
+
+
+def _refuse_outdated(state: State, answers: health_probe.Answers) -> None:
+    """Refuse if a member follows a newer signing record than this node."""
+    epoch = signer.signer_epoch(State(state.host))
+    if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
+        claimant = succession.claimant(state)
+        fetch = Remedy.of(run("keel mesh sync"), run("keel mesh etcd tend", "to apply that change"))
+        raise Refused(
+            "signer-newer",
+            f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
+            " has not accepted",
+            trust_signer(claimant.display) if claimant else fetch,
+        )
 
 
 def begin_new_root(host: Host, node: Node) -> None:
@@ -236,16 +258,7 @@ def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> None:
     name = node.name_of(previous)
     others = [member for member in health_probe.capable_others(node) if member.key != previous]
     answers = health_probe.probe(state, others)
-    epoch = signer.signer_epoch(State(host))
-    if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
-        claimant = succession.claimant(state)
-        fetch = Remedy.of(run("keel mesh sync"), run("keel mesh etcd tend", "to apply that change"))
-        raise Refused(
-            "signer-newer",
-            f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
-            " has not accepted",
-            trust_signer(claimant.display) if claimant else fetch,
-        )
+    _refuse_outdated(state, answers)
     offline = [member for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:

@@ -22,6 +22,7 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcd.signer.move import HAND_OVER, HandOver, HandOverAnswer
 from keel.mesh.etcd.signer.state import SignerFile
+from keel.mesh.etcdmsg import PROBE
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdpki import Credential, bundle, certs, chain
 from keel.mesh.etcdpki.certs import Serial
@@ -129,6 +130,7 @@ def test_a_new_signer_whose_staged_files_expired_receives_them_again(world):
     signs_for_all(world, "b", FOUNDERS)
 
 
+@pytest.mark.lives
 def test_the_new_signer_signs_at_once_although_another_member_is_offline(world):
     """The previous signer has handed over everything that was signed."""
     world.net.nodes["c"].power_off()
@@ -158,6 +160,7 @@ def test_signer_commands_are_refused_on_other_members(world):
             move(world, source, target)
 
 
+@pytest.mark.lives
 def test_a_signer_replaced_from_an_export_learns_of_newer_certificates(world):
     file = export(world)
     host, node = world.host("c"), world.loaded("c")
@@ -168,6 +171,19 @@ def test_a_signer_replaced_from_an_export_learns_of_newer_certificates(world):
     ledger = files.load_ledger(world.host("b"))
     (known,) = valid_credentials(ledger, host.clock.now(), world.loaded("c").address)
     assert known.name == "patroni"
+
+
+@pytest.mark.lives
+def test_a_new_signer_learns_of_the_newer_certificates_of_client_ports(world):
+    file = export(world)
+    for name in "bc":
+        shutil.rmtree(world.host(name).paths.etcd / "server", ignore_errors=True)
+        world.tend(name)
+    serials = {certs.serial_of(files.load_server(world.host(name))[1].leaf) for name in "bc"}
+    gone(world)
+    replace(world, "b", file)
+    signs_for_all(world, "b", "bc")
+    assert serials <= {line.serial for line in files.load_ledger(world.host("b")).lines}
 
 
 @pytest.mark.lives
@@ -207,6 +223,7 @@ RENEWED_WEEKS = 40
 """After this time, each member has its second intermediate certificate."""
 
 
+@pytest.mark.lives
 def test_a_reported_certificate_is_recovered_only_under_its_signed_name(world):
     """A member's report is not trusted, because an unreadable ledger line would stop the signer."""
     file = export(world)
@@ -423,6 +440,15 @@ def test_a_short_passphrase_and_the_replacement_of_a_responding_signer_are_refus
     for name, rule in (("a", "signer-here"), ("b", "signer-answers")):
         with raises(Refused, rule):
             replace(world, name, host.paths.etcd, None)
+
+
+def test_a_move_is_advised_only_if_the_signer_confirms_its_role(world):
+    line = "mesh etcd signer replace"
+    assert "signer move b` on a" in document(world, "b", line)[1]["remedy"]
+    world.net.unanswered.add(("a", PROBE))
+    _, error = document(world, "b", line)
+    assert error["rule"] == "signer-answers"
+    assert error["remedy"].startswith("run `keel mesh sync` on a")
 
 
 def test_signer_move_prints_its_plan_and_resumes_after_a_lost_answer(world):
