@@ -129,5 +129,6 @@ def advise(seen: Situation) -> Problem:
     row = row_for(seen)
     if row is None:
         return seen.warning
-    advised = with_remedy(seen.warning, etcd.with_room_first(seen, row.remedy(seen)))
+    remedy = etcd.with_undo_first(seen, etcd.with_room_first(seen, row.remedy(seen)))
+    advised = with_remedy(seen.warning, remedy)
     return replace(advised, likely=row.likely(seen) if row.likely else "")

@@ -28,6 +28,8 @@ from keel.types import SigningKey
 
 RECOVER = "keel mesh etcd recover"
 RESET = "keel mesh etcd reset"
+NEED_SETTLED_NETWORK = (RECOVER, RESET, "keel mesh replace", "keel mesh remove", "keel mesh join")
+"""These commands are refused while a network change is pending."""
 IF_MISPLACED = when(Case.DATA_MISPLACED, (), "restore it", run(TEND))
 
 # --- steps that several remedies share
@@ -69,6 +71,26 @@ def with_room_first(seen: Situation, remedy: Remedy) -> Remedy:
             if name in low:
                 why = "and free 1 GB there, because a reset copies etcd's data"
                 steps.append(replace(step, command="df -h /var/lib/keel", why=why))
+        steps.append(step)
+    return Remedy(tuple(steps))
+
+
+def with_undo_first(seen: Situation, remedy: Remedy) -> Remedy:
+    """A pending network change prevents some repairs on this node.
+
+    The advice is to undo that change, because the change may be the reason why members are silent.
+    """
+    if Code.WINDOW_OPEN not in seen.codes:
+        return remedy
+    steps: list[NextCommand | Remark] = []
+    for step in remedy.steps:
+        if (
+            isinstance(step, NextCommand)
+            and step.on in (Place.HERE, seen.node.name)
+            and step.command.startswith(NEED_SETTLED_NETWORK)
+        ):
+            why = "unless you have confirmed the pending network change"
+            steps.append(replace(step, command="keel network undo", why=why))
         steps.append(step)
     return Remedy(tuple(steps))
 
