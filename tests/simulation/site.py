@@ -368,6 +368,7 @@ class Site:
             kill.has_struck = True
             self.say(f"    keel on {kill.machine} stops before: {effect[:100]}")
             if kill.is_power_cut:
+                self.conduct.check_quorum()  # A join may have ended while this `accept` waited.
                 victim.power_off()
 
 
