@@ -3,6 +3,7 @@
 Each scene has the name of its row's remedy. It returns a world, and the node that sees the row.
 """
 
+import errno
 import re
 import shutil
 from datetime import timedelta
@@ -10,6 +11,7 @@ from datetime import timedelta
 import pytest
 
 from keel.codec import to_json
+from keel.errors import DiskTrouble
 from keel.mesh.doctor.examination import examine
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SELF
@@ -19,7 +21,7 @@ from keel.mesh.monitoring.deciding.disaster_advice import TABLE, advise, row_for
 from keel.mesh.monitoring.deciding.situation import situations
 from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.monitoring.problems.problem import Origin
-from keel.mesh.node import store
+from keel.mesh.node import last_pass, store
 from keel.record_types import replace
 from keel.remedy import Case, Place
 from keel.unit_names import ETCD_UNIT
@@ -349,6 +351,13 @@ def fix_earlier_findings(scratch):
     world = three(scratch)
     world.net.nodes["a"].machine.free_bytes = lambda _: 0
     return stop_etcd(world, "a"), "a"
+
+
+@scene
+def sync_first(scratch):
+    world, name = lose(three(scratch), "c", "a")
+    last_pass.note_failed_sync(world.host(name), DiskTrouble(scratch, errno.ENOSPC))
+    return world, name
 
 
 @scene

@@ -55,6 +55,7 @@ EXPIRY = {Code.CERTIFICATE_ENDS, Code.CREDENTIAL_ENDS, Code.ROOT_NOT_VALID}
 NEED_SIGNER = {*EXPIRY, Code.SIGNER_LOST, Code.ETCD_NO_FAULT_TOLERANCE}
 NEED_ROOT = {*EXPIRY, NO_QUORUM, Code.ETCD_DOWN, Code.ETCD_VOTER_SILENT}
 NEED_DATA = {Code.ETCD_DOWN, Code.ETCD_FAILED}
+NEED_RECORDS = {*NEED_RELAY, *NEED_RESET, *NEED_DATA, Code.ETCD_REMOVED}
 
 TABLE = (
     # This node is at fault, so its view of the other members means nothing.
@@ -69,6 +70,7 @@ TABLE = (
     Row({Code.WIREGUARD_KEY_TWICE}, Situation.has_copied_key, members.restore_own_key),
     Row({Code.WIREGUARD_KEY_TWICE}, always, members.join_with_new_keys),
     Row(SILENCE, Situation.has_no_network, members.repair_own_network),
+    Row(NEED_RECORDS, Situation.may_miss_records, members.sync_first),
     Row({Code.SIGNER_MOVED}, Situation.was_signer, etcd.join_as_new_member),
     # Members that may be running come back first, because every repair needs them (N2).
     Row(SILENT_MEMBER, Situation.is_heard, members.check_path),

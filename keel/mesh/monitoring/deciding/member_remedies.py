@@ -101,6 +101,16 @@ def repair_own_network(seen: Situation) -> Remedy:
     return Remedy.of(own_key if seen.node.wireguard_key_owner else "", repair, again)
 
 
+def sync_first(seen: Situation) -> Remedy:
+    """A repair that is chosen from an outdated list of members may be the wrong one."""
+    return Remedy.of(
+        silent_members.first_checks(seen.mesh, seen.down()) if seen.down() else "",
+        f"fix the warning {Code.SYNC_FAILED} before any other repair",
+        run("keel mesh sync", "to update this node's list of members"),
+        "then run `keel mesh status` again",
+    )
+
+
 def likely_own_network(seen: Situation) -> str:
     if site := seen.silent_site():
         return entry_of(site).remedy

@@ -69,6 +69,10 @@ class Situation(Struct, frozen=True, kw_only=True):
         found = {one.code for one in self.problems if one.origin is Origin.FINDING}
         return not found.isdisjoint(entry_of(self.warning.code).explained_by)
 
+    def may_miss_records(self) -> bool:
+        """Whether members may have joined or been removed without this node's knowledge."""
+        return Code.SYNC_FAILED in self.codes
+
     def has_copied_key(self) -> bool:
         return self.warning.reason == COPIED_KEY
 
