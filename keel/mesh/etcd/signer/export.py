@@ -310,7 +310,10 @@ def _way_to_new_root(
         )
         for member in offline
     ]
+    # The removal of the signer counts a blocked voter as lost, and may be refused for that reason.
+    blocked = [one.display for one in view.members if one.key in node.blocked - {previous}]
     return Remedy.of(
+        *(when(Case.TRUSTED, [one], run(f"keel mesh unblock {one}")) for one in blocked),
         *revivals,
         when(Case.LOST, [name], *steps, run("keel mesh etcd signer replace", "again")),
         "with a copy of the keys, use `--from PATH` instead",
