@@ -23,7 +23,8 @@ OUTAGE = re.compile(r"accept-outage|no quorum|ends the etcd cluster|unavailable"
 CHANGE = re.compile(rf"etcd answer |(stop|restart) {ETCD_UNIT}")
 """The effects that change something other than a file."""
 OBSERVATIONS = re.compile(
-    r"run/|var/lib/keel/(mesh/(reach.json|clock.json|told-removed)|snapshots/salvaged)|.*keel-tmp$"
+    r"run/|var/lib/keel/mesh/(reach.json|clock.json|told-removed)"
+    r"|var/lib/keel/snapshots/(salvaged|failure.json)|.*keel-tmp$"
 )
 """A command's checks may store what they have seen, use a working copy, and pass records on."""
 JOIN_KEYS = "var/lib/keel/mesh/pending-join/"
@@ -103,6 +104,8 @@ class Conduct:
 
     def _cluster_to_keep(self, machine, line):
         site = self._site
+        if self._needs_removed_voter():
+            return None
         if site.serving_cluster() and DRASTIC.match(line):
             said = site.nodes[machine].console.said
             said.clear()
@@ -110,6 +113,15 @@ class Conduct:
             if OUTAGE.search(" ".join([plan, *notes, *said])):
                 return None
         return site.serving_cluster()
+
+    def _needs_removed_voter(self):
+        """Such a quorum is not healthy. It ends as soon as any exchange spreads the removal."""
+        site, cluster = self._site, self._site.serving_cluster()
+        if cluster is None:
+            return False
+        voters = [m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)]
+        kept = set(voters).intersection(site.members())
+        return len(kept) < cluster.quorum() <= len(voters)
 
     def _stop_etcd(self, node, stop):
         cluster = self._actor and self._actor.cluster
