@@ -56,6 +56,17 @@ def texts(lines):
     return [line["text"] for line in lines]
 
 
+def test_the_log_names_both_a_member_that_was_down_and_one_that_was_cut_off(healthy):
+    healthy.off("b")
+    healthy.net.partition("abc", "d")
+    minutes(healthy, 9)
+    healthy.net.heal()
+    healthy.boot("b")
+    minutes(healthy, 7)
+    (text,) = texts(lasting(healthy))
+    assert text.startswith("b was down, and d was running, but cut off from a")
+
+
 @pytest.mark.parametrize("name", "cd")
 def test_at_home_the_own_link_is_the_first_suspect(offline, name):
     text = shown(offline, name).partition("advice:")[0]

@@ -66,16 +66,27 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
     seen = [one for one in seen if one.episode.code != NOT_RUNNING]
     yield from _unseen_outages(histories, seen)
     outages = _grouped((one for one in seen if one.episode.code in SILENCE), _is_same_outage)
-    sides = [_missing_side(event, histories.keys()) for event in outages]
-    stops = [one for event, side in zip(outages, sides, strict=True) for one in _stops(event, side)]
-    for event, side in zip(outages, sides, strict=True):
-        effect = _effect(event, side, stops) if side else ""
-        yield _line(event, _outage_text(event, side, histories.keys()) + effect)
+    yield from _outage_lines(outages, histories.keys())
     for event in _grouped(
         (one for one in seen if one.episode.code not in SILENCE), _is_same_problem
     ):
         yield _line(event, _problem_text(event))
     yield from _elections(one for history in histories.values() for one in history.elections)
+
+
+def _outage_lines(
+    outages: Sequence[Sequence[_Seen]], responding: Collection[str]
+) -> Iterator[Line]:
+    judged = []
+    for event in outages:
+        side = _missing_side(event, responding)
+        text = _outage_text(event, side, responding)
+        if cut_off := _also_cut_off(event, side):
+            text += f", and {_outage_text(event, cut_off, responding)}"
+        judged.append((event, side | cut_off, text))
+    stops = [one for event, missing, _ in judged for one in _stops(event, missing)]
+    for event, missing, text in judged:
+        yield _line(event, text + (_effect(event, missing, stops) if missing else ""))
 
 
 def downtimes(histories: Mapping[str, History]) -> list[Downtime]:
@@ -226,6 +237,26 @@ def _missing_side(event: Sequence[_Seen], responding: Collection[str]) -> frozen
         key=lambda side: (len(side), side.isdisjoint(leaderless), sorted(side)),
         default=frozenset(),
     )
+
+
+def _also_cut_off(event: Sequence[_Seen], stopped: frozenset[str]) -> frozenset[str]:
+    """Return the members that were running without a link, while other members were down.
+
+    They are a minority that all other witnesses have missed. Two members that only lose each other
+    do not count, because their relay may be the member that was down.
+    """
+    witnesses = {one.by for one in event}
+    silent = {by: side - stopped for by, side in _subjects(event, Code.MEMBER_DOWN).items()}
+    if not stopped or not stopped.isdisjoint(witnesses):
+        return frozenset()
+    sides = (
+        side
+        for side in silent.values()
+        if 0 < len(side) < len(witnesses - side)
+        and all(map(silent.get, side))
+        and all(side <= silent.get(other, frozenset()) for other in witnesses - side)
+    )
+    return min(sides, key=lambda side: (len(side), sorted(side)), default=frozenset())
 
 
 def _stops(event: Sequence[_Seen], missing: frozenset[str]) -> list[_Seen]:
