@@ -119,7 +119,9 @@ class Conduct:
         site, cluster = self._site, self._site.serving_cluster()
         if cluster is None:
             return False
-        voters = [m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)]
+        voters = [
+            m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)
+        ]
         kept = set(voters).intersection(site.members())
         return len(kept) < cluster.quorum() <= len(voters)
 
