@@ -16,7 +16,7 @@
     fail_msg: >-
       New passwords need all hosts of the database, and a primary. The passwords are unchanged.
       Hint: run the playbook without --limit and without keel_postgresql_new_passwords, until it succeeds on all hosts.
-      Take a lost host out of the inventory first.
+      Take a lost host out of the inventory first. That run may keep the old passwords, so then repeat this run.
     quiet: true
   run_once: true # noqa: run-once[task]
 
