@@ -48,6 +48,29 @@ def test_a_nearly_full_database_raises_one_alert_at_once_and_the_hint_ends_it(wo
     assert (codes(world), events(world, FILLS)) == ([], ["raised", "closed"])
 
 
+def sync(world):
+    world.net.clock.sleep(60)
+    world.sync("a")
+    world.settle()
+
+
+def test_the_next_sync_notices_a_nearly_full_database(world):
+    sync(world)
+    use(world, 91)
+    sync(world)
+    assert events(world, FILLS) == ["raised"]
+
+
+def test_the_next_sync_notices_that_a_full_database_takes_writes_again(world):
+    process = world.etcd.processes["a"]
+    process.cluster.full.add(process.member)
+    sync(world)
+    assert events(world, "etcd-full") == ["raised"]
+    process.cluster.full.clear()
+    sync(world)
+    assert not [alert for alert in load_alerts(world.host("a")).open if alert.is_present]
+
+
 def test_the_alert_stays_open_while_the_size_cannot_be_seen(world):
     use(world, 91)
     later(world, 5)

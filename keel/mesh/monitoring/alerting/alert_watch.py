@@ -15,6 +15,7 @@ from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd.local.quota_policy import NEARLY_FULL_PERCENT, percent
 from keel.mesh.monitoring.alerting import alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import (
     JOURNAL,
@@ -31,10 +32,10 @@ from keel.mesh.monitoring.problems import catalog
 from keel.mesh.monitoring.problems.catalog import entry_of, warn
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Problem, Scope, Severity
-from keel.mesh.node import last_pass, store, units
+from keel.mesh.node import last_pass, space_sample, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.ports.etcd import EtcdStatus
+from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import replace
 from keel.spec.model import Monitor, Spec
 from keel.types import LOCALHOST
@@ -89,7 +90,10 @@ def _is_alert_due(host: Host, node: Node) -> bool:
     known = {alert.subject for alert in present if alert.code == Code.CHECK_FAILED}
     if known != {result.name for result in failing(checks.current(host))}:
         return True
-    if _needs_a_look(host, node, present) and _has_rested(host):
+    has_changed = _needs_a_look(host, node, present) or _has_room_changed(
+        host, node, local, present
+    )
+    if has_changed and _has_rested(host):
         last_pass.stamp(host, host.paths.tend_woken)
         return True
     alarms = local.alarms if local else ()
@@ -109,6 +113,20 @@ def _needs_a_look(host: Host, node: Node, present: Sequence[Alert]) -> bool:
     if any(alert.is_outage and JOURNAL not in alert.told for alert in present):
         return True
     return _has_silence_changed(host, node, present)
+
+
+def _has_room_changed(
+    host: Host, node: Node, local: EtcdStatus | None, present: Sequence[Alert]
+) -> bool:
+    """Whether this node's database has become nearly full, or a full one takes writes again."""
+    if local is None or any(alarm is Alarm.FULL for _, alarm in local.alarms):
+        return False
+    if any(alert.code == Code.ETCD_FULL for alert in present):
+        return True
+    quota_mb = space_sample.load(host, node.me).quota_mb
+    if quota_mb is None or percent(quota_mb, local.db_size_bytes) < NEARLY_FULL_PERCENT:
+        return False
+    return not any(alert.code == Code.ETCD_FILLS and alert.at_once for alert in present)
 
 
 def _has_rested(host: Host) -> bool:
