@@ -93,3 +93,6 @@ def test_the_playbook_keeps_the_passwords_of_most_hosts(hosts, kept):
 
     choose = filters("postgresql_passwords")["postgresql_kept_passwords"]
     assert set(choose([config(one) for one in hosts.split()]).values()) == {kept}
+    differ = filters("postgresql_passwords")["postgresql_passwords_differ"]
+    assert differ([config(one) for one in hosts.split()])
+    assert not differ([config(kept), config(kept)])

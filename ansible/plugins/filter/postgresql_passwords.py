@@ -9,7 +9,17 @@ def kept_passwords(configs: Sequence[Mapping[str, Any]]) -> dict[str, str]:
 
     A host that returns from an old image must not bring back passwords that were stolen.
     """
-    found = [
+    found = _passwords(configs)
+    return max(found, key=found.count)
+
+
+def passwords_differ(configs: Sequence[Mapping[str, Any]]) -> bool:
+    found = _passwords(configs)
+    return any(passwords != found[0] for passwords in found)
+
+
+def _passwords(configs: Sequence[Mapping[str, Any]]) -> list[dict[str, str]]:
+    return [
         {
             "superuser": config["postgresql"]["authentication"]["superuser"]["password"],
             "replication": config["postgresql"]["authentication"]["replication"]["password"],
@@ -17,9 +27,11 @@ def kept_passwords(configs: Sequence[Mapping[str, Any]]) -> dict[str, str]:
         }
         for config in configs
     ]
-    return max(found, key=found.count)
 
 
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
-        return {"postgresql_kept_passwords": kept_passwords}
+        return {
+            "postgresql_kept_passwords": kept_passwords,
+            "postgresql_passwords_differ": passwords_differ,
+        }

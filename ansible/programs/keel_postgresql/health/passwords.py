@@ -34,6 +34,7 @@ def check(host: Host) -> str:
             raise Problem(
                 CRITICAL,
                 f"PostgreSQL refuses Patroni's login as {account.user}, so {consequence}",
-                "run the playbook `postgresql`, which sets the password again",
+                "run the playbook `postgresql`, which sets the password again. After an interrupted"
+                " run with keel_postgresql_new_passwords, repeat that run",
             ) from None
     return "PostgreSQL accepts Patroni's passwords"

@@ -18,8 +18,20 @@
         _keel_pg_passwords: >-
           {{ _keel_pg_configs | map(attribute='content') | map('b64decode') | map('from_yaml')
              | keel.cluster.postgresql_kept_passwords }}
+        _keel_pg_passwords_differ: >-
+          {{ _keel_pg_configs | map(attribute='content') | map('b64decode') | map('from_yaml')
+             | keel.cluster.postgresql_passwords_differ }}
       when: _keel_pg_configs | length > 0
       no_log: true
+
+    - name: Say that the hosts have different passwords
+      ansible.builtin.debug:
+        msg: >-
+          Warning: the hosts have different passwords. This run keeps those that most hosts have, which may be the old ones.
+          Hint: if a run with keel_postgresql_new_passwords was interrupted, repeat that run afterwards.
+      when:
+        - _keel_pg_passwords_differ | default(false) | bool
+        - not keel_postgresql_new_passwords | bool
 
     # A restore needs all hosts, and gives its database whatever passwords the hosts get.
     - name: Choose the first passwords
