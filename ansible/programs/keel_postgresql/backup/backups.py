@@ -234,7 +234,7 @@ def summary(host: Host, backups: list[Backup]) -> str:
             if server.archives(host)
             else NEEDS_RESTART
         )
-        return f"The database has no backup yet. {advice}"
+        return f"The database has no backup. {advice}"
     damage = ", and has damaged pages" if backups[-1].has_damaged_pages else ""
     return (
         f"The newest backup began at {shown(backups[-1].start)}{damage}. "

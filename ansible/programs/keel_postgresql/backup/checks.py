@@ -74,7 +74,8 @@ def judge_losses(labels: Sequence[str]) -> Result:
     more = f" and {len(labels) - 1} more" if len(labels) > 1 else ""
     return CRITICAL, (
         f"The repository has lost the backup {labels[0]}{more}, so some times may be out of reach. "
-        'Hint: find what deletes its files, and read "Lost backups" in docs/postgresql-repair.md.'
+        f"Hint: find what deletes its files. Run `{PROGRAM} list` to see what is left, and read "
+        '"Lost backups" in docs/postgresql-repair.md.'
     )
 
 

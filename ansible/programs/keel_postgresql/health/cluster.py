@@ -71,7 +71,7 @@ def find_primary(cluster: Cluster) -> str:
 def repair_hint(names: Collection[str]) -> str:
     return (
         "a repair begins within three minutes. Only if `journalctl -u postgresql-repair` there"
-        " shows a refusal, give up that data with"
+        " shows a refusal other than a full disk, give up that data with"
         f" `{PATRONICTL} reinit --force keel {' '.join(names)}`"
     )
 
