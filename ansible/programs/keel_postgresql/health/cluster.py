@@ -70,8 +70,8 @@ def find_primary(cluster: Cluster) -> str:
 
 def repair_hint(names: Collection[str]) -> str:
     return (
-        "a repair begins within three minutes. Only if `journalctl -u postgresql-repair` there"
-        " shows a refusal other than a full disk, give up that data with"
+        "a repair begins within 3 minutes. Only if `journalctl -u postgresql-repair` there"
+        " shows a refusal other than a full disk, drop that data with"
         f" `{PATRONICTL} reinit --force keel {' '.join(names)}`"
     )
 
