@@ -53,8 +53,8 @@ def find_primary(cluster: Cluster) -> str:
         raise Problem(
             CRITICAL,
             f"No primary responds, and Patroni is silent on {silent}",
-            "start each machine that is off. On a machine that runs, use `systemctl start patroni`"
-            " and `journalctl -u patroni`",
+            "a failover can take a minute. If this lasts, start each machine that is off. On a"
+            " machine that runs, use `systemctl start patroni` and `journalctl -u patroni`",
         )
     # Patroni reports the state `unknown` if it cannot connect to its own server.
     for name, status in cluster.items():
