@@ -1,4 +1,4 @@
-"""The table of the settings that members announce to each other. Pure.
+"""The table of the settings that members announce, and the words about their disks. Pure.
 
 A member announces a setting as a word in `versions` of its self record. A new setting needs only a
 row in `SETTINGS`: the sync then announces it, and `keel spec apply` announces a changed value.
@@ -18,6 +18,9 @@ from msgspec import Struct
 
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Spec
 from keel.types import parse_ipv4_range, parse_name
+
+SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
+LOW_DISK = "low-disk"  # A member lists this in `versions` while its disk has little free space.
 
 T = TypeVar("T")
 

@@ -68,10 +68,7 @@ LOWEST_VERSION = "0.5"
 NEW_IN_LOWEST_VERSION = ALERT_LOG
 """A self record has no release number, so this word tells that release from the older ones."""
 
-SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
-LOW_DISK = "low-disk"  # A member lists this in `versions` while its disk has little free space.
-
-# keel.mesh.membership.announced has the words for a member's settings.
+# keel.mesh.membership.announced has the words for a member's settings and disks.
 
 _KIB = 1024
 MAX_COUNTER = 2**53 - 1  # the largest integer that every JSON reader keeps exactly

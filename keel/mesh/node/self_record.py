@@ -12,12 +12,12 @@ from datetime import timedelta
 
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import announced, dsse, trust_store
+from keel.mesh.membership.announced import SLOW_DISK
 from keel.mesh.membership.members import words_of
 from keel.mesh.membership.records import (
     KINDS,
     MAX_ENDPOINTS,
     SELF,
-    SLOW_DISK,
     VERSIONS,
     SelfRecord,
 )

@@ -4,8 +4,8 @@ keel.mesh.monitoring.observing.space takes the samples.
 """
 
 from keel.mesh.membership import announced
+from keel.mesh.membership.announced import LOW_DISK
 from keel.mesh.membership.members import Member, words_of
-from keel.mesh.membership.records import LOW_DISK
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import StateRecord

@@ -30,7 +30,7 @@ from keel import codec
 from keel.errors import AlertFailed, KeelError, Refused
 from keel.mesh.etcdstate import Failures
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.records import LOW_DISK
+from keel.mesh.membership.announced import LOW_DISK
 from keel.mesh.monitoring.alerting import alert_state, blackout, chat_text, metrics
 from keel.mesh.monitoring.alerting.alert_records import JOURNAL, Alerts, Event
 from keel.mesh.monitoring.alerting.alert_watch import (

@@ -5,8 +5,8 @@ keel.mesh.monitoring.observing.slow_disk and keel.mesh.monitoring.observing.spac
 
 from collections.abc import Iterator
 
+from keel.mesh.membership.announced import LOW_DISK, SLOW_DISK
 from keel.mesh.membership.members import View
-from keel.mesh.membership.records import LOW_DISK, SLOW_DISK
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
