@@ -83,6 +83,10 @@ check-all: ## run `make check` and then `make check-rest`, as CI does
 	$(MAKE) check
 	$(MAKE) check-rest
 
+.PHONY: release-check
+release-check: lab-deps ## run every check of a release on this commit; continues after Ctrl-C
+	netns/releasecheck
+
 .PHONY: vm
 vm: ## run the lab on Debian 13's kernel in QEMU (not part of `make check-all`)
 	@netns/deps qemu-system-x86 e2fsprogs

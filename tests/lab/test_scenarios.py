@@ -4,19 +4,17 @@ import signal
 import time
 from dataclasses import replace
 
-from netns.commands.check import (
+from netns.commands.check import exit_status, mismatches, table
+from netns.images.sources import require_commit
+from netns.runner import (
     Result,
-    exit_status,
-    mismatches,
     next_to_start,
     reason,
     run_all,
     run_in_child,
     snapshot_name,
-    table,
     without_history,
 )
-from netns.images.sources import require_commit
 from netns.scenario import STANDARD, Failed, Pings, Report, discover, is_void, load, parse_pings
 from tests.cases import cases
 
