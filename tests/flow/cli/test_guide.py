@@ -52,3 +52,23 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
     for name in "abc":
         assert document(world, name, status)[1]["verdict"]["health"] == "ok"
         assert document(world, name, doctor)[1]["findings"] == []
+
+
+@pytest.mark.lives
+def test_the_guide_adds_etcd_to_a_mesh_that_was_created_without_it(tmp_path):
+    world = World(tmp_path)
+    for name in "abc":
+        world.node(name).overlay_etcd_installed = False
+    world.create("a")
+    for name in "bc":
+        world.admit(name)
+    for name in "abc":
+        world.net.nodes[name].overlay_etcd_installed = True
+    world.timers(rounds=2)
+
+    dry_run, form = commands(blocks("Adding etcd to a mesh later")[0])
+    assert document(world, "a", dry_run)[1]["go"]
+    assert world.etcd.births() == []
+    assert typed(world, "a", form)[0] == Exit.DONE
+    world.rest(*"abc")
+    assert world.formed("abc")
