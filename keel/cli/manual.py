@@ -31,8 +31,9 @@ SPEC_DESCRIPTION = (
     "\n\n"
     "After editing the file, run `keel spec check` and then `keel spec apply`."
     "\n\n"
-    "keel writes the setting `overlays.etcd` into the file, and `keel mesh adopt` writes the port "
-    "and the endpoints. Comments and layout are kept."
+    "keel writes into the file in four cases, and keeps its comments and layout. keel sets "
+    "`overlays.etcd`, a join without etcd sets `installation.mode`, `keel mesh adopt` sets the "
+    "port and the endpoints, and `keel spec copy` takes the settings of another member."
 )
 SPEC_EXAMPLE = """\
 installation: {mode: cloud_advanced}
