@@ -1,6 +1,8 @@
 """`replace-ca-now` replaces the root at once, after a theft or when all certificates have
 expired."""
 
+from datetime import timedelta
+
 import pytest
 
 from keel.errors import Refused
@@ -21,7 +23,8 @@ from tests.flow.etcd.rotation.rotation_kit import (
     until,
 )
 from tests.flow.growing import three_in_a_cluster
-from tests.flow.held import crl, failed
+from tests.flow.held import codes, crl, failed
+from tests.flow.world import World
 
 pytestmark = pytest.mark.lives
 world = given(three_in_a_cluster)
@@ -92,6 +95,26 @@ def test_the_root_is_replaced_without_a_leader_when_no_certificate_is_valid(worl
     until(world, RotationPhase.IDLE)
     world.timers()
     is_replaced(world, 2)
+
+
+def test_a_new_root_starts_etcd_in_a_mesh_that_was_created_with_a_fast_clock(tmp_path):
+    world = World(tmp_path)
+    clock = world.node("a").clock
+    clock.wrong_by = timedelta(days=400)
+    world.create("a")
+    clock.wrong_by = timedelta()
+    for name in "bc":
+        world.admit(name)
+    world.timers(rounds=2)
+    assert not world.etcd.births()
+    assert "root-not-valid" in codes(world, "a")
+    assert codes(world, "b") == ["etcd-waits"]
+
+    assert typed(world, "a", "mesh etcd replace-ca-now --confirm a --follow")[0] == 0
+    world.timers(rounds=6, seconds=7.0)
+
+    is_replaced(world, 2)
+    assert [codes(world, name) for name in "abc"] == [[], [], []]
 
 
 def test_no_member_restarts_etcd_without_a_certificate_of_the_new_root(world):
