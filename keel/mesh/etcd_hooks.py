@@ -1,4 +1,4 @@
-"""What `create`, `invite` and `join` do about etcd. They use no other module of the etcd cluster.
+"""What `create`, `invite` and `join` do about etcd.
 
 Invariants:
 (H1) No join fails because of etcd. An error becomes a note, and the etcd timer retries.

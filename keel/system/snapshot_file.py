@@ -4,8 +4,8 @@ keel parses the file itself. A running etcd would let the snapshot's leases expi
 keel if the snapshot has user authentication enabled.
 
 Invariants:
-(S1) The checksum is verified before any record is parsed, and every record is parsed before the
-     first key is returned. A bad file raises Refused with the cause.
+(S1) If the file has a checksum, it is verified before any record is parsed. Every record is parsed
+     before the first key is returned. A bad file raises Refused with the cause.
 (S2) A gzipped snapshot is unpacked into an unnamed file, which disappears with the process.
      Unpacking leaves RESERVE_BYTES of the disk free.
 (S3) Only the names of the keys are kept in memory. Values are read when they are needed.

@@ -7,7 +7,8 @@ Invariants:
 (W3) The intermediate certificate is the last file that a grant writes. If the write is interrupted,
      the node has no certificate yet, and stores the whole grant again.
 (W4) A cluster record is on disk before cluster.json refers to it.
-(W5) A formed member discards its member ID and its data only at the operator's request.
+(W5) A cluster record makes a formed member discard its member ID and its data only if the operator
+     has requested a replacement.
 (W6) A member promises to abandon a bootstrap only if its etcd never had a leader there. The member
      stops etcd and records the decision on disk before it signs the promise.
 (W7) The root that a token names restricts a first grant only if its sender is not trusted. The

@@ -9,7 +9,8 @@ Invariants:
 (R4) The attempt number never decreases. A new attempt gets a higher number than the marker on disk,
      so old data never matches a new attempt.
 (R5) cluster.json is written before the marker. So a marker that is ahead of cluster.json shows that
-     cluster.json is an old copy.
+     cluster.json is an old copy. Only a reset writes the marker first, and reset.json then exists
+     until both files agree (keel.mesh.etcd.cluster.reset).
 
 The functions only compute new values. keel.mesh.etcdmsg.verifygrants decides which cluster records
 may be applied.

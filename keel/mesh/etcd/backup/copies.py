@@ -1,8 +1,8 @@
 """Copies the newest snapshot to the destinations in the spec's backup.copies.
 
 Invariants:
-(C1) If backup.recipient is set, only encrypted files leave this machine. keel never stores the
-     private key.
+(C1) If backup.recipient is set, or the mesh has a recovery key, only encrypted files leave this
+     machine. keel never stores the private key.
 (C2) Every failure is recorded for its destination. So the failure causes a warning and a retry.
 (C3) At a command destination, only the daily snapshot reuses a name. Any other snapshot may have
      been taken after a mistake, and must not replace a good copy.

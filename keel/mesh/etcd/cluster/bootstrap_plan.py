@@ -8,7 +8,8 @@ Invariants:
      expired unconfirmed, or if each of its members that is still in the mesh has abandoned it.
 (B2) An attempt has three members: the signer, and the two responding candidates that got their
      certificates first. A node that is being admitted counts as the last, and as responding.
-(B3) No attempt begins once the log names a formed cluster, or while any member's etcd has a leader.
+(B3) No attempt begins once the log names a formed cluster, or while the etcd of any member that
+     responds has a leader.
 (B4) The signer abandons an attempt only if the attempt's other two members were removed from the
      mesh, so that the attempt can never have a quorum.
 (B5) A log that lacks an attempt which the signer's own etcd started is an old copy. No attempt

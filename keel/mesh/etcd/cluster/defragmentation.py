@@ -10,7 +10,7 @@ Invariants:
 (E2) The tend defragments only with the consent of the other voters, as for a restart.
 (E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
 (E4) The quota alarm is disarmed only after the database of every serving member is below that
-     member's own quota.
+     member's own quota. A member whose quota cannot be read is not checked.
 """
 
 import contextlib

@@ -5,9 +5,10 @@ other members remember each member's count, so a restored or copied disk shows a
 they do. The start guard makes that comparison. The state and the messages call the count `lived`.
 
 Invariants:
-(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A6).
-(A2) The count rises only while etcd is running, so the guard has already compared it. etcd must
-     also have a leader, unless this node has a clone that must fall behind.
+(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A6). While this
+     node has a clone, a disk that is not behind also counts each pass.
+(A2) Except for (A6), the count rises only while etcd is running, so the guard has already compared
+     it. etcd must also have a leader, unless this node has a clone that must fall behind.
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
      with a higher count, and the disk would look restored.
 (A4) A remembered count is accepted only from a self record that this node has signed.

@@ -7,8 +7,8 @@ other members read that record, and run neither apt nor dpkg.
 Invariants:
 (P1) The running version is the version that was installed when this start of etcd was first seen.
      So `refresh` must be called before a package is installed without a restart.
-(P2) apt is queried only after its indexes, its preferences or the installed packages have changed.
-     keel never downloads an index.
+(P2) A pass queries apt only after its indexes, its preferences or the installed packages have
+     changed, or after the last query has failed. keel never downloads an index.
 """
 
 from collections.abc import Callable, Iterable

@@ -5,7 +5,7 @@ corrupt or restored asks for a replacement (`keel mesh etcd recover`).
 
 Invariants:
 (M1) The request for a replacement is on disk before the signer acts on it. Without that request, no
-     record makes a member move aside data that has served.
+     record except that of a reset makes a member move aside data that has served.
 (M2) The request is saved only after the signer has accepted a dry run, so a refusal of the command
      leaves no request behind.
 (M3) The tend repeats the request until the signer's record is stored, or etcd is serving again.

@@ -11,6 +11,7 @@ Invariants:
      and reads the list again after each.
 (R6) Two removals on opposite sides of a partition must not end the cluster together. So a removal
      without a quorum is refused while an unreachable member with precedence could make the other.
+     Only --end-cluster overrides that refusal.
 """
 
 from collections.abc import Callable, Sequence

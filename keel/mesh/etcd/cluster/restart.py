@@ -4,8 +4,7 @@ Two voters that are down at the same time can cost the quorum.
 
 Invariants:
 (S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A
-     voter that does not respond has not consented. A voter of 0.1 cannot consent, and only has to
-     report a leader.
+     voter that does not respond has not consented. `restart_now` bypasses this rule.
 (S2) A voter consents only if its own etcd is serving, and it has no request of its own. With
      three or more voters, it must also reach a quorum that does not include the asking member.
 (S3) A member saves its request before it asks. So of two members that ask at the same time, at most
@@ -14,7 +13,8 @@ Invariants:
 (S5) A member without a leader first waits for one, because the leader may be restarting. If no
      leader appears, the member is not part of a quorum and needs no consent. Nor does a learner.
      Nor does an etcd that is down: its unit is not active, or it keeps refusing connections.
-(S6) etcd is never stopped for a restart if the start guard's local checks would refuse the start.
+(S6) etcd is never stopped for a restart if the start guard would refuse the start because of this
+     node's files, unit, address or quota.
 (S7) An etcd whose status requests time out, or which rejects keel, may be serving. So it needs the
      same consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
 (S8) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script that

@@ -7,7 +7,8 @@ Invariants:
      once the operator has acknowledged them with the fingerprint of the remaining root.
 (G3) An acknowledgment is reset when the program gets a certificate of another root.
 (G4) The program's member stores these facts, so they survive the loss of the signer.
-(G5) keel never prints the fingerprint that it asks for. The operator has to read it from the files.
+(G5) keel does not print the fingerprint that it asks for. The operator has to read it from the
+     files. Only `credentials --bundle` prints the fingerprint of a root.
 """
 
 import re

@@ -8,8 +8,8 @@ Invariants:
      certificate was only superseded, as in a rollback.
 (D4) The number of certificates is limited for each member and for each branch of admissions, so
      that the certificates of one branch fit in the CRL.
-(D5) The certificate of a client port has the name that the signer's roster gives the member, and
-     only if no other member has that name. It has NAME.keel only if the member accepts that form.
+(D5) The certificate of a client port has the name that the signer's roster gives the member, also
+     as NAME.keel, but only if no other member has that name.
 """
 
 from collections.abc import Mapping

@@ -5,7 +5,8 @@ keel.mesh.etcd.ca.stale_signer detects a restored disk, and suspends signing wit
 Invariants:
 (U1) Signing resumes only after more than half of the other members that can run etcd have answered,
      or after the signer that handed over has answered. Answers from earlier passes count. A
-     replaced signer counts as if it had answered.
+     replaced signer counts as if it had answered. Before a reset of etcd, the members that are
+     offline are not awaited (`before_reset`).
 (U2) From another member, only what a trusted root signed is accepted as evidence.
 (U3) Signing resumes only when every etcd that responds has loaded the signing root. The
      exception is a root that replaces the others at once: etcd loads it with its new certificates.
