@@ -7,8 +7,8 @@ Invariants:
 (Y1) The number of connections is limited, and each holds at most one chunk for each direction.
      Further clients wait in the socket's queue.
 (Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
-(Y3) A connection ends if its TLS handshake stalls. etcd would wait forever, so clients that never
-     finish a handshake would take all places.
+(Y3) A connection ends if the client does not answer the server's hello in time. etcd would wait
+     forever, so clients that never finish a TLS handshake would take all places.
 """
 
 import asyncio

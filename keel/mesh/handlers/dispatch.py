@@ -4,7 +4,8 @@ Invariants:
 (D1) Except for a join, no handler runs before the message is authenticated.
 (D2) A removed or blocked member is treated as an unknown sender.
 (D3) A node whose join is not confirmed may send only a hello, besides the join's own request.
-(D4) A node that is catching up, or knows that it was removed, serves no request about etcd.
+(D4) A node that knows that it was removed serves no request about etcd. A node that is catching up
+     serves only `reach` and `health` (keel.mesh.channel.catch_up).
 """
 
 from collections.abc import Callable, Mapping

@@ -4,8 +4,9 @@ The other members remove this node from etcd's member list in their next tend. O
 one of two voters does it remove itself, while both voters can still agree.
 
 Invariants:
-(L1) The signer does not leave while the mesh has other members. A voter does not leave if etcd
-     would lose its quorum, unless the operator accepts that and repeats the node's name.
+(L1) The signer does not leave while the mesh has other members, unless it knows that it was
+     removed. A voter does not leave if etcd would lose its quorum, unless the operator accepts that
+     and repeats the node's name.
 (L2) The removal is stored first, then it is sent, then etcd is stopped, then the interface is taken
      down, and the mesh's state is moved aside last. So an interrupted leave can be run again, and
      signs no second removal.

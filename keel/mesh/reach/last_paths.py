@@ -5,8 +5,9 @@ address, too: once a router has changed its mapping, only that member can tell t
 find each other. Without such a member, silence says nothing about the machine at the other end.
 
 Invariants:
-(L1) A member's last path changes only when the member responds. So the path outlasts a reboot and
-     the removal of the relay, and a member that joined later never counts as a way to the member.
+(L1) A member's last path changes only when the member responds, or when its relay is removed as
+     stolen (`note_relay`). So the path outlasts a reboot and the removal of the relay, and a member
+     that joined later never counts as a way to the member.
 (L2) The last path has no time. So an idle mesh never writes it.
 (L3) A member behind NAT that has never reached the successor of a relay may still be waiting for
      the old relay. So the successor's own public address does not count as a way to that member.

@@ -3,7 +3,7 @@
 keel.spec.sharing decides what is copied.
 
 Invariants:
-(C1) Only a command on this node writes its spec. No message and no pass copies a setting.
+(C1) Only a command on this node copies a setting into its spec. No message and no pass does that.
 (C2) All changes are written at once, and only if `keel spec apply` accepts the result. They are
      exactly the changes that the operator was shown.
 (C3) The spec is applied even if it needed no change. So the same command completes a run that was

@@ -7,8 +7,8 @@ Invariants:
 (P2) A step that fails does not stop the later steps, even if the cause is a bug.
 (P3) A step's failure stays in failures.json until that step succeeds.
 (P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
-(P5) A step that has timed out on this machine is repeated within seconds. Otherwise one timeout on
-     a slow machine would delay a change until the next run of the etcd timer.
+(P5) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
+     Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
 """
 
 import traceback

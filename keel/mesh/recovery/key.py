@@ -8,7 +8,8 @@ Invariants:
 (K1) The seed and the private keys that follow from it are never written to a disk unencrypted.
 (K2) The operator's key file is written first, the encrypted seed second, and the record last. So
      the mesh never has a recovery key that nobody can use.
-(K3) Only this command names a recovery key. `backup.recipient` never becomes one.
+(K3) Only this command and `keel mesh create` name a recovery key. `backup.recipient` never becomes
+     one.
 (K4) A key file that was replaced never becomes the recovery key again, because it may have leaked.
 """
 

@@ -4,7 +4,8 @@ Every step is idempotent. The steps run at boot, after every change and in every
 
 Invariants:
 (U1) `bring_up` loads the firewall before it sets any peer that the firewall restricts.
-(U2) The peers follow from the roster, the blocks and the invites alone. Any other peer is removed.
+(U2) The peers follow from the roster, the blocks, a pending removal and the invites alone. Any
+     other peer is removed.
 (U3) A node that is joining has no endpoint until it has confirmed its join, unless the operator has
      named one with `keel mesh accept`.
 (U4) No two peers have the same key or address, and no peer has this node's key. A member takes

@@ -7,7 +7,7 @@ Invariants:
      etcd.
 (R3) Where the loss needs a guard, such as a pause in signing, the guard is on disk before the
      damaged file is moved.
-(R4) This node's keys and the root's key are never replaced.
+(R4) This node's signing key, its WireGuard key and the root's key are never replaced.
 """
 
 import contextlib
