@@ -4,7 +4,8 @@ A comment in the file records each setting of the inventory, with a hash of its 
 value counts as written by hand, also in a file of release 0.4.0, which has no such comments.
 
 Invariants:
-(F1) A value that was written by hand stays, or is reported in `replaced` or in `conflicts`.
+(F1) A value that was written by hand stays, or is reported in `replaced` or in `conflicts`. Only
+     MODE and OVERLAY take the inventory's value without a report.
 (F2) A recorded value goes when it leaves the inventory. The settings of LASTING are not recorded.
 (F3) Values are written as JSON, and kept values come from keel's own parser. Ansible has YAML 1.1
      and keel has YAML 1.2, which disagree on texts such as 0891234.

@@ -5,7 +5,8 @@ the other one to catch up, and then promotes that other one without a vote.
 
 Invariants:
 (F1) Every acknowledged commit is on two hosts, so of n hosts any n - 1 have it. A candidate is
-     promoted only if that many hosts, itself included, are not ahead of it.
+     promoted only if that many hosts, itself included, are not ahead of it. The exceptions are
+     (F4), and the operator's consent in guard.py.
 (F2) A host counts only if its position is final: the host has replayed all of its log, and no
      former primary can still send it more.
 (F3) No two promotions begin the same timeline, so a higher timeline is a later history. Each

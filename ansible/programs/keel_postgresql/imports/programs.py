@@ -1,7 +1,7 @@
 """Runs PostgreSQL's programs.
 
 Invariants:
-* A program is stopped before it fills the disk, which would stop the cluster's commits.
+* A program of `run` is stopped before it fills the disk, which would stop the cluster's commits.
 * A program dies with the import, even after SIGKILL.
 """
 

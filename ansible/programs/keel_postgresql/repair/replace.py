@@ -2,7 +2,8 @@
 
 Invariants:
 * Patroni replaces the data. It refuses that on the leader, and during a rewind or another copy.
-* Old data is deleted only while the primary and a standby have all commits.
+* Old data is deleted only while the primary and a standby have all commits, or if that data is an
+  unfinished copy.
 """
 
 from __future__ import annotations
