@@ -213,7 +213,7 @@ RULE = r"[A-Z]\d{1,2}"
 
 def test_a_cited_invariant_is_defined_in_the_same_module():
     """An invariant of another module is cited with its name: `(keel.mesh.node.pending_change,
-    W1)`."""
+    P1)`."""
     strange = {}
     for path in MODULES:
         text = path.read_text()

@@ -1,4 +1,4 @@
-"""Reading a missing, foreign or damaged state file raises an error with its path (S2, D1)."""
+"""Reading a missing, foreign or damaged state file raises an error with its path."""
 
 from collections.abc import Callable
 from functools import partial
@@ -187,7 +187,7 @@ def test_another_record_in_place_of_the_signers_statement_is_rejected(world):
 
 
 def test_a_granted_intermediate_counts_until_the_next_one_is_granted(world):
-    """Until a request is granted, the new intermediate's directory has only a key (D3)."""
+    """Until a request is granted, the new intermediate's directory has only a key."""
     host = world.host("a")
     files.make_key(host, host.paths.intermediate(2) / "key.pem")
     granted = files.load_intermediate(host)
