@@ -353,8 +353,8 @@ def _verify_and_parse(cls: type[T], kind: str, raw: bytes, roots: Sequence[x509.
         raise _bad_signature(
             kind,
             "the signature is not from a trusted root",
-            "compare the root's fingerprint in `keel mesh etcd status` on the signer and on the"
-            " other member. If the fingerprints differ, run `keel mesh etcd tend` on both",
+            "run `keel mesh etcd tend` on the signer and on the other member, so that both have the"
+            " same root. If this error stays, run `keel mesh status` on both",
         )
     try:
         body = codec.loads(cls, envelope.payload, max_bytes=MAX_RECORD_BYTES)
