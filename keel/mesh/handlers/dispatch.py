@@ -103,7 +103,9 @@ def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKe
     if member is not None and member.key not in node.blocked:
         return member.key
     claim = claimed_members(load_invites(host), host.clock.now()).get(source)
-    return claim.ed25519 if claim and path == exchange.HELLO_PATH else None
+    if claim is None or store.is_barred(node, claim.ed25519):
+        return None
+    return claim.ed25519 if path == exchange.HELLO_PATH else None
 
 
 def _handle(

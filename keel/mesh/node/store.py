@@ -347,6 +347,11 @@ def others(node: Node) -> tuple[Member, ...]:
     return tuple(member for member in node.view.members if member.key not in excluded)
 
 
+def is_barred(node: Node, key: SigningKey) -> bool:
+    """Whether the key was removed, or this node blocks it. An open invite does not lift the bar."""
+    return key in node.view.removed or key in node.blocked
+
+
 def refuse_missing_directory(file: Path) -> None:
     if not file.parent.is_dir():
         problem = f"the directory {file.parent} does not exist"

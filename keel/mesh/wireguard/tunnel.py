@@ -271,7 +271,11 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
     # (U3) A joining node cannot respond before it has switched to its own key, and handshakes from
     # both ends at once delay each other.
     for invite in invites:
-        if invite.claim is not None and open_at(invite, now):
+        if (
+            invite.claim
+            and open_at(invite, now)
+            and not store.is_barred(node, invite.claim.ed25519)
+        ):
             candidates.append(
                 WgPeer(
                     key=invite.claim.wireguard,

@@ -100,3 +100,21 @@ def test_a_signer_with_a_wrong_clock_closes_no_claim(world):
     waits = world.tend_step("a", "claims")
     assert (waits.result, waits.waiting[0].waiting_for) == (Result.WAITING, "a correct clock")
     assert grants(world, "c") == (1, True)
+
+
+@pytest.mark.parametrize("inviter_name", ["a", "b"], ids=["removed", "blocked"])
+def test_an_open_claim_does_not_keep_a_removed_member_connected(tmp_path, inviter_name):
+    """c reconnects with a token. a may remove c, but b can only block c."""
+    world = World(tmp_path)
+    world.mesh("abc", mode="cloud")
+    world.timers()
+    token = world.invite(inviter_name)
+    world.net.lose("request", source="c", path="/v1/hello", count=9999)
+    with pytest.raises(PeerError):
+        world.join("c", token)
+    address = world.loaded("c").address
+    assert address in world.peers(inviter_name)
+
+    world.remove(inviter_name, "c")
+    world.timers(inviter_name)
+    assert address not in world.peers(inviter_name)
