@@ -1,13 +1,14 @@
 """`keel mesh log`."""
 
+import re
+from argparse import ArgumentParser
 from collections import defaultdict
 from contextlib import suppress
-from datetime import datetime, time, timedelta
+from datetime import datetime
 
 from keel import codec
-from keel.cli import render
+from keel.cli import render, times
 from keel.cli.command_types import Report, argument, reads, report
-from keel.cli.invite import parse_life
 from keel.errors import UsageError
 from keel.mesh.monitoring.alerting import command_log, history, timeline
 from keel.mesh.monitoring.alerting.command_log import Event
@@ -16,15 +17,20 @@ from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import fields_of
 
-DAYS_AGO = {"today": 0, "yesterday": 1}
 JOURNAL_HINT = (
     "hint: run `journalctl -u 'keel-*' --since yesterday` to see keel's automatic actions"
 )
 
 
+def _accept_negative_spans(parser: ArgumentParser) -> None:
+    """Before Python 3.14, argparse takes the value in `--since -2h` for an option."""
+    parser._negative_number_matcher = re.compile(r"-\.?\d")
+
+
 @reads(
     "keel mesh log --since yesterday",
     argument("--since", "TIME", "show only the events that were not over before TIME"),
+    _accept_negative_spans,
 )
 def log(host: Host, *, since: str | None = None) -> Report:
     """Show the history of the mesh, with one line for each event.
@@ -35,8 +41,8 @@ def log(host: Host, *, since: str | None = None) -> Report:
     commands and observations, so those of an offline member are missing.
 
     The times are in this node's time zone. The members look once a minute, so the time of an outage
-    or an election can be late by that much. TIME is `today`, `yesterday`, a span such as 12h or 2d,
-    or a local time such as 22:00 or "2026-03-01 22:00".
+    or an election can be late by that much. TIME is written as for `journalctl --since`, such as
+    9:30, `yesterday`, "2 days ago" or "2026-03-01 22:00". "yesterday 22:00" and 12h work too.
     """
     start = None if since is None else _parse_since(since, host.clock.now())
     node = store.require(host)
@@ -70,23 +76,13 @@ def log(host: Host, *, since: str | None = None) -> Report:
 
 
 def _parse_since(text: str, now: datetime) -> datetime:
-    """A time without a date is the last such time, so in the morning 22:00 is last night."""
-    today = now.astimezone().date()
-    if text in DAYS_AGO:
-        return datetime.combine(today - timedelta(days=DAYS_AGO[text]), time()).astimezone()
-    with suppress(UsageError, OverflowError):
-        return now - parse_life(text)
-    with suppress(ValueError, OverflowError):
-        return datetime.fromisoformat(text).astimezone()
-    with suppress(ValueError):
-        days = (today, today - timedelta(days=1))
-        times = (datetime.combine(day, time.fromisoformat(text)).astimezone() for day in days)
-        if ":" in text:
-            return max(one for one in times if one <= now)
-    raise UsageError(
-        "--since needs today, yesterday, a span such as 12h, or a time such as 22:00 or"
-        " '2026-03-01 22:00'"
-    )
+    try:
+        return times.parse_time(text, now)
+    except ValueError:
+        raise UsageError(
+            "--since needs a time such as 9:30, 'yesterday 22:00', '2 days ago' or"
+            " '2026-03-01 22:00'"
+        ) from None
 
 
 def _fields(event: Event) -> dict[str, object]:
