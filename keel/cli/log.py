@@ -3,6 +3,7 @@
 import re
 from argparse import ArgumentParser
 from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
@@ -15,11 +16,13 @@ from keel.mesh.monitoring.alerting.command_log import Event
 from keel.mesh.monitoring.alerting.timeline import Line
 from keel.mesh.node import store
 from keel.ports import Host
-from keel.record_types import fields_of
+from keel.record_types import fields_of, replace
 
-JOURNAL_HINT = (
-    "hint: run `journalctl -u 'keel-*' --since yesterday` to see keel's automatic actions"
+HINTS = (
+    "hint: `keel mesh log -v` also shows who ran which command",
+    "hint: `journalctl -u 'keel-*' --since yesterday` shows keel's own actions",
 )
+_OLD_MACHINE = re.compile(r"([a-z0-9-]+)~[0-9a-f]+")  # The exact name of a replaced machine.
 
 
 def _accept_negative_spans(parser: ArgumentParser) -> None:
@@ -36,9 +39,9 @@ def log(host: Host, *, since: str | None = None) -> Report:
     """Show the history of the mesh, with one line for each event.
 
     The history lists outages with their effect on etcd, other problems that raised an alert, and
-    etcd's elections. It also lists who invited and removed which member, changes of etcd's root
-    certificate and signer, and the keel commands that operators ran. Each member reports its own
-    commands and observations, so those of an offline member are missing.
+    etcd's elections. It also lists who invited and removed which member, and changes of etcd's root
+    certificate and signer. -v and --json add the keel commands that operators ran. Each member
+    reports its own commands and observations, so those of an offline member are missing.
 
     The times are in this node's time zone. The members look once a minute, so the time of an outage
     or an election can be late by that much. TIME is written as for `journalctl --since`, such as
@@ -53,26 +56,27 @@ def log(host: Host, *, since: str | None = None) -> Report:
         if event.alert:
             by_member[event.node].append(event.alert)
     histories = history.gather(host, node, by_member, silent=without_alerts)
-    actions = (*command_log.events(node.roster, node.view), *commands)
-    events = [one for one in (*actions, *alerts) if start is None or one.time >= start]
-    lines = [
-        line
-        for line in sorted(
-            (*map(_line_of, actions), *timeline.lines(histories)), key=lambda line: line.begin
-        )
-        if start is None or line.end is None or line.end >= start
-    ]
-    return report(
+    changes = command_log.events(node.roster, node.view)
+    events = [one for one in (*changes, *commands, *alerts) if start is None or one.time >= start]
+    happened = _since(start, (*map(_change_line, changes), *timeline.lines(histories)))
+    everything = _since(start, (*happened, *map(_command_line, commands)))
+    result = report(
         "keel.log/1",
-        render.table(("BEGIN", "END", "EVENT"), map(_row, lines)) if lines else "No events.",
+        _table(happened),
         events=[_fields(event) for event in sorted(events, key=lambda event: event.time)],
-        timeline=[fields_of(line) for line in lines],
+        timeline=[fields_of(line) for line in everything],
         notes=(
             *(f"could not fetch the commands that were run on {name}" for name in missing),
             *(f"could not fetch the alerts of {name}" for name in without_alerts),
-            JOURNAL_HINT,
+            *HINTS,
         ),
     )
+    return replace(result, verbose_text=_table(everything))
+
+
+def _since(start: datetime | None, lines: Iterable[Line]) -> list[Line]:
+    shown = (line for line in lines if start is None or line.end is None or line.end >= start)
+    return sorted(shown, key=lambda line: line.begin)
 
 
 def _parse_since(text: str, now: datetime) -> datetime:
@@ -86,15 +90,22 @@ def _parse_since(text: str, now: datetime) -> datetime:
 
 
 def _fields(event: Event) -> dict[str, object]:
-    return fields_of(event) | {"time": codec.time_text(event.time), "user": event.user or None}
+    fields = {name: value for name, value in fields_of(event).items() if name != "sentence"}
+    return fields | {"time": codec.time_text(event.time), "user": event.user or None}
 
 
-def _line_of(event: Event) -> Line:
-    if event.user:
-        text = f"{event.user} ran `{event.command}` on {event.node}: {event.text}"
-    else:
-        text = event.text + (f" (`{event.command}` on {event.node})" if event.command else "")
+def _change_line(event: Event) -> Line:
+    text = _OLD_MACHINE.sub(r"the old \1", event.sentence or event.text)
     return Line(begin=event.time, end=event.time, text=text)
+
+
+def _command_line(event: Event) -> Line:
+    text = f"user {event.user} ran `{event.command}` on {event.node}: {event.text}"
+    return Line(begin=event.time, end=event.time, text=text)
+
+
+def _table(lines: Sequence[Line]) -> str:
+    return render.table(("BEGIN", "END", "EVENT"), map(_row, lines)) if lines else "No events."
 
 
 def _row(line: Line) -> tuple[str, str, str]:

@@ -137,6 +137,8 @@ def test_the_log_tells_the_old_machine_from_its_successor(world):
         ("b", f"{old} was removed with the recovery key"),
         ("b", "a joined"),
     }
+    lines = {one["text"] for one in succeed(world, "b", "mesh log")["timeline"]}
+    assert lines >= {"the old a created the mesh", "a joined, invited by b"}
 
 
 def test_the_new_root_is_named_until_it_exists(world):

@@ -1,11 +1,12 @@
 """`keel mesh log` shows what was done to the mesh, and by whom."""
 
 import json
+import re
 
 import pytest
 
 from keel.errors import ProcFailed
-from tests.flow.commands import typed
+from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
 from tests.flow.world import World
 
@@ -44,6 +45,10 @@ def log(world, name):
     return [(one["node"], one["command"], one["text"]) for one in json.loads(out)["events"]]
 
 
+def shown(world, name, line):
+    return [row.split(maxsplit=4)[-1] for row in typed(world, name, line)[1].splitlines()[1:]]
+
+
 def test_every_member_tells_who_came_and_went(world):
     typed(world, "a", "mesh remove c")
     world.sync("b")
@@ -55,9 +60,28 @@ def test_every_member_tells_who_came_and_went(world):
     ]
     for name in "ab":
         assert log(world, name) == [*members, ("a", "keel mesh remove c", "done")]
-    text = typed(world, "a", "mesh log")[1].splitlines()
-    assert text[-2].endswith(" c was removed (`keel mesh remove c` on a)")
-    assert text[-1].endswith(" ran `keel mesh remove c` on a: done")
+
+
+def test_people_see_the_events_and_get_the_commands_with_verbose(world):
+    typed(world, "a", "mesh remove c")
+    events = [
+        "a created the mesh",
+        "b joined, invited by a",
+        "c joined, invited by a",
+        "c was removed by a",
+    ]
+    assert shown(world, "a", "mesh log") == events
+    *same, command = shown(world, "a", "mesh log -v")
+    assert same == events
+    assert re.fullmatch(r"user \S+ ran `keel mesh remove c` on a: done", command)
+    found = document(world, "a", "mesh log")[1]
+    assert [line["text"] for line in found["timeline"]] == [*events, command]
+    assert found["events"][0].keys() == {"time", "user", "command", "text", "node", "alert"}
+
+
+def test_the_first_recovery_key_is_not_ascribed_to_a_command(world):
+    typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/key")
+    assert ("a", "", "a created the current recovery key") in log(world, "a")
 
 
 def test_a_member_whose_commands_cannot_be_fetched_is_named(world):
@@ -76,6 +100,7 @@ def test_a_move_of_the_signer_is_in_the_log_of_other_members(tmp_path):
     typed(world, "a", "mesh etcd signer move b")
     world.timers(*"abc", rounds=2)
     assert ("b", "", "b signs etcd's certificates with root g1") in log(world, "c")
+    assert "b signs etcd's certificates" in shown(world, "c", "mesh log")
 
 
 def test_commands_that_changed_nothing_or_ran_in_a_unit_are_not_logged(world, monkeypatch):

@@ -97,6 +97,11 @@ class Event(TypedCommand, frozen=True, kw_only=True):
 
     node: str
     alert: alert_records.PastEvent | None = None
+    sentence: str = ""
+    """Replaces `text` for people, who see neither `node` nor `command` of a roster's event.
+
+    A record does not say which command wrote it, so its `command` is only the usual one.
+    """
 
 
 def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
@@ -148,10 +153,12 @@ def events(roster: Roster, view: View) -> tuple[Event, ...]:
 
 def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
     shown = partial(_in_text, roster, view)
+    sentence = ""
     match entry.body:
         case Admission(time=time, admitted_by=by) as admission:
             command = "keel mesh invite"
             text = f"{shown(admission.ed25519)} joined"
+            sentence = f"{text}, invited by {shown(by)}"
         case Removal(time=time, subject=subject, removed_by=by):
             name = shown(subject)
             command = (
@@ -162,14 +169,19 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
             text = f"{name} left" if subject == by else f"{name} was removed"
             if entry.record not in view.removed.get(subject, ()):
                 text = f"no effect: {shown(by)} was not allowed to remove {name}"
+            elif subject != by:
+                sentence = f"{text} by {shown(by)}"
         case KeyRemoval(time=time, subject=subject, ed25519=by):
             command = ""
             name = shown(subject)
             text = f"{name} was removed with the recovery key"
             if entry.record not in view.removed.get(subject, ()):
                 text = f"no effect: {shown(by)} used an unknown key to remove {name}"
+            else:
+                sentence = f"{text}, on {shown(by)}"
         case RecoveryKey(time=time, ed25519=by) as key:
-            command = "keel mesh recovery-key"
+            # `keel mesh create` can make the first key, too.
+            command = "keel mesh recovery-key" if key.previous else ""
             which = "the current recovery key" if key == view.recovery_key else "a recovery key"
             text = f"{shown(by)} created {which}"
         case Vote(time=time, subject=subject, voter=by):
@@ -179,11 +191,16 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
         case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots):
             command = ""
             text = f"{shown(by)} signs etcd's certificates with root g{signs}"
+            sentence = f"{shown(by)} signs etcd's certificates"
+            if signs > 1:
+                sentence += f" with root certificate number {signs}"
             if len(roots) > 1:
                 text += "; a second root is also trusted"
+                sentence += "; a second root certificate is also trusted"
         case _:
             return None
-    return Event(time=time, node=name_of(roster, by), user="", command=command, text=text)
+    node = name_of(roster, by)
+    return Event(time=time, node=node, user="", command=command, text=text, sentence=sentence)
 
 
 def _in_text(roster: Roster, view: View, key: SigningKey) -> str:
