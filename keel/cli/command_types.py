@@ -45,6 +45,8 @@ class Report(Struct, frozen=True, kw_only=True):
     document: object = None
     notes: tuple[str, ...] = ()
     exit: Exit = Exit.DONE
+    failed: bool = False
+    """The status INCOMPLETE is due to a failure, and not to work that must wait."""
     verbose_text: str = ""
     """Replaces `text` with -v, if it is set."""
     idle: bool = False

@@ -35,7 +35,7 @@ def resolve(host: Host) -> Report:
         notes=notes,
         exit=Exit.INCOMPLETE if notes else Exit.DONE,
     )
-    return replace(result, idle=not done.changed)
+    return replace(result, failed=bool(notes), idle=not done.changed)
 
 
 def _table(names: Sequence[Resolved]) -> str:

@@ -14,7 +14,15 @@ from typing import TextIO
 from keel.cli import parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
-from keel.errors import Exit, KeelError, NotRoot, OutputLost, UsageError, after_change
+from keel.errors import (
+    DeadlinePassed,
+    Exit,
+    KeelError,
+    NotRoot,
+    OutputLost,
+    UsageError,
+    after_change,
+)
 from keel.outcome import Plan, Planned
 from keel.ports import Host, Locks
 from keel.record_types import replace
@@ -58,21 +66,23 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
         raise NotRoot
     status = Exit.DONE
     logged_status = Exit.INCOMPLETE  # An interrupted command is logged with this status.
+    failed = False
     try:
         with _watching_changes(host) as watched:
             for report in _execute(call, watched):
                 host.console.end()
                 _print_report(report, call, stdout, stderr)
-                status = report.exit
+                status, failed = report.exit, report.failed
         logged_status = status
     except KeelError as error:
         logged_status = error.exit
+        failed = not isinstance(error, DeadlinePassed)
         if isinstance(error, UsageError):  # Make the hint refer to this command's help.
             raise UsageError(error.summary(), command=call.path) from error
         raise
     finally:
         host.console.end()  # Erase the progress line before an error is printed.
-        _log_command(call, host, logged_status)
+        _log_command(call, host, logged_status, failed=failed)
     return int(status)
 
 
@@ -126,7 +136,7 @@ def plan_command(host: Host, command: Callable[[Host], object]) -> Plan:
     return Plan()
 
 
-def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
+def _log_command(call: parser.Invocation, host: Host, status: Exit, *, failed: bool) -> None:
     """Record a change for `keel mesh log`, unless a systemd unit has run the command."""
     command = call.command
     options = call.options
@@ -141,7 +151,7 @@ def _log_command(call: parser.Invocation, host: Host, status: Exit) -> None:
     except OSError:
         user = "root"
     words = filter(None, (call.path, *map(options.get, ("act", "step", "member"))))
-    command_log.log_command(host, " ".join(words), user, status)
+    command_log.log_command(host, " ".join(words), user, status, failed=failed)
 
 
 def _print_report(report: Report, call: parser.Invocation, stdout: TextIO, stderr: TextIO) -> None:

@@ -56,7 +56,7 @@ def now(host: Host, *, if_due: bool) -> Report:
     if not if_due:
         notes += sandbox.notes_on_snapshots(host)
         _update_warnings(host)
-    return report(
+    result = report(
         "keel.snapshot/1",
         "\n".join(filter(None, (path, copied.text))),
         path=path,
@@ -66,6 +66,7 @@ def now(host: Host, *, if_due: bool) -> Report:
         notes=(*notes, *copied.notes),
         exit=copied.exit if readable else Exit.INCOMPLETE,
     )
+    return replace(result, failed=result.exit is not Exit.DONE)
 
 
 @reads("keel mesh etcd backup list --json")
@@ -141,7 +142,7 @@ def _copy_newest(host: Host) -> Report:
         notes.append(
             f"using the last valid backup.copies, because the spec is invalid: {spec.unread}"
         )
-    return report(
+    result = report(
         "keel.copied/1",
         "\n".join(f"Copied the snapshot to {place}." for place in outcome.took),
         took=outcome.took,
@@ -149,6 +150,7 @@ def _copy_newest(host: Host) -> Report:
         notes=(*outcome.notes, *notes),
         exit=Exit.INCOMPLETE if outcome.missing else Exit.DONE,
     )
+    return replace(result, failed=bool(outcome.missing))
 
 
 @changes(

@@ -45,7 +45,7 @@ def report_pass(host: Host, steps: Sequence[StepResult]) -> Report:
         notes=(f"hint: {remedy}" for remedy in dict.fromkeys(_remedies(host, active))),
         exit=Exit.INCOMPLETE if has_failed else Exit.DONE,
     )
-    return replace(result, verbose_text=_describe(steps), idle=not active)
+    return replace(result, failed=has_failed, verbose_text=_describe(steps), idle=not active)
 
 
 def _describe_idle(steps: Sequence[StepResult]) -> str:

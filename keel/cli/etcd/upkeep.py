@@ -164,7 +164,7 @@ def alert(host: Host, *, test: bool) -> Report:
         notes=notes,
         exit=Exit.INCOMPLETE if is_outdated else outcome.exit,
     )
-    return replace(result, idle=not (test or channels))
+    return replace(result, failed=result.exit is not Exit.DONE, idle=not (test or channels))
 
 
 @changes("keel mesh etcd leader b", argument("name", "NAME", "the voter to make the leader"))

@@ -1,16 +1,19 @@
 """`keel mesh log` shows what was done to the mesh, and by whom."""
 
+import errno
 import json
 import re
+from pathlib import Path
 
 import pytest
 
-from keel.errors import ProcFailed
+from keel.errors import DiskTrouble, ProcFailed
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
 from tests.flow.world import World
 
 SECOND = 10**6
+HOOK = "https://hooks.example/T1"
 
 
 @pytest.fixture
@@ -119,6 +122,24 @@ def test_an_incomplete_command_is_logged_with_its_outcome(world):
     assert typed(world, "b", "mesh remove c")[0] == 4
     assert typed(world, "b", "network confirm")[0] == 6
     assert [text for _, _, text in log(world, "b")[-2:]] == ["not finished", "only on this node"]
+
+
+def test_a_test_alert_that_was_not_delivered_is_logged_as_failed(world):
+    spec = world.host("b").paths.spec
+    channel = f"monitor: {{channels: [{{type: webhook, url: '{HOOK}'}}]}}"
+    spec.write_text(f"{spec.read_text()}\n{channel}\n")
+    world.net.nodes["b"].alerts.deaf.add(HOOK)
+    assert typed(world, "b", "mesh etcd alert --test")[0] == 4
+    assert log(world, "a")[-1] == ("b", "keel mesh etcd alert", "failed")
+
+
+def test_a_command_that_ends_in_an_error_is_logged_as_failed(world):
+    def is_full(_):
+        raise DiskTrouble(Path("/key"), errno.ENOSPC)
+
+    world.net.nodes["a"].proc.answers["age-keygen",] = is_full
+    assert typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/key")[0] == 4
+    assert log(world, "a")[-1] == ("a", "keel mesh recovery-key", "failed")
 
 
 def test_a_command_succeeds_without_a_journal(world):

@@ -68,9 +68,10 @@ def alert_log(host: Host) -> AlertLog:
     return AlertLog(events=load_alerts(host).history)
 
 
-def log_command(host: Host, command: str, user: str, status: Exit) -> None:
+def log_command(host: Host, command: str, user: str, status: Exit, *, failed: bool) -> None:
     """Log a finished command. A failure to log must not make the command fail."""
-    text = f"{user}: {command}: {OUTCOMES.get(status, f'exit status {status}')}"
+    outcome = "failed" if failed else OUTCOMES.get(status, f"exit status {status}")
+    text = f"{user}: {command}: {outcome}"
     with contextlib.suppress(KeelError):
         host.proc.run(("logger", "-t", TAG, "--", text))
 
