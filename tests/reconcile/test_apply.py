@@ -206,7 +206,7 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
         Action.KEEP_CHANNELS
     ]
     (said,) = apply.apply(node.host).changed
-    assert said == "update the saved copy of monitor.channels"
+    assert said == "keep the alert channels as a fallback, in case the spec becomes unreadable"
     assert b"a@b.example" in node.paths.spec_cache.read_bytes()
     assert "a@b.example" not in said
     assert apply.differences(node.host) == ()

@@ -101,7 +101,7 @@ def _describe_step(change: Difference) -> str:
         case Action.ENABLE:
             return f"enable and start {change.name.removeprefix('unit.')}"
         case Action.KEEP_CHANNELS:
-            return "update the saved copy of monitor.channels"
+            return "keep the alert channels as a fallback, in case the spec becomes unreadable"
         case Action.WRITE_HOSTS if change.wanted == Switch.OFF:
             return "remove the members' names from /etc/hosts"
         case Action.WRITE_HOSTS:
