@@ -1,8 +1,8 @@
 # keel's configuration for this node. `man keel.spec` describes every setting.
 # After a change, run `keel spec check`, then `keel spec apply`. `keel diff` shows what would change.
 
-# The mode is local, cloud or cloud_advanced. To run etcd, a node needs the last of these modes and
-# the package keel-overlay-etcd.
+# The mode cloud_advanced lets this node run etcd, if the package keel-overlay-etcd is installed.
+# With the mode cloud or local, the node is a member without etcd. The mode needs no cloud provider.
 installation: {mode: cloud_advanced}
 
 network:

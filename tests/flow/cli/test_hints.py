@@ -112,7 +112,7 @@ def test_join_reports_what_was_done_and_what_etcd_waits_for(world, tmp_path):
         "etcd starts when the mesh has three members that can run etcd.",
     )
     assert lines["c"] == (
-        "etcd: set overlays.etcd to enabled in the spec",
+        "etcd: noted in the spec that this node runs etcd (overlays.etcd)",
         "etcd: started etcd.service",
         "Joined the mesh as c.",
         "etcd is starting on a, b and c; this takes about ten seconds.",

@@ -342,7 +342,7 @@ def _step(action: Action) -> Step:
 DESCRIPTIONS: Mapping[str, str] = {
     Action.REMOVE_STRAY: "delete the empty data that etcd-server created when it was installed",
     Action.ISSUE_LEAF: "issue this node's member and client certificates for etcd",
-    Action.ENABLE_SPEC: "set overlays.etcd to enabled in the spec",
+    Action.ENABLE_SPEC: "note in the spec that this node runs etcd (overlays.etcd)",
     Action.SET_DATA_ASIDE: "move the abandoned etcd data in /var/lib/keel-etcd aside",
     Action.MARK_DATA: "write the missing file /var/lib/keel-etcd/marker.json",
     Action.WRITE_DROP_IN: "write keel's drop-in for etcd.service",

@@ -39,7 +39,7 @@ MAX_STEPS = 16  # more than a bootstrap needs; keeps a faulty plan from looping 
 
 DONE: Mapping[Action, str] = {
     Action.REMOVE_STRAY: "deleted the empty data that etcd-server created when it was installed",
-    Action.ENABLE_SPEC: "set overlays.etcd to enabled in the spec",
+    Action.ENABLE_SPEC: "noted in the spec that this node runs etcd (overlays.etcd)",
     Action.SET_DATA_ASIDE: "moved the abandoned data in /var/lib/keel-etcd aside",
     Action.MARK_DATA: "wrote the missing file /var/lib/keel-etcd/marker.json",
     Action.START_ETCD: "started etcd.service",
