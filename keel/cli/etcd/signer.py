@@ -118,7 +118,8 @@ def _read(reader: Callable[[str], str], text: str) -> str:
 
 def _show(host: Host) -> Report:
     view = signer_view.describe_signer(host, store.require(host))
-    lines = [f"The signer is {view.signer}, with root g{view.generation}."]
+    root = f"root certificate number {view.generation} (g{view.generation})"
+    lines = [f"The signer is {view.signer}, with {root}."]
     if view.here:
         lines.append("This node is the signer.")
     elif view.answers:

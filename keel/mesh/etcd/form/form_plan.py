@@ -125,7 +125,7 @@ def _prepare(view: FormView, ready: list[Peer]) -> Plan:
     """Plan the steps before a bootstrap: reservations, the root, and the certificates."""
     by_address = sorted([(view.address, view.name), *((peer.address, peer.name) for peer in ready)])
     reserve = "reserve {}, so that no other node can form a cluster with it"
-    create_root = "create etcd's root certificate g1, which makes this node the signer"
+    create_root = "create etcd's root certificate, which makes this node the signer"
     return Plan.of(
         *(
             (not view.established, Action.RESERVE, name, reserve.format(name))

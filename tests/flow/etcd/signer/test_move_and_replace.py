@@ -393,7 +393,10 @@ def test_a_missing_export_is_a_warning_after_a_week(world):
 def test_the_signer_command_shows_the_signer_and_the_first_expiry(world):
     status, out, _ = typed(world, "b", "mesh etcd signer")
     lines = out.splitlines()
-    assert (status, lines[:2]) == (0, ["The signer is a, with root g1.", "The signer responds."])
+    assert (status, lines[:2]) == (
+        0,
+        ["The signer is a, with root certificate number 1 (g1).", "The signer responds."],
+    )
     assert re.fullmatch(r"Without a signer, the certificate of [abc] expires first: 20.*", lines[2])
     world.net.clock.sleep(0.5)
     move(world, "a", "c")
@@ -403,7 +406,10 @@ def test_the_signer_command_shows_the_signer_and_the_first_expiry(world):
     assert found["since"]
     world.off("c")
     printed = typed(world, "b", "mesh etcd signer")[1].splitlines()
-    assert printed[:2] == ["The signer is c, with root g1.", "The signer does not respond."]
+    assert printed[:2] == [
+        "The signer is c, with root certificate number 1 (g1).",
+        "The signer does not respond.",
+    ]
     assert re.fullmatch(r"The signer or the roots last changed at 20[0-9T:-]+Z\.", printed[2])
 
 
