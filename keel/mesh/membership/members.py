@@ -326,7 +326,10 @@ def _warnings(members: Sequence[Member]) -> Iterator[RosterWarning]:
             text = f"{name} uses the WireGuard key of {owners[member.claimed]}"
             yield RosterWarning("wireguard-key-twice", member.key, text)
         if name != member.name:
-            text = f"{name} at {member.address.compressed} has the same name as another member"
+            text = (
+                f"{name} at {member.address.compressed} has the same name as another member. The"
+                " digits after ~ are the beginning of its key"
+            )
             yield RosterWarning("name-twice", member.key, text)
         for endpoint in member.endpoints:
             other = first_user.setdefault(endpoint, member)
