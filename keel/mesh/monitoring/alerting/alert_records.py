@@ -1,5 +1,6 @@
 """The content of alerts.json: the open alerts, and the history for `keel mesh log`. Pure."""
 
+import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import StrEnum
@@ -20,6 +21,7 @@ SHORTEST_DOWNTIME = timedelta(seconds=210)
 MAX_OPEN = 256
 MAX_HISTORY = 100
 MAX_HISTORY_TEXT_BYTES = 200  # The history must fit into one response on the channel.
+_LAST_WORD = re.compile(r" \S{0,40}$")  # A longer word is cut, because it may be the whole message.
 
 
 class Event(StrEnum):
@@ -134,6 +136,6 @@ class Alerts(StateRecord, frozen=True, kw_only=True):
 
 
 def shortened(text: str) -> str:
-    """Return a text for the history."""
+    """Return a text for the history or for other members. A long text ends after a whole word."""
     start = text.encode(errors="replace")[:MAX_HISTORY_TEXT_BYTES].decode(errors="ignore")
-    return text if start == text else f"{start}..."
+    return text if start == text else f"{_LAST_WORD.sub('', start)}..."
