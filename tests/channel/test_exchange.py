@@ -116,16 +116,6 @@ def test_a_member_sends_all_of_a_large_roster_to_a_newcomer(large):
     assert roster.digest(done.theirs) == roster.digest(large)
 
 
-def test_a_member_that_answers_with_checksums_is_asked_for_its_list_of_hashes(large):
-    """Release 0.1 first answers with checksums of the parts of a large roster."""
-    lacking = MESH.roster()
-    summed = RosterAnswer(digest=roster.digest(large), sums=("ab" * 16,) * 64)
-    asked = exchange.next_request(lacking, summed)
-    assert asked.buckets == tuple(range(64))
-    listed = replace(exchange.reply_to(large, asked), buckets=asked.buckets)
-    assert exchange.next_request(lacking, listed).want
-
-
 def test_no_request_follows_when_both_rosters_have_the_same_records(large):
     """A third member sent the missing records during the exchange."""
     listed = RosterAnswer(digest="other", have=roster.offered(large))

@@ -51,7 +51,6 @@ class RosterRequest(Struct, frozen=True, kw_only=True):
     digest: str
     records: tuple[bytes, ...] = ()
     want: tuple[RecordHash, ...] = ()
-    buckets: tuple[int, ...] | None = None
 
     def __post_init__(self) -> None:
         check_length(self.want, MAX_HASHES, "hashes")
@@ -63,8 +62,6 @@ class RosterAnswer(Struct, frozen=True, kw_only=True):
     digest: str
     records: tuple[bytes, ...] = ()
     have: tuple[RecordHash, ...] = ()
-    buckets: tuple[int, ...] | None = None
-    sums: tuple[str, ...] | None = None
 
     def __post_init__(self) -> None:
         check_length(self.have, MAX_HASHES, "hashes")
@@ -90,8 +87,6 @@ def next_request(mine: Roster, answer: RosterAnswer) -> RosterRequest | None:
     own = digest(mine)
     if own == answer.digest:
         return None
-    if answer.sums is not None:  # keel 0.1 lists a large roster only by buckets.
-        return RosterRequest(digest=own, buckets=tuple(range(64)))
     give = batch(missing(mine, answer.have))
     want = [record for record in answer.have if record not in mine.entries]
     if not give and not want:

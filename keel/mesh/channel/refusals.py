@@ -20,7 +20,11 @@ _DEFAULT_REMEDY = (
 
 
 class Refusal(Struct, frozen=True, kw_only=True):
-    """The content of a signed refusal. Only keel 0.1 fills `details`, and no code reads them."""
+    """The content of a signed refusal.
+
+    `details` is always empty. The field stays because other members send it, and an unknown field
+    is refused.
+    """
 
     rule: str
     text: str
