@@ -1,10 +1,9 @@
 """Ballots leave removed members out of the electorate (V5)."""
 
 from keel.mesh.membership import dsse, members, record_builder
-from keel.mesh.membership.records import BALLOT, NEW_IN_LOWEST_VERSION, SELF, VERSIONS, VOTE
-from tests.factories_mesh import at, key, nonce, pair, seal
+from keel.mesh.membership.records import BALLOT, VOTE
+from tests.factories_mesh import at, key, nonce, pair
 from tests.membership.recovery_kit import MESH, ballot, names_key, outcome
-from tests.records import replace
 
 admits, removes = MESH.admission, MESH.removal
 A, B, C = (admits("f", name, minutes=minute) for minute, name in enumerate("abc", 1))
@@ -14,15 +13,9 @@ LEFT = [removes("f", "f", standing=[A, B, C]), removes("a", "a", standing=[X, Y]
 """b, c, x and y remain. f and a are on their chains, so a vote lists six keys."""
 
 
-def announced(older=""):
-    """The self records of the four members. Those in `older` are too old."""
-    without = tuple(version for version in VERSIONS if version != f"{NEW_IN_LOWEST_VERSION}.v1")
-    return [
-        seal(SELF, replace(MESH.self_body(name), versions=without), name)
-        if name in older
-        else MESH.said(name)
-        for name in "bcxy"
-    ]
+def announced():
+    """The self records of the four members."""
+    return [MESH.said(name) for name in "bcxy"]
 
 
 def cast(raws, voters, subject="y"):
@@ -52,28 +45,20 @@ def test_three_of_four_members_are_a_majority_although_two_inviters_are_gone():
     assert tally([*raws, *votes]) == (3, 4)
 
 
-def test_while_a_voter_is_too_old_the_votes_are_counted_as_0_2_counts_them():
-    raws = [*ALL, *LEFT, *announced(older="x")]
-    votes = cast(raws, "bcx")
-    assert kinds(votes) == {VOTE}
-    assert not record_builder.majority_is_possible(MESH.roster(*raws), key("y"))
-    assert outcome(*raws, *votes) == ("bcxy", None)
-    assert tally([*raws, *votes]) == (3, 6)
+def test_a_voter_whose_self_record_has_not_arrived_does_not_prevent_ballots():
+    assert kinds(cast([*ALL, *LEFT], "b")) == {BALLOT}
 
 
-def test_after_the_upgrade_the_members_vote_again():
-    raws = [*ALL, *LEFT, *announced(older="x")]
+def test_a_plain_vote_is_cast_again_when_the_inviters_are_gone():
+    raws = [*ALL, *announced()]
     raws += cast(raws, "bcx")
     assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-3]
-    raws.append(MESH.said("x", counter=2))
+    raws += LEFT
+    assert tally(raws) == (3, 6)
     assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) is None
     raws += cast(raws, "b")
     assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-1]
     assert outcome(*raws, *cast(raws, "cx")) == ("bcx", None)
-
-
-def test_the_version_of_the_subject_does_not_matter():
-    assert kinds(cast([*ALL, *LEFT, *announced(older="y")], "b")) == {BALLOT}
 
 
 def test_a_mesh_without_removed_inviters_casts_plain_votes():

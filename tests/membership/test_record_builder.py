@@ -3,7 +3,7 @@
 from keel.mesh.membership import dsse, record_builder, roster
 from keel.mesh.membership.members import view
 from keel.mesh.membership.record_builder import Right
-from keel.mesh.membership.records import Removal, Vote
+from keel.mesh.membership.records import Ballot, Removal
 from tests.cases import cases
 from tests.factories_mesh import Mesh, at, key, nonce, pair
 
@@ -75,6 +75,6 @@ def test_a_removal_keeps_the_subjects_own_valid_removals():
 def test_an_electorate_has_the_live_members_admissions_and_their_chains():
     left = remove(HELD, "a", "a")
     made = vote(with_records(HELD, left), "f", "x")
-    body = dsse.open_as(Vote, made, "vote", key("f"))
+    body = dsse.open_as(Ballot, made, "ballot", key("f"))
     genesis = MESH.empty.founding.record
     assert set(body.electorate) == {genesis, *MESH.hashes(A, B, X)}

@@ -3,7 +3,7 @@
 from datetime import datetime
 from enum import StrEnum
 
-from keel.mesh.membership import dsse, members
+from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.records import (
     ADMISSION,
@@ -74,7 +74,7 @@ def new_vote(
         time=now,
         nonce=nonce,
     )
-    if departed := _departed(roster, subject):
+    if departed := _departed(roster):
         return dsse.seal(BALLOT, Ballot(**fields_of(body), departed=departed), pair)
     return dsse.seal(VOTE, body, pair)
 
@@ -134,7 +134,7 @@ def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> byte
 
     An earlier vote is ignored. If members have left since, it may never become part of a majority.
     """
-    wanted = (voter, subject, _electorate(roster), _departed(roster, subject))
+    wanted = (voter, subject, _electorate(roster), _departed(roster))
     for entry in roster.entries.values():
         vote = entry.body
         if not isinstance(vote, Vote):
@@ -149,27 +149,19 @@ def majority_is_possible(roster: Roster, subject: SigningKey) -> bool:
     """Return whether the subject would be removed if all other members voted."""
     voted = {vote.voter for vote in roster.bodies(Vote) if vote.subject == subject}
     voters = (resolve(roster).live | voted) - {subject}
-    return 2 * len(voters) > electorate_size(roster, subject)
+    return 2 * len(voters) > electorate_size(roster)
 
 
-def electorate_size(roster: Roster, subject: SigningKey) -> int:
-    """Return the number of members of which a vote on the subject needs more than half."""
-    return len(_electorate(roster)) - len(_departed(roster, subject))
+def electorate_size(roster: Roster) -> int:
+    """Return the number of members of which a vote needs more than half."""
+    return len(_electorate(roster)) - len(_departed(roster))
 
 
-def _departed(roster: Roster, subject: SigningKey) -> tuple[SigningKey, ...]:
-    """Return the removed members that a vote leaves out of its majority.
-
-    There are none while a voter's keel is too old or unknown, because it might count differently.
-    """
+def _departed(roster: Roster) -> tuple[SigningKey, ...]:
+    """Return the removed members that a vote leaves out of its majority."""
     resolution = resolve(roster)
     admitters = {entry.signer for key in resolution.live for entry in resolution.chain(key)}
-    departed = admitters - resolution.live
-    if not departed:
-        return ()
-    voters = [member for member in members.view(roster).members if member.key != subject]
-    all_count_alike = all(member.self_record and not member.is_too_old for member in voters)
-    return tuple(sorted(departed)) if all_count_alike else ()
+    return tuple(sorted(admitters - resolution.live))
 
 
 def _electorate(roster: Roster) -> tuple[RecordHash, ...]:

@@ -158,8 +158,7 @@ class Vote(Struct, frozen=True, kw_only=True):
 class Ballot(Vote, frozen=True, kw_only=True):
     """A vote whose majority leaves out the removed members in `electorate`.
 
-    `electorate` has to list a removed member if that member admitted a current one. Members of 0.2
-    count such a member as a voter, and do not know this kind of record.
+    `electorate` has to list a removed member if that member admitted a current one.
     """
 
     departed: tuple[SigningKey, ...]

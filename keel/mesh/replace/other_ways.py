@@ -240,7 +240,7 @@ def without_right(
             return Refused("replace-no-right", problem, remedy)
     again = run(retry.command(), "again")
     voters = sorted([node.name, *(member.display for member in survivors)])
-    if 2 * len(voters) > record_builder.electorate_size(node.roster, foreign[0].key):
+    if 2 * len(voters) > record_builder.electorate_size(node.roster):
         options = ("--lost", *WITHOUT_QUORUM.split()) if needs_reset else ("--lost",)
         votes = [
             run(commands.remove(node.view, member.key, options, confirm=True), "to vote", on=voter)
