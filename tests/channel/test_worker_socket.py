@@ -125,7 +125,7 @@ def test_a_refusal_is_returned_with_its_reason(desk):
     desk.act = no
     with running(desk) as say:
         with pytest.raises(Refused) as caught:
-            worker_api.open_answer(say(WorkerRequest.HALT))
+            worker_api.open_answer(say(WorkerRequest.LOG))
         assert (caught.value.rule, caught.value.summary()) == ("formation-alive", "it lives")
         assert say(WorkerRequest.TEND) == b""
         desk.act = lambda _: b"yes"

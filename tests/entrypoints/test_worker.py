@@ -6,15 +6,12 @@ from contextlib import contextmanager
 import pytest
 
 from keel.entrypoints.worker import InProcessUnits, Job, is_needed
-from keel.errors import DiskTrouble, Internal, Refused
-from keel.mesh.etcdstate import Stage, files
+from keel.errors import DiskTrouble, Internal
 from keel.unit_names import TEND_UNIT
 from tests.cases import cases
 from tests.fakes import fence
-from tests.fakes.etcd import UNIT
 from tests.flow.growing import three_voters
 from tests.flow.world import World
-from tests.records import replace
 
 PATIENCE = 10.0
 
@@ -59,34 +56,6 @@ def test_damaged_state_does_not_keep_the_worker_running(tmp_path):
     world = three_voters(tmp_path)
     world.host("a").paths.etcd_cluster.write_text("{")
     assert not is_needed(world.host("a"), idle(world, "a"))
-
-
-def with_etcd_down(world):
-    world.net.nodes["b"].units.stop(UNIT)
-
-
-def before_the_leader_is_noted(world):
-    host = world.host("b")
-    host.save(host.paths.etcd_cluster, replace(files.load_cluster(host), stage=Stage.STARTING))
-
-
-@pytest.mark.parametrize("arrange", [with_etcd_down, before_the_leader_is_noted])
-def test_the_worker_refuses_to_halt_an_etcd_that_has_seen_a_leader(arrange, tmp_path):
-    world = three_voters(tmp_path)
-    arrange(world)
-    before = world.net.nodes["b"].units.state(UNIT)
-    with pytest.raises(Refused, match="has already elected a leader"):
-        fence.narrowed(world.net.nodes["b"]).worker("halt")
-    assert world.net.nodes["b"].units.state(UNIT) == before
-
-
-def test_the_worker_halts_an_unresponsive_etcd_that_has_no_recorded_leader(tmp_path):
-    world = three_voters(tmp_path)
-    before_the_leader_is_noted(world)
-    with_etcd_down(world)
-    assert world.net.nodes["b"].units.state(UNIT).enabled != "masked"
-    fence.narrowed(world.net.nodes["b"]).worker("halt")
-    assert world.net.nodes["b"].units.state(UNIT).enabled == "masked"
 
 
 def test_the_channel_can_access_keels_state_but_not_etcds_files(tmp_path):

@@ -32,7 +32,6 @@ class WorkerRequest(StrEnum):
     LOG = "log"  # Return the position of etcd's raft log.
     TYPED = "typed"  # Return the log of the operator's commands.
     REFUSED_CLIENTS = "refused-clients"  # Return the clients that etcd has refused.
-    HALT = "halt"  # Stop an etcd that never had a leader, and keep it from starting.
 
 
 ANSWERED = frozenset(WorkerRequest) - {

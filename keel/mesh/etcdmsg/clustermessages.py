@@ -145,14 +145,14 @@ class TakeRecordAnswer:
 
 @public_record
 class GiveUp:
-    """Asks a member to abandon a bootstrap. The member refuses if its etcd ever had a leader."""
+    """Asks a member to abandon a bootstrap. keel neither sends nor accepts this request."""
 
     formation: FormationId
 
 
 @public_record
 class GiveUpAnswer:
-    """Confirms a `GiveUp`. `statement` is a signed `GivenUp`, which only version 0.1 reads."""
+    """Confirms a `GiveUp`. `statement` is a signed `GivenUp`."""
 
     statement: bytes
 

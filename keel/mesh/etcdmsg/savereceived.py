@@ -9,9 +9,7 @@ Invariants:
 (W4) A cluster record is on disk before cluster.json refers to it.
 (W5) A cluster record makes a formed member discard its member ID and its data only if the operator
      has requested a replacement.
-(W6) A member promises to abandon a bootstrap only if its etcd never had a leader there. The member
-     stops etcd and records the decision on disk before it signs the promise.
-(W7) The root that a token names restricts a first grant only if its sender is not trusted. The
+(W6) The root that a token names restricts a first grant only if its sender is not trusted. The
      root may have been replaced since the token was made.
 """
 
@@ -21,7 +19,6 @@ from cryptography import x509
 
 from keel.errors import BadValue
 from keel.mesh import etcdmsg, etcdpki, etcdstate
-from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcdmsg.verifygrants import CheckedGrant, CheckedRecord, check_grant, check_record
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Cluster, Marker, Stage, Wanted, files, signer
@@ -31,7 +28,7 @@ from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import EtcdMemberId, FormationId, MeshId, Secret, SigningKey
+from keel.types import EtcdMemberId, MeshId, Secret, SigningKey
 
 
 def enrolment(host: Host, mesh: MeshId, pair: SigningPair, key: Secret) -> bytes:
@@ -51,7 +48,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     """Verify and store a grant. The caller must hold the lock."""
     state = State(host)
     current = signer.current_statement(state)
-    pinned = frozenset() if trusted and current is None else files.load_pinned(host)  # (W7)
+    pinned = frozenset() if trusted and current is None else files.load_pinned(host)  # (W6)
     number, key = files.request_key(host)
     checked = check_grant(
         grant,
@@ -135,26 +132,6 @@ def verify(state: State, cluster: Cluster, raw: bytes) -> CheckedRecord:
 def wants_replacement(host: Host, key: SigningKey) -> bool:
     """Whether the operator asked for a new member ID for this node."""
     return etcdstate.entry_of(files.load_queue(host), Wanted.REPLACE, key) is not None
-
-
-def give_up(host: Host, node: Node, formation: FormationId) -> bytes:
-    """Abandon a formation on disk, then return the signed promise never to start it (W6).
-
-    The worker stops etcd first. It refuses with `formation-alive` if etcd ever had a leader.
-    """
-    with store.locked(host):
-        cluster = files.load_cluster(host)
-        if cluster.formation == formation:
-            host.worker(WorkerRequest.HALT)
-        host.save(host.paths.etcd_cluster, etcdstate.give_up(cluster, formation))
-    statement = etcdmsg.GivenUp(
-        mesh=node.mesh,
-        formation=formation,
-        ed25519=node.key,
-        time=host.clock.now(),
-        nonce=host.nonce(),
-    )
-    return node.seal(etcdmsg.KIND_GIVEN_UP, statement)
 
 
 def current_record(state: State) -> etcdmsg.ClusterRecord | None:

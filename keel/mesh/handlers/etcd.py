@@ -73,9 +73,6 @@ from keel.ports import Host
 from keel.types import SigningKey
 from keel.unit_names import FAST_TIMER
 
-MAX_GIVEN_UP = 64
-"""Far more failed bootstraps than a mesh ever has. Only a signer of keel 0.1 sends `give-up`."""
-
 
 def kinds() -> Mapping[str, Handler]:
     return {
@@ -83,7 +80,6 @@ def kinds() -> Mapping[str, Handler]:
         bootstrap.CLUSTER: Handler(etcdmsg.TakeRecord, _store_record, STARTS_PASS),
         enrol.ENROLL: Handler(etcdmsg.Enroll, _enroll, STARTS_PASS),
         enrol.GRANT: Handler(etcdmsg.TakeGrant, _store_grant, STARTS_PASS),
-        bootstrap.GIVE_UP: Handler(etcdmsg.GiveUp, _give_up, SLOW),
         stale_signer.TELL: Handler(
             etcdmsg.Tell, lambda req: signer_catch_up.own_evidence(req.host)
         ),
@@ -198,28 +194,6 @@ def _store_grant(request: Request) -> etcdmsg.TakeGrantAnswer:
     reply = enrol.accept_grant(request.host, request.node, request.body.grant, request.member.key)
     units.kick_tend(request.host)
     return reply
-
-
-def _give_up(request: Request) -> etcdmsg.GiveUpAnswer:
-    """Promise never to start a formation. The promise is refused if this node saw its leader.
-
-    The formation may be unknown here, because its record may never have arrived. Each promise stays
-    in cluster.json forever, so the number of promises about unknown formations is limited.
-    """
-    host = request.host
-    formation = request.body.formation
-    cluster = files.load_cluster(host)
-    is_known = formation == cluster.formation or formation in cluster.given_up
-    if not is_known and len(cluster.given_up) >= MAX_GIVEN_UP:
-        raise Refused(
-            "give-up-limit",
-            f"the first start of etcd was already abandoned {MAX_GIVEN_UP} times, which is the"
-            " limit",
-            "run `keel mesh etcd status` on the signer to see what the first start of etcd is"
-            " waiting for, and fix that",
-        )
-    statement = savereceived.give_up(host, request.node, formation)
-    return etcdmsg.GiveUpAnswer(statement=statement)
 
 
 def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:

@@ -4,15 +4,12 @@ A request has no arguments. The worker decides from this node's own state alone.
 """
 
 from keel import codec
-from keel.errors import Refused
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import refused_clients
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import command_log
-from keel.mesh.node import store
 from keel.ports import Host
 from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 
@@ -40,24 +37,8 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(command_log.TypedAnswer(commands=command_log.read(host)))
         case WorkerRequest.REFUSED_CLIENTS:
             return codec.dumps(refused_clients.read(host))
-        case WorkerRequest.HALT:
-            _halt(host)
         case WorkerRequest.READY:
             pass  # The request has started the worker, which is all that it asks for.
         case kick:
             host.units.start(_UNITS[kick], block=False)
     return b""
-
-
-def _halt(host: Host) -> None:
-    """Stop etcd and keep it from starting. This is refused if etcd has ever had a leader."""
-    formed = files.load_cluster(host).stage is Stage.FORMED
-    if formed or local_status.had_leader(host, store.require(host).address):
-        raise Refused(
-            "formation-alive",
-            "the first start of etcd cannot be abandoned, because etcd has already elected a"
-            " leader",
-            "no action is needed, because the cluster exists. `keel mesh etcd status` shows its"
-            " members",
-        )
-    host.overlay.stop()

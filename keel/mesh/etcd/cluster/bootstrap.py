@@ -8,12 +8,16 @@ Invariants:
 (F2) Every record has a new epoch. The log with that epoch is on disk before the record is signed.
 (F3) Until the joiner has confirmed its join, no other member gets a record of its attempt.
 (F4) The tend stores a record on the signer before it sends the record to other members.
+(F5) The signer abandons an attempt only if its etcd never had a leader there. The signer stops etcd
+     before it records the decision on disk.
 """
 
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 
 from keel import codec
+from keel.errors import Refused
+from keel.mesh import etcdstate
 from keel.mesh.channel import exchange, rpc
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.ca.health_probe import Answers, probe_capable
@@ -25,6 +29,7 @@ from keel.mesh.etcd.cluster.bootstrap_plan import (
     NoBootstrap,
     StartBootstrap,
 )
+from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, TakeRecordAnswer, savereceived
 from keel.mesh.etcdmsg.signedrecords import KIND_CLUSTER, new_record, seal_by_root
@@ -46,7 +51,6 @@ from keel.record_types import replace
 from keel.types import EtcdMemberId, FormationId, SigningKey
 
 CLUSTER = "cluster"
-GIVE_UP = "give-up"
 
 
 def admit(host: Host, node: Node, claim: Claim) -> EtcdPart:
@@ -148,7 +152,7 @@ def _advance(host: Host, node: Node) -> StepResult:
         if attempt and not isinstance(decision, AbandonBootstrap):
             record = _record_for(host, node, attempt)
     if isinstance(decision, AbandonBootstrap):
-        savereceived.give_up(host, node, decision.formation)
+        give_up(host, node, decision.formation)
         with store.locked(host):
             log = files.load_bootstrap_log(host)
             log = bootstraps.note_given_up(log, decision.formation, node.key)
@@ -165,6 +169,23 @@ def _advance(host: Host, node: Node) -> StepResult:
     if isinstance(decision, Waiting) and not told:
         return waits(decision, is_open=True)
     return _result(told)
+
+
+def give_up(host: Host, node: Node, formation: FormationId) -> None:
+    """Abandon a formation, so that this node never starts it (F5)."""
+    with store.locked(host):
+        cluster = files.load_cluster(host)
+        if cluster.formation == formation:
+            if cluster.stage is Stage.FORMED or local_status.had_leader(host, node.address):
+                raise Refused(
+                    "formation-alive",
+                    "the first start of etcd cannot be abandoned, because etcd has already elected"
+                    " a leader",
+                    "no action is needed, because the cluster exists. `keel mesh etcd status` shows"
+                    " its members",
+                )
+            host.overlay.stop()
+        host.save(host.paths.etcd_cluster, etcdstate.give_up(cluster, formation))
 
 
 def _result(names: tuple[str, ...]) -> StepResult:

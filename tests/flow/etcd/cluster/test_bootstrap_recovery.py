@@ -2,8 +2,8 @@
 
 import pytest
 
+from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import plan as local_plan
-from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.types import LOCALHOST, FormationId
@@ -74,7 +74,7 @@ def test_no_record_is_signed_that_no_member_lacks(formed):
 def test_a_member_gives_up_another_formation_and_stays_in_its_own(formed):
     host, other = formed.host("b"), FormationId("0" * 16)
     before = files.load_cluster(host)
-    savereceived.give_up(host, formed.loaded("b"), other)
+    bootstrap.give_up(host, formed.loaded("b"), other)
     assert files.load_cluster(host) == replace(before, given_up=(other,))
     one_cluster(formed, *"abc")
 

@@ -2,19 +2,16 @@
 
 import pytest
 
-from keel.errors import KeelError, Refused
-from keel.mesh.channel import rpc
+from keel.errors import Refused
 from keel.mesh.etcd.cluster import bootstrap
 from keel.mesh.etcd.local import service as local_etcd, status as local_status
-from keel.mesh.etcdmsg import GiveUp, GiveUpAnswer, savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
-from keel.mesh.node.store import others
-from keel.types import FormationId, Nonce
+from keel.types import Nonce
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
@@ -131,18 +128,6 @@ def test_no_member_certificate_is_issued_without_an_intermediate(fresh):
         local_etcd.issue_leaves(fresh.host("a"), fresh.loaded("a"))
 
 
-def test_a_member_abandons_an_attempt_with_a_signed_statement(world):
-    formation, node = FormationId("0" * 16), world.loaded("a")
-    question = dict.fromkeys(others(node), GiveUp(formation=formation))
-    (answer,) = rpc.call_all(
-        world.host("a"), node, question, bootstrap.GIVE_UP, GiveUpAnswer
-    ).values()
-    assert not isinstance(answer, KeelError)
-    raw = answer.body.statement
-    assert dsse.signers(dsse.decode(raw, max_bytes=len(raw))) == (world.loaded("b").key,)
-    assert formation in files.load_cluster(world.host("b")).given_up
-
-
 @pytest.mark.lives
 def test_the_pass_that_completes_a_bootstrap_is_soon_followed_by_another_pass(world):
     """Only the next pass knows of the cluster in all its steps, and adds waiting nodes."""
@@ -215,6 +200,20 @@ def test_an_attempt_that_has_had_a_leader_is_not_abandoned(tmp_path, stage, etcd
     etcd(world)
     assert local_status.sees_leader(host) is (etcd is has_just_started)
     assert cluster.formation is not None
+    before = host.units.state(UNIT)
     with raises(Refused, "formation-alive"):
-        savereceived.give_up(host, world.loaded("b"), cluster.formation)
-    assert files.load_cluster(host) == cluster
+        bootstrap.give_up(host, world.loaded("b"), cluster.formation)
+    assert (files.load_cluster(host), host.units.state(UNIT)) == (cluster, before)
+
+
+def test_an_attempt_without_a_known_leader_is_abandoned_and_etcd_cannot_start(tmp_path):
+    world = three_formed(tmp_path)
+    host = world.host("b")
+    cluster = replace(files.load_cluster(host), stage=Stage.STARTING)
+    host.save(host.paths.etcd_cluster, cluster)
+    host.units.stop(UNIT)
+    assert host.units.state(UNIT).enabled != "masked"
+    assert cluster.formation is not None
+    bootstrap.give_up(host, world.loaded("b"), cluster.formation)
+    assert host.units.state(UNIT).enabled == "masked"
+    assert files.load_cluster(host).given_up == (cluster.formation,)
