@@ -9,7 +9,7 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.errors import Exit, LockHeld, taking_back
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.etcd.cluster import non_member
-from keel.mesh.node import sandbox, spec_file, store
+from keel.mesh.node import sandbox, spec_file, store, tend_steps
 from keel.mesh.reconcile import tend
 from keel.ports import Host
 from keel.record_types import replace
@@ -127,7 +127,7 @@ def _update_warnings(host: Host) -> None:
     is already running, the step is left to that tend."""
     if not host.dry_run:
         with suppress(LockHeld), host.locks.hold(host.paths.tend_lock, what="the etcd state"):
-            tend.Pass(host).run("snapshot")
+            tend.Pass(host).run(tend_steps.SNAPSHOT)
 
 
 def _copy_newest(host: Host) -> Report:

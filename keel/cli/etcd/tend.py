@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from keel.cli.command_types import NOTHING_TO_DO, Report, reads, report
 from keel.errors import Exit
-from keel.mesh.node.step_titles import title_of
+from keel.mesh.node.tend_steps import title_of
 from keel.mesh.reconcile import tend as tend_flow
 from keel.mesh.reconcile.repair import retry
 from keel.outcome import Result, StepResult

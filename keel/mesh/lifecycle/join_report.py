@@ -21,6 +21,7 @@ from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership.members import join_names
 from keel.mesh.node.store import Node
+from keel.mesh.node.tend_steps import ETCD, RECOVERY
 from keel.outcome import Result, StepResult, Waiting
 from keel.ports import Host
 from keel.record_types import replace
@@ -33,8 +34,6 @@ NO_ETCD = "This node runs no etcd, and does not vote."
 _NORMAL_QUEUE = (NEXT_TEND, ONE_AT_A_TIME, NONE_RESPONDS)
 """The signer's reasons that every join can meet. They come from the signer's last pass, which may
 have run before this node could respond."""
-_RECOVERY_STEP = "recovery"
-_OWN_ETCD_STEP = "etcd"  # the step of a tend that configures and starts this node's etcd
 
 
 class JoinOutcome(Struct, frozen=True, kw_only=True):
@@ -70,7 +69,7 @@ def after_join(host: Host, answer: EtcdPart, outcome: JoinOutcome) -> EtcdNews:
     try:
         state = State(host)
         # The timer fetches the recovery files within minutes, and the status warns if it cannot.
-        steps = tuple(step for step in outcome.unfinished if step.name != _RECOVERY_STEP)
+        steps = tuple(step for step in outcome.unfinished if step.name != RECOVERY.name)
         outcome = replace(outcome, unfinished=steps)
         if state.cluster.stage is Stage.IDLE:
             return _before_start(state, answer, outcome)
@@ -116,7 +115,7 @@ def _is_normal_wait(note: str, node: Node) -> bool:
 def _after_start(state: State, outcome: JoinOutcome) -> EtcdNews:
     """Describe a node that has a cluster record."""
     waiting = _own_etcd_waits(state, outcome)
-    other_notes = tuple(step.text for step in outcome.unfinished if step.name != _OWN_ETCD_STEP)
+    other_notes = tuple(step.text for step in outcome.unfinished if step.name != ETCD.name)
     if state.cluster.stage is Stage.FORMED and not waiting:
         return EtcdNews("etcd is running on this node.", other_notes)
     record = savereceived.current_record(state)
@@ -135,5 +134,5 @@ def _own_etcd_waits(state: State, outcome: JoinOutcome) -> Sequence[Waiting]:
     """Return what this node's own etcd is waiting for."""
     if outcome.busy:
         return local_etcd.plan(state, local_status.ask_local(state.host)).waiting
-    own = (step for step in outcome.unfinished if step.name == _OWN_ETCD_STEP)
+    own = (step for step in outcome.unfinished if step.name == ETCD.name)
     return [wait for step in own for wait in step.waiting]

@@ -19,10 +19,18 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import words_of
 from keel.mesh.monitoring.deciding.etcd_report import ROOT
 from keel.mesh.monitoring.observing import etcd_status
-from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store, units
+from keel.mesh.node import (
+    hosts_file,
+    net_settings,
+    self_record,
+    spec_file,
+    store,
+    tend_steps,
+    units,
+)
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.reconcile import diff, tend
+from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, Difference, NodeView
 from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan, Step
@@ -58,7 +66,8 @@ def differences(host: Host) -> tuple[Difference, ...]:
     interface = spec_file.load(host).network.wireguard.interface  # See fixed_differences.
     spec = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
     failures = files.load_failures(host).entries
-    renewals = [f.text for f in failures if f.subject in tend.RENEWAL_STEPS]
+    renewing = (tend_steps.RENEWAL.name, tend_steps.SERVED.name)
+    renewals = [f.text for f in failures if f.subject in renewing]
     certificates = etcd_status.certificates(State(host))
     expiries = {kind: certificate.not_valid_after_utc for kind, certificate in certificates}
     expiries.pop(ROOT, None)  # No pass renews a root. Status warns of its expiry.

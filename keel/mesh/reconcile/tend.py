@@ -1,6 +1,7 @@
 """`keel mesh etcd tend`: one pass over everything that the etcd cluster needs from this node.
 
-While a change is in progress, a faster timer repeats the pass.
+keel.mesh.node.tend_steps declares the steps. While a change is in progress, a faster timer repeats
+the pass.
 
 Invariants:
 (P1) At most one pass runs at a time. A pass may be killed at any point, and the next one continues.
@@ -37,9 +38,10 @@ from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.alerting import notify
-from keel.mesh.node import last_pass, self_record, store
+from keel.mesh.node import last_pass, self_record, store, tend_steps
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
+from keel.mesh.node.tend_steps import RunBy, TendStep
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.recovery import signer_copy
 from keel.outcome import Result, StepResult, done, nothing, waits
@@ -58,8 +60,9 @@ STATE_SECONDS = 5.0
 """An older State is read again, because messages may have arrived while a step was waiting."""
 FAST_RETRY_FOR = timedelta(minutes=5)  # After that, the etcd timer repeats a step that times out.
 
-CANNOT_RUN_ETCD = StepResult(name="etcd", result=Result.NOTHING, text="this node cannot run etcd")
-REMOVED = "removed"  # The step of a node that knows that it was removed.
+CANNOT_RUN_ETCD = StepResult(
+    name=tend_steps.ETCD.name, result=Result.NOTHING, text="this node cannot run etcd"
+)
 ALREADY_RUNNING = "the etcd timer is running in the background and continues the work"
 """Printed by a command that would end with a pass, but finds that one is already running."""
 
@@ -81,10 +84,11 @@ class Pass:
         """Several steps need this state, and a call of systemctl costs as much CPU as a step."""
         return self.host.units.state(ETCD_UNIT)
 
-    def run(self, name: str) -> StepResult:
+    def run(self, step: TendStep) -> StepResult:
         """Run one step, and record or clear its failure (P3)."""
+        name = step.name
         try:
-            result = run_with_repair(self.host, lambda: self._call(name))
+            result = run_with_repair(self.host, lambda: self._call(step))
         except KeelError as error:
             # Two refusals are not failures. The step "memory" reports a signer's catch-up.
             signer_catches_up = error.rule == "holder-restored"
@@ -112,13 +116,13 @@ class Pass:
             if failure.code in (DeadlinePassed.code, LockHeld.code)
         )
 
-    def _call(self, name: str) -> StepResult:
+    def _call(self, step: TendStep) -> StepResult:
         if self._changes != self.host.files.changes or self._expiry.passed(self.host.clock):
             self._read_again()
         try:
-            if name in SIGNER_STEPS and self.state.authority is None:
+            if step.run_by is RunBy.SIGNER and self.state.authority is None:
                 return nothing("this node is not the signer")
-            return _stop_removed(self.state) if name == REMOVED else STEPS[name](self)
+            return ACTIONS[step](self)
         except KeelError:
             raise
         except Exception as bug:  # (P2) The message is left out, because it might quote a secret.
@@ -154,29 +158,29 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         node = current.state.node
         results: tuple[StepResult, ...]
         if node.is_removed:
-            results = (current.run(REMOVED), current.run("alerts"))
+            results = tuple(map(current.run, tend_steps.AFTER_REMOVAL))
         elif not self_record.is_capable(host, current.state.spec):
             results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(host)))
         else:
-            results = _run_all(current, tuple(STEPS))
+            results = _run_all(current, tend_steps.WITH_ETCD)
         last_pass.note_tend(host)
         _switch_fast_timer(host, node, results)
     return results
 
 
-def _steps_without_etcd(host: Host) -> tuple[str, ...]:
+def _steps_without_etcd(host: Host) -> tuple[TendStep, ...]:
     """A client of the cluster has certificates to renew (keel.mesh.reconcile.etcd_client)."""
     paths = host.paths
     is_client = host.files.exists(paths.etcd_trust) and not host.files.exists(paths.etcd_cluster)
-    return (*(CLIENT_STEPS if is_client else ()), "relay", "recovery", "alerts")
+    return tend_steps.OF_CLIENT if is_client else tend_steps.WITHOUT_ETCD
 
 
-def _run_all(current: Pass, names: tuple[str, ...]) -> tuple[StepResult, ...]:
+def _run_all(current: Pass, steps: tuple[TendStep, ...]) -> tuple[StepResult, ...]:
     """Run these steps. Repeat at once if a step did what an earlier step may have waited for."""
     results: tuple[StepResult, ...] = ()
     deadline = Deadline.after(current.host.clock, ROUNDS_SECONDS)
     for _ in range(MAX_ROUNDS):
-        latest = tuple(current.run(name) for name in names)
+        latest = tuple(map(current.run, steps))
         results = tuple(map(_merge, results, latest)) if results else latest
         needs_another_round = any(step.result is Result.DONE and step.open for step in latest)
         if not needs_another_round or deadline.passed(current.host.clock):
@@ -267,8 +271,8 @@ def _missed_recovery_change(host: Host, steps: tuple[StepResult, ...]) -> bool:
     The kick for that work met this pass. Without another pass, a signer that died within the next
     five minutes would leave an outdated copy.
     """
-    completed = (Result.NOTHING, Result.DONE)
-    if not any(step.name == "recovery" and step.result in completed for step in steps):
+    completed = {step.name for step in steps if step.result in (Result.NOTHING, Result.DONE)}
+    if tend_steps.RECOVERY.name not in completed:
         return False
     try:
         return signer_copy.is_due(State(host))
@@ -285,43 +289,39 @@ def _is_open(host: Host, node: Node) -> bool:
         return False  # The steps report the same error, and fast retries would not fix it.
 
 
-STEPS: dict[str, Callable[[Pass], StepResult]] = {
-    "signer": lambda current: signer_record.check(current.state),
-    "memory": lambda current: signer_catch_up.catch_up(current.state),
-    "credentials": lambda current: enrol.get_certificate(current.state),
-    "claims": lambda current: revocation.revoke_unconfirmed(current.state),
-    "renewal": lambda current: renew.renew(current.state),
-    "client-port": lambda current: client_port.renew(current.state),
-    "revocation": lambda current: revocation.revoke_removed(current.state),
-    "crl": lambda current: revocation.refresh_crl(current.state),
-    "reset": lambda current: reset.resume(current.state),
-    "birth": lambda current: bootstrap.bootstrap(current.state, lambda: current.run("etcd")),
-    "etcd": _reconcile_etcd,
-    "roots": lambda current: member.follow(current.state),
-    "rotation": lambda current: signer.advance(current.state),
-    "served": lambda current: renew.check_served(current.state),
-    # Programs expect this step. It also clears a failure that keel 0.1 stored under its name.
-    "superseded": lambda _: nothing("replaced certificates are left to expire"),
-    "relay": lambda current: enrol.relay(current.state),
-    "programs": lambda current: credentials.maintain(current.state),
-    "expulsion": lambda current: member_removal.drop_removed_members(current.state),
-    "membership": lambda current: add_learners.add_and_promote(current.state),
-    "replacement": lambda current: member_place.resume_replacement(current.state),
-    "place": lambda current: member_place.ask_position(current.state),
-    "space": lambda current: defragmentation.defragment_own(
+ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
+    tend_steps.SIGNER: lambda current: signer_record.check(current.state),
+    tend_steps.MEMORY: lambda current: signer_catch_up.catch_up(current.state),
+    tend_steps.CREDENTIALS: lambda current: enrol.get_certificate(current.state),
+    tend_steps.CLAIMS: lambda current: revocation.revoke_unconfirmed(current.state),
+    tend_steps.RENEWAL: lambda current: renew.renew(current.state),
+    tend_steps.CLIENT_PORT: lambda current: client_port.renew(current.state),
+    tend_steps.REVOCATION: lambda current: revocation.revoke_removed(current.state),
+    tend_steps.CRL: lambda current: revocation.refresh_crl(current.state),
+    tend_steps.RESET: lambda current: reset.resume(current.state),
+    tend_steps.BIRTH: lambda current: bootstrap.bootstrap(
+        current.state, lambda: current.run(tend_steps.ETCD)
+    ),
+    tend_steps.ETCD: _reconcile_etcd,
+    tend_steps.ROOTS: lambda current: member.follow(current.state),
+    tend_steps.ROTATION: lambda current: signer.advance(current.state),
+    tend_steps.SERVED: lambda current: renew.check_served(current.state),
+    tend_steps.SUPERSEDED: lambda _: nothing("replaced certificates are left to expire"),
+    tend_steps.RELAY: lambda current: enrol.relay(current.state),
+    tend_steps.PROGRAMS: lambda current: credentials.maintain(current.state),
+    tend_steps.EXPULSION: lambda current: member_removal.drop_removed_members(current.state),
+    tend_steps.MEMBERSHIP: lambda current: add_learners.add_and_promote(current.state),
+    tend_steps.REPLACEMENT: lambda current: member_place.resume_replacement(current.state),
+    tend_steps.PLACE: lambda current: member_place.ask_position(current.state),
+    tend_steps.SPACE: lambda current: defragmentation.defragment_own(
         current.host, current.state.node, current.local_status.status
     ),
-    "lived": lambda current: disk_age.count_disk_age(current.state),
-    "snapshot": lambda current: daily.snapshot_daily(current.state),
-    "updates": lambda current: etcd_package.check_for_update(
+    tend_steps.LIVED: lambda current: disk_age.count_disk_age(current.state),
+    tend_steps.SNAPSHOT: lambda current: daily.snapshot_daily(current.state),
+    tend_steps.UPDATES: lambda current: etcd_package.check_for_update(
         current.state, lambda: current.etcd_unit
     ),
-    "recovery": lambda current: signer_copy.maintain(current.state),
-    "alerts": lambda current: notify.raise_alerts(current.state, current.failures),
+    tend_steps.RECOVERY: lambda current: signer_copy.maintain(current.state),
+    tend_steps.REMOVED: lambda current: _stop_removed(current.state),
+    tend_steps.ALERTS: lambda current: notify.raise_alerts(current.state, current.failures),
 }
-"""The steps of a pass, in order. A step may depend on an earlier step. The names appear in JSON and
-in failures.json. keel.mesh.node.step_titles has the titles for people."""
-
-CLIENT_STEPS = ("signer", "credentials", "renewal", "crl", "served", "programs")
-SIGNER_STEPS = frozenset({"memory", "claims", "revocation", "birth", "membership"})
-RENEWAL_STEPS = frozenset({"renewal", "served"})

@@ -10,7 +10,7 @@ import pytest
 from keel.entrypoints.command import main
 from keel.entrypoints.worker import with_jobs
 from keel.errors import Exit
-from keel.mesh.node.step_titles import TITLES
+from keel.mesh.node.tend_steps import WITH_ETCD
 from keel.mesh.reconcile import tend
 from keel.unit_names import ETCD_UNIT, SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import given
@@ -58,11 +58,6 @@ def run_in_worker(world, name, unit):
     assert not units.busy()
 
 
-def test_every_step_has_a_title_of_its_own():
-    assert TITLES.keys() == {*tend.STEPS, tend.REMOVED}
-    assert len(set(TITLES.values())) == len(TITLES)
-
-
 @pytest.mark.parametrize("name", "ab")
 def test_an_idle_tend_prints_one_line(world, name):
     assert typed(world, name, TEND) == (Exit.DONE, "Nothing to do.", [])
@@ -78,12 +73,12 @@ def test_a_node_that_cannot_run_etcd_says_so_in_one_line(fresh):
 def test_verbose_prints_every_step_with_its_title(world):
     _, output, _ = typed(world, "a", f"{TEND} -v")
     titles = [line.partition(": ")[0].lower() for line in output.splitlines()]
-    assert titles == [TITLES[name] for name in tend.STEPS]
+    assert titles == [step.title for step in WITH_ETCD]
 
 
 def test_json_has_every_step_with_its_name(world):
     _, found = document(world, "a", TEND)
-    assert [row["name"] for row in found["duties"]] == list(tend.STEPS)
+    assert [row["name"] for row in found["duties"]] == [step.name for step in WITH_ETCD]
 
 
 @pytest.mark.parametrize("line", [TEND, SYNC])

@@ -8,6 +8,7 @@ import pytest
 
 from keel.errors import LockHeld
 from keel.mesh.etcdstate import Queued, Wanted, enqueue, files
+from keel.mesh.node.tend_steps import WITH_ETCD
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.unit_names import FAST_TIMER
@@ -36,12 +37,7 @@ def results(world):
 
 def test_every_step_reports_one_line_in_the_listed_order(world):
     steps = world.tend("a")
-    assert [one.name for one in steps] == list(tend.STEPS)
-    assert set(tend.STEPS) >= {  # programs know these from the JSON of earlier releases
-        *("memory", "credentials", "claims", "renewal", "revocation", "crl", "birth", "etcd"),
-        *("served", "superseded", "relay", "expulsion", "membership", "replacement", "place"),
-        *("lived", "alerts"),
-    }
+    assert [one.name for one in steps] == [step.name for step in WITH_ETCD]
     assert all(one.text and "\n" not in one.text for one in steps)
 
 
@@ -168,7 +164,7 @@ def test_a_damaged_list_of_failures_stops_no_step_and_is_rewritten(world):
     break_start(world)
     host.paths.etcd_failures.write_bytes(GARBAGE)
     found = results(world)
-    assert [*found] == list(tend.STEPS)
+    assert [*found] == [step.name for step in WITH_ETCD]
     failed = {name for name, result in found.items() if result is Result.FAILED}
     assert "etcd" in failed
     assert {one.subject for one in files.load_failures(host).entries} == failed

@@ -10,11 +10,12 @@ from msgspec import Struct, field
 from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Scope, Severity
+from keel.mesh.node import tend_steps
 from keel.record_types import StateRecord
 from keel.remedy import NextCommand
 
 JOURNAL = "journal"  # This channel always exists.
-NOT_SENT_KEY = (Code.ETCD_FAILED, "alerts")  # The alert about a channel that fails.
+NOT_SENT_KEY = (Code.ETCD_FAILED, tend_steps.ALERTS.name)  # The alert about a channel that fails.
 NOT_RUNNING = "not-running"  # The code of an episode in which a member itself was off.
 SHORTEST_DOWNTIME = timedelta(seconds=210)
 """A reboot seems up to a minute longer than it was, and must not count as an outage."""

@@ -7,7 +7,7 @@ from keel.mesh.etcdstate import Failure
 from keel.mesh.monitoring.problems import doctor_entries, etcd_entries, mesh_entries, note_entries
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Entry, Origin, Problem, warning
-from keel.mesh.node.step_titles import title_of
+from keel.mesh.node.tend_steps import title_of
 from keel.ports.etcd import Alarm
 from keel.record_types import replace
 from keel.remedy import Remedy

@@ -1,0 +1,124 @@
+"""The steps of `keel mesh etcd tend`, in the order in which a pass runs them. Pure.
+
+keel.mesh.reconcile.tend has each step's function. The declarations are here because the status and
+the join name steps too.
+
+A step's needs are the earlier steps that may prepare its work in the same pass. They explain the
+order, and decide nothing at run time: a step checks its own conditions, and runs even if a need has
+failed. Work for an earlier step is done in the next round of the pass, or in the next pass.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from msgspec import Struct
+
+
+class RunBy(Enum):
+    """The nodes that run a step."""
+
+    SIGNER = auto()  # The other members with etcd report the step as idle.
+    ETCD_MEMBERS = auto()  # Members that can run etcd, even before the cluster exists.
+    ETCD_MEMBERS_AND_CLIENTS = auto()  # A client has certificates, but no etcd.
+    ALL_MEMBERS = auto()
+    ALL_NODES = auto()  # Also a node that was removed.
+    REMOVED_NODES = auto()
+
+
+class TendStep(Struct, frozen=True, eq=False):
+    name: str
+    """Identifies the step in JSON and in failures.json, so it never changes."""
+    title: str
+    """For people, in lower case."""
+    run_by: RunBy
+    needs: tuple[TendStep, ...]
+
+
+_DECLARED: dict[str, TendStep] = {}
+
+
+def _step(name: str, title: str, run_by: RunBy, needs: tuple[TendStep, ...] = ()) -> TendStep:
+    """Declare the next step of a pass. So a step can only need earlier steps."""
+    _DECLARED[name] = TendStep(name, title, run_by, needs)
+    return _DECLARED[name]
+
+
+# Certificates
+
+SIGNER = _step("signer", "signing record", RunBy.ETCD_MEMBERS_AND_CLIENTS)
+MEMORY = _step("memory", "signer catch-up", RunBy.SIGNER, needs=(SIGNER,))
+CREDENTIALS = _step(
+    "credentials", "intermediate certificate", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER,)
+)
+CLAIMS = _step("claims", "unconfirmed joins", RunBy.SIGNER, needs=(MEMORY,))
+RENEWAL = _step(
+    "renewal",
+    "certificate renewal",
+    RunBy.ETCD_MEMBERS_AND_CLIENTS,
+    needs=(SIGNER, MEMORY, CREDENTIALS),
+)
+CLIENT_PORT = _step("client-port", "server certificate", RunBy.ETCD_MEMBERS, needs=(SIGNER, MEMORY))
+REVOCATION = _step("revocation", "certificate revocation", RunBy.SIGNER, needs=(MEMORY, CLAIMS))
+CRL = _step("crl", "revocation list", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER, REVOCATION))
+
+# This node's etcd
+
+RESET = _step("reset", "cluster reset", RunBy.ETCD_MEMBERS, needs=(SIGNER,))
+BIRTH = _step("birth", "bootstrap", RunBy.SIGNER, needs=(CREDENTIALS,))
+ETCD = _step(
+    "etcd", "local etcd", RunBy.ETCD_MEMBERS, needs=(RENEWAL, CLIENT_PORT, CRL, RESET, BIRTH)
+)
+ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS, needs=(SIGNER, RENEWAL, ETCD))
+ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS, needs=(ROOTS,))
+SERVED = _step(
+    "served",
+    "certificate in use",
+    RunBy.ETCD_MEMBERS_AND_CLIENTS,
+    needs=(RENEWAL, CLIENT_PORT, ETCD),
+)
+# This step has no work. Programs expect it, and it clears a failure that is stored under its name.
+SUPERSEDED = _step("superseded", "old intermediate certificates", RunBy.ETCD_MEMBERS)
+
+# Certificates for others
+
+RELAY = _step("relay", "relayed certificate requests", RunBy.ALL_MEMBERS, needs=(SIGNER,))
+PROGRAMS = _step("programs", "program credentials", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER,))
+
+# The cluster's members
+
+EXPULSION = _step("expulsion", "member removal", RunBy.ETCD_MEMBERS, needs=(ETCD,))
+MEMBERSHIP = _step(
+    "membership", "new members", RunBy.SIGNER, needs=(MEMORY, BIRTH, ETCD, EXPULSION)
+)
+REPLACEMENT = _step("replacement", "member replacement", RunBy.ETCD_MEMBERS)
+PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS, needs=(CREDENTIALS,))
+
+# Upkeep
+
+SPACE = _step("space", "defragmentation", RunBy.ETCD_MEMBERS, needs=(ETCD,))
+LIVED = _step("lived", "disk age", RunBy.ETCD_MEMBERS, needs=(ETCD,))
+SNAPSHOT = _step("snapshot", "daily snapshot", RunBy.ETCD_MEMBERS, needs=(ETCD,))
+UPDATES = _step("updates", "package updates", RunBy.ETCD_MEMBERS, needs=(ETCD,))
+RECOVERY = _step(
+    "recovery", "recovery files", RunBy.ALL_MEMBERS, needs=(SIGNER, REVOCATION, ROTATION)
+)
+REMOVED = _step("removed", "mesh membership", RunBy.REMOVED_NODES)
+# The alerts report the failures of all other steps.
+ALERTS = _step("alerts", "alerts", RunBy.ALL_NODES, needs=tuple(_DECLARED.values()))
+
+
+def _run_by(*groups: RunBy) -> tuple[TendStep, ...]:
+    return tuple(step for step in _DECLARED.values() if step.run_by in groups)
+
+
+# The pass of each kind of node.
+WITH_ETCD = _run_by(*set(RunBy) - {RunBy.REMOVED_NODES})
+WITHOUT_ETCD = _run_by(RunBy.ALL_MEMBERS, RunBy.ALL_NODES)
+OF_CLIENT = (*_run_by(RunBy.ETCD_MEMBERS_AND_CLIENTS), *WITHOUT_ETCD)
+AFTER_REMOVAL = _run_by(RunBy.REMOVED_NODES, RunBy.ALL_NODES)
+
+
+def title_of(name: str) -> str:
+    """Return a step's title in lower case. An unknown name is returned unchanged."""
+    return _DECLARED[name].title if name in _DECLARED else name
