@@ -70,7 +70,7 @@ fuzz: venv ## send ten thousand generated messages to every endpoint of the chan
 PLUGIN_TYPES := --no-namespace-packages --ignore-missing-imports --allow-subclassing-any --cache-dir=/dev/null
 
 .PHONY: lint
-lint: venv ## check style, types, imports and spelling, and test that each check can fail
+lint: venv ## check style, types, imports and spelling
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/mypy

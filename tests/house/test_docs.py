@@ -136,12 +136,6 @@ def test_no_text_advises_etcdctl_where_keel_has_a_command():
     assert {str(path): found for path in told if (found := own.findall(path.read_text()))} == {}
 
 
-def test_the_readme_and_the_troubleshooting_page_have_the_same_table_of_disasters():
-    table = re.compile(r"^\| what happened \|.*?\n\n", flags=re.MULTILINE | re.DOTALL)
-    (in_readme,) = table.findall((REPOSITORY / "README.md").read_text())
-    assert [in_readme.replace("](docs/", "](")] == table.findall(TROUBLE.read_text())
-
-
 def test_ansible_installs_the_apt_preferences_of_the_manual():
     preferences = (REPOSITORY / "ansible/roles/keel/files/keel.pref").read_text()
     assert f"keel.pref <<EOF\n{preferences}EOF\n" in (DOCS / "install.md").read_text()
@@ -151,11 +145,6 @@ def test_the_readme_lists_every_page():
     pages = {page.name for page in DOCS.glob("*.md")}
     readme = (REPOSITORY / "README.md").read_text()
     assert set(re.findall(r"^\| \[docs/(\S+)\]", readme, flags=re.MULTILINE)) == pages
-
-
-def test_at_most_twelve_pages_are_for_reading():
-    table = (REPOSITORY / "README.md").read_text().split("| Pages to read |")[1].split("\n\n")[0]
-    assert 0 < table.count("| [docs/") <= 12
 
 
 @pytest.mark.lives

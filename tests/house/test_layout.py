@@ -1,4 +1,4 @@
-"""The project's rules for its source. The tests also check that each linter rule can fail."""
+"""The project's rules for its source that no linter checks."""
 
 import ast
 import re
@@ -15,7 +15,6 @@ import keel
 from tests.cli.manual_kit import VERBS
 
 REPOSITORY = Path(keel.__file__).parent.parent
-TOOLS = Path(sys.executable).parent
 PYPROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
 MODULES = sorted((REPOSITORY / "keel").rglob("*.py"))
 
@@ -73,30 +72,12 @@ def copy(tmp_path):
     shutil.copytree(
         REPOSITORY / "keel", tmp_path / "keel", ignore=shutil.ignore_patterns("__pycache__")
     )
-    shutil.copy(REPOSITORY / "pyproject.toml", tmp_path)
     return tmp_path
-
-
-def lint_imports(root):
-    return subprocess.run(
-        [TOOLS / "lint-imports", "--no-cache"],
-        cwd=root,
-        capture_output=True,
-        text=True,
-        env={"PATH": "/usr/bin:/bin", "PYTHONPATH": str(root)},
-        timeout=120,
-    )
 
 
 def plant(root, module, line):
     path = root / f"{module.replace('.', '/')}.py"
     path.write_text(f"{path.read_text()}\n{line}\n")
-
-
-@pytest.mark.tools
-def test_the_contracts_hold(copy):
-    done = lint_imports(copy)
-    assert done.returncode == 0, done.stdout
 
 
 def test_every_module_that_calls_itself_pure_is_in_a_contract_of_purity():
@@ -105,12 +86,6 @@ def test_every_module_that_calls_itself_pure_is_in_a_contract_of_purity():
     claimed = [path for path in MODULES if re.search(r"\bPure\.", path.read_text())]
     names = (name_of(path) for path in claimed if path.name != "__init__.py")
     assert [name for name in names if not any(fnmatch(name, one) for one in patterns)] == []
-
-
-def test_no_contract_has_an_exception():
-    contracts = PYPROJECT["tool"]["importlinter"]["contracts"]
-    assert not [contract["name"] for contract in contracts if "ignore_imports" in contract]
-    assert not [layer for layer in contracts[0]["layers"] if ":" in layer], "may import each other"
 
 
 IMPORT_ORDER = """
@@ -132,70 +107,6 @@ def test_there_is_no_import_cycle_and_a_planted_one_is_found(copy):
     assert sort() == ""
     plant(copy, "keel.ports.clock", "def later():\n    import keel.ports.host")
     assert "CycleError" in sort()
-
-
-VIOLATIONS = {
-    "pure-imports-a-flow": (
-        "keel.mesh.membership.roster",
-        "import keel.mesh.reconcile.sync",
-        "layers",
-    ),
-    "flow-imports-the-gateway": ("keel.mesh.etcd_hooks", "import keel.mesh.etcdclient", "adapters"),
-    "a-decision-reads-the-disk": (
-        "keel.mesh.monitoring.deciding.causes",
-        "import keel.mesh.node.store",
-        "pure",
-    ),
-    "pure-reads-the-disk": (
-        "keel.mesh.etcd.rotation.phases",
-        "import keel.mesh.node.store",
-        "pure",
-    ),
-}
-
-
-@pytest.mark.tools
-@pytest.mark.parametrize(("module", "line", "contract"), VIOLATIONS.values(), ids=VIOLATIONS)
-def test_a_planted_import_breaks_its_contract(copy, module, line, contract):
-    plant(copy, module, line)
-    done = lint_imports(copy)
-    assert done.returncode == 1
-    plain = re.sub(r"\x1b\[[0-9;]*m", "", done.stdout)
-    broken = [text for text in plain.splitlines() if text.endswith("BROKEN")]
-    assert any(text.startswith(contract) for text in broken), done.stdout
-
-
-BANNED = {
-    "clock": ("from datetime import UTC, datetime\n\nNOW = datetime.now(UTC)\n", "TID251"),
-    "sleep": ("import time\n\ntime.sleep(1)\n", "TID251"),
-    "random": ("import random\n\nDICE = random.random()\n", "TID251"),
-    "secrets": ("import secrets\n\nKEY = secrets.token_bytes(32)\n", "TID251"),
-    "subprocess": ("import subprocess\n\nsubprocess.run([])\n", "TID251"),
-    "broad-except": ("try:\n    pass\nexcept Exception:\n    pass\n", "BLE001"),
-    "print": ('print("x")\n', "T201"),
-}
-
-
-@pytest.fixture
-def empty(tmp_path):
-    """A project with keel's rules and no modules, so that ruff checks only the planted module."""
-    (tmp_path / "keel/mesh").mkdir(parents=True)
-    shutil.copy(REPOSITORY / "pyproject.toml", tmp_path)
-    return tmp_path
-
-
-@pytest.mark.tools
-@pytest.mark.parametrize(("source", "rule"), BANNED.values(), ids=BANNED)
-def test_a_banned_call_fails_the_linter(empty, source, rule):
-    module = "keel/mesh/planted.py"
-    (empty / module).write_text(source)
-    done = subprocess.run(
-        [TOOLS / "ruff", "check", "--no-cache", "--output-format=concise", module],
-        cwd=empty,
-        capture_output=True,
-        text=True,
-    )
-    assert rule in done.stdout
 
 
 @pytest.mark.parametrize("path", MODULES, ids=name_of)

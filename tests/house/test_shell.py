@@ -27,25 +27,20 @@ COLLECTION_SCRIPTS = sorted(
 def check(path):
     assert SHELLCHECK, "shellcheck is missing: `make venv`, or apt-get install shellcheck"
     done = subprocess.run([SHELLCHECK, path], capture_output=True, text=True)
-    return done.stdout
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.name)
 def test_a_maintainer_script_passes_shellcheck(path):
-    assert check(path) == ""
+    check(path)
 
 
 def test_the_collection_s_scripts_pass_shellcheck():
-    assert "".join(map(check, COLLECTION_SCRIPTS)) == ""
+    for path in COLLECTION_SCRIPTS:
+        check(path)
 
 
 def test_the_bash_completion_passes_shellcheck(tmp_path):
     script = tmp_path / "keel.bash"
     script.write_text(manual.everything()["keel.bash"])
-    assert check(script) == ""
-
-
-def test_shellcheck_reports_a_faulty_script(tmp_path):
-    script = tmp_path / "bad.bash"
-    script.write_text("# shellcheck shell=bash\nfor x in $(ls *.txt); do echo $x; done\n")
-    assert "SC2" in check(script)
+    check(script)

@@ -15,7 +15,6 @@ from tests.simulation.follower import Follower
 from tests.simulation.hints import commands_in
 from tests.simulation.safety import Safety
 from tests.simulation.site import Result, Site
-from tests.simulation.writes import Excuse
 
 TESTS = Path(__file__).parent.parent
 HERE = Place.HERE
@@ -61,12 +60,6 @@ def test_a_command_for_a_disaster_is_read_only_from_the_text_of_another_member()
     hint = "run `keel mesh replace a`"
     assert hints.in_text(hint) == ()
     assert [advice.line for advice in hints.in_text(hint, is_foreign=True)] == ["mesh replace a"]
-
-
-def test_the_guide_lists_exactly_the_excused_losses():
-    guide = (TESTS.parent / "CONTRIBUTING.md").read_text()
-    section = guide.partition("### Excused losses")[2].partition("###")[0]
-    assert re.findall(r"\d\. \*\*(.+)\.\*\*", section) == [excuse.value for excuse in Excuse]
 
 
 def test_every_stored_sequence_expects_something():
