@@ -1,13 +1,13 @@
 """Marks the problems that another problem explains or implies. Pure.
 
-The catalog lists the candidates, and this module adds the conditions that depend on the facts. The
+The catalog has each link with the name of its condition, and `CONDITIONS` evaluates the names. The
 status, the doctor, the page and the alerts only filter the result of `mark`.
 
 A consequence keeps its own remedy, although a display shows only the remedy of the cause. So a
 problem is marked only if that remedy also clears the problem.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from keel.mesh.monitoring.deciding import unreachable
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
@@ -15,14 +15,18 @@ from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silen
 from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import NETWORK_ERRORS, entry_of
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.record_types import replace
 
 
 def mark(situations: Sequence[Situation]) -> tuple[Problem, ...]:
     """Return the problems in their order, with `caused_by` and `implied_by`."""
-    explained = [replace(seen.warning, caused_by=_root(seen)) for seen in situations]
-    return tuple(replace(one, implied_by=_implier(one, explained)) for one in explained)
+    explained = tuple(replace(seen.warning, caused_by=_root(seen)) for seen in situations)
+    return tuple(
+        replace(one, implied_by=_implier(replace(seen, warning=one, problems=explained)))
+        for one, seen in zip(explained, situations, strict=True)
+    )
 
 
 def _root(seen: Situation) -> str | None:
@@ -36,93 +40,114 @@ def _root(seen: Situation) -> str | None:
 
 
 def _causes(seen: Situation) -> Iterator[Problem]:
-    for code in entry_of(seen.warning.code).explained_by:
-        yield from (one for one in seen.problems if one.code == code and _explains(one, seen))
+    for code, when in entry_of(seen.warning.code).explained_by.items():
+        yield from _linked(code, when, seen)
 
 
-def _explains(cause: Problem, seen: Situation) -> bool:
-    match cause.code, seen.warning.code:
-        case Code.SIGNER_MOVED, _:  # Such a node does not know the current root.
-            return seen.was_signer()
-        case Code.WIREGUARD_KEY_TWICE, _:
-            return cause.subject == seen.node.name
-        case Code.DISK_SPACE, _:
-            return cause.origin is Origin.FINDING
-        case _, Code.ETCD_FAILED:
-            is_cut_off = cause.code == Code.SITE_CUT_OFF or seen.mesh.cut_off
-            return is_cut_off and seen.warning.reason in NETWORK_ERRORS
-        case Code.SITE_CUT_OFF | Code.SITE_OFFLINE | Code.HOST_NAME_UNRESOLVED, _:
-            return _silences(cause, seen)
-        case _, Code.ETCD_WAITS:
-            waits = (wait for wait in seen.etcd.waiting if wait.what == seen.warning.subject)
-            return any(wait.waiting_for == cause.subject for wait in waits)
-        case _, Code.NAME_TWICE:
-            is_down = seen.is_down() and not seen.has_no_network()
-            return is_down and cause.subject == seen.concerned()[0].member.display
-        case _, Code.ETCD_NO_QUORUM | Code.ETCD_STARTING if cause.origin is Origin.WARNING:
-            return Code.ETCD_NO_QUORUM in seen.codes and _costs_quorum(cause, seen)
-        case Code.MEMBER_DOWN | Code.MEMBER_SUSPECT, _:
-            return cause.subject == _lost_relay(seen)
-        case _:
-            return True
+def _implier(seen: Situation) -> str | None:
+    """Two rules hold for every code, and come before the links of its entry.
 
-
-def _silences(cause: Problem, seen: Situation) -> bool:
-    """Whether the cause explains the concerned members, except those that need a relay."""
-    explained = replace(seen, warning=cause).concerned()
-    rest = [one for one in seen.concerned() if one not in explained]
-    return rest != seen.concerned() and all(one in seen.stranded() for one in rest)
-
-
-def _costs_quorum(cause: Problem, seen: Situation) -> bool:
-    mesh, etcd = seen.mesh, seen.etcd
-    missing = [why_silent(v, mesh, etcd) for v in etcd.silent_voters if not etcd.role_of(v)]
-    if cause.code == Code.ETCD_DOWN:
-        return not missing and has_lost_data(etcd)
-    if etcd.voters - len(missing) >= etcd.quorum or any(c not in SILENT_MEMBER for c, _ in missing):
-        return False
-    if cause.code == Code.ALL_SILENT:
-        return not seen.cut_off()
-    return cause == next((one for one in seen.problems if (one.code, one.subject) in missing), None)
-
-
-def _lost_relay(seen: Situation) -> str | None:
-    """Return the name of the silent member that an unreachable member needs."""
-    if seen.warning.code in SILENT_MEMBER and seen.new_relay():
-        return None  # The member needs a step of its own to find the new relay.
-    stranded = (report for report in seen.cut_off() if report in seen.concerned())
-    needed = (one for report in stranded for one in unreachable.needed_for(seen.mesh, report))
-    return next((one.member.display for one in needed), None)
-
-
-def _implier(problem: Problem, problems: Sequence[Problem]) -> str | None:
-    """The doctor's finding is the best description of a code, and then the warning."""
+    A removed node shows only its removal, and the doctor's findings. The doctor's finding is the
+    best description of a code, and then the warning.
+    """
+    problem = seen.warning
     others = [
-        one for one in problems if one.origin is not problem.origin or one.code != problem.code
+        one for one in seen.problems if one.origin is not problem.origin or one.code != problem.code
     ]
     if problem.origin is not Origin.FINDING:
         if any(one.code == Code.NODE_REMOVED for one in others):
             return Code.NODE_REMOVED
         if any(one.code == problem.code and one.origin is not Origin.NOTE for one in others):
             return problem.code
-    if problem.code == Code.ETCD_NOT_SERVING:  # Only the cluster's members warn about its voters.
-        warnings = (one.code for one in others if one.origin is Origin.WARNING)
-        return next((code for code in warnings if code != Code.ETCD_WAITS), None)
-    for code in entry_of(problem.code).implied_by:
-        if any(one.code == code and _implies(one, problem) for one in others):
-            return code
-    return None
+    links = entry_of(problem.code).implied_by.items()
+    linked = (one for code, when in links for one in _linked(code, when, seen))
+    return next((one.code for one in linked if one in others), None)
 
 
-def _implies(other: Problem, problem: Problem) -> bool:
-    match other.code:
-        case Code.ALL_SILENT:  # If a dead relay is the cause, its warning has the next step.
-            return other.caused_by != Code.MEMBER_DOWN
-        case Code.ETCD_VOTERS_APART:  # The doctor's finding concerns this node's own paths.
-            return problem.origin is Origin.NOTE
-        case Code.DISK_SPACE:
-            return problem.reason == OWN_DISK
-        case Code.SIGNER_UNEXPORTED:
-            return problem.is_advice
-        case _:
-            return True
+def _linked(code: Code | None, when: When, seen: Situation) -> Iterator[Problem]:
+    holds = CONDITIONS[when]
+    return (one for one in seen.problems if code in (one.code, ANY_CODE) and holds(one, seen))
+
+
+# --- the conditions
+
+
+def _silences(cause: Problem, seen: Situation) -> bool:
+    explained = replace(seen, warning=cause).concerned()
+    rest = [one for one in seen.concerned() if one not in explained]
+    return rest != seen.concerned() and all(one in seen.stranded() for one in rest)
+
+
+def _is_lost_relay(cause: Problem, seen: Situation) -> bool:
+    """Whether the cause is about the first silent member that an unreachable member needs."""
+    if seen.warning.code in SILENT_MEMBER and seen.new_relay():
+        return False  # The member needs a step of its own to find the new relay.
+    stranded = (report for report in seen.cut_off() if report in seen.concerned())
+    needed = (one for report in stranded for one in unreachable.needed_for(seen.mesh, report))
+    return cause.subject == next((one.member.display for one in needed), None)
+
+
+def _is_dead_namesake(cause: Problem, seen: Situation) -> bool:
+    is_down = seen.is_down() and not seen.has_no_network()
+    return is_down and cause.subject == seen.concerned()[0].member.display
+
+
+def _is_awaited(cause: Problem, seen: Situation) -> bool:
+    waits = (wait for wait in seen.etcd.waiting if wait.what == seen.warning.subject)
+    return any(wait.waiting_for == cause.subject for wait in waits)
+
+
+def _lost_data_costs_quorum(_: Problem, seen: Situation) -> bool:
+    is_lost = Code.ETCD_NO_QUORUM in seen.codes
+    return is_lost and not _missing_voters(seen) and has_lost_data(seen.etcd)
+
+
+def _silence_costs_quorum(_: Problem, seen: Situation) -> bool:
+    return _are_too_many_voters_silent(seen) and not seen.cut_off()
+
+
+def _is_first_missing_voter(cause: Problem, seen: Situation) -> bool:
+    if not _are_too_many_voters_silent(seen):
+        return False
+    missing = _missing_voters(seen)
+    return cause == next((one for one in seen.problems if (one.code, one.subject) in missing), None)
+
+
+def _are_too_many_voters_silent(seen: Situation) -> bool:
+    """Whether the quorum is lost, and silence is the reason for every voter that is missing."""
+    if Code.ETCD_NO_QUORUM not in seen.codes or seen.do_voters_respond():
+        return False
+    return all(code in SILENT_MEMBER for code, _ in _missing_voters(seen))
+
+
+def _missing_voters(seen: Situation) -> list[tuple[Code, str]]:
+    """Return the code and subject of the warning about each voter that has reported no role."""
+    mesh, etcd = seen.mesh, seen.etcd
+    return [why_silent(one, mesh, etcd) for one in etcd.silent_voters if not etcd.role_of(one)]
+
+
+CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
+    When.ALWAYS: lambda *_: True,
+    When.CAUSE_IS_FINDING: lambda cause, _: cause.origin is Origin.FINDING,
+    When.CAUSE_IS_WARNING_BUT_NO_WAIT: lambda cause, _: (
+        cause.origin is Origin.WARNING and cause.code != Code.ETCD_WAITS
+    ),
+    When.CAUSE_IS_ABOUT_THIS_NODE: lambda cause, seen: cause.subject == seen.node.name,
+    When.NO_DEAD_RELAY_EXPLAINS_CAUSE: lambda cause, _: cause.caused_by != Code.MEMBER_DOWN,
+    When.PROBLEM_IS_NOTE: lambda _, seen: seen.warning.origin is Origin.NOTE,
+    When.PROBLEM_IS_ADVICE: lambda _, seen: seen.warning.is_advice,
+    When.DISK_IS_OWN: lambda _, seen: seen.warning.reason == OWN_DISK,
+    When.ERROR_IS_FROM_NETWORK: lambda _, seen: seen.warning.reason in NETWORK_ERRORS,
+    When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN: lambda _, seen: (
+        seen.warning.reason in NETWORK_ERRORS and seen.mesh.cut_off
+    ),
+    When.CAUSE_SILENCES_THESE_MEMBERS: _silences,
+    When.MEMBER_IS_LOST_RELAY: _is_lost_relay,
+    When.MEMBER_IS_DEAD_NAMESAKE: _is_dead_namesake,
+    When.MEMBER_IS_AWAITED: _is_awaited,
+    When.SUCCESSOR_IS_UNVERIFIED: lambda _, seen: seen.was_signer(),
+    When.LOST_DATA_COSTS_QUORUM: _lost_data_costs_quorum,
+    When.SILENCE_COSTS_QUORUM: _silence_costs_quorum,
+    When.MEMBER_IS_FIRST_MISSING_VOTER: _is_first_missing_voter,
+}
+"""Each function takes the possible cause, and the situation of the problem."""

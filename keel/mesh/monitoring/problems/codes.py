@@ -136,8 +136,6 @@ class Code(StrEnum):
 
 SILENT_MEMBER = (Code.MEMBER_DOWN, Code.MEMBER_SUSPECT)
 SILENT_SITE = (Code.SITE_CUT_OFF, Code.SITE_OFFLINE)
-NO_NETWORK = (Code.INTERFACE_MISSING, Code.INTERFACE_CHANGED, Code.WIREGUARD_KEY_TWICE)
-"""With these faults, this node reaches no member."""
 BLOCKED_TRAFFIC = (
     Code.ROUTE_DIVERTED,
     Code.ROUTE_TO_ENDPOINT,

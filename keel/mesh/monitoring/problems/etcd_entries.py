@@ -4,10 +4,17 @@ from collections.abc import Mapping
 from datetime import timedelta
 
 from keel.mesh.etcd.errors import DISABLE_USERS
-from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, SILENT_MEMBER, Code
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
+from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 
-_NO_VOTERS = (Code.SIGNER_MOVED, Code.ETCD_DOWN, Code.ALL_SILENT, *SILENT_MEMBER)
+_NO_VOTERS: Links = {
+    Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED,
+    Code.ETCD_DOWN: When.LOST_DATA_COSTS_QUORUM,
+    Code.ALL_SILENT: When.SILENCE_COSTS_QUORUM,
+    Code.MEMBER_DOWN: When.MEMBER_IS_FIRST_MISSING_VOTER,
+    Code.MEMBER_SUSPECT: When.MEMBER_IS_FIRST_MISSING_VOTER,
+}
 """Why this node may lack a quorum, without which etcd does not even finish its start."""
 
 ENTRIES: Mapping[Code, Entry] = {
@@ -15,7 +22,11 @@ ENTRIES: Mapping[Code, Entry] = {
         "etcd on this node is not serving: {detail}",
         "run `keel mesh etcd tend` to start etcd. If etcd does not start, `journalctl -u etcd`"
         " shows the reason",
-        explained_by=(Code.SIGNER_MOVED, *BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK, Code.DISK_SPACE),
+        explained_by={
+            Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED,
+            **always(*BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
+            Code.DISK_SPACE: When.CAUSE_IS_FINDING,
+        },
     ),
     Code.ETCD_DISK_SLOW: warning(
         "etcd's writes wait for the disk of {subject}, where most syncs take more than 0.5 s",
@@ -44,7 +55,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "this node sees no etcd leader: {detail}",
         "start the voters that are offline, or repair their network. etcd then recovers"
         " automatically",
-        explained_by=(*_NO_VOTERS, *BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
+        explained_by={**_NO_VOTERS, **always(*BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK)},
         scope=Scope.OUTAGE,
     ),
     Code.ETCD_AUTH: critical(
@@ -78,7 +89,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "etcd on {subject} {detail}",
         "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
         " {subject} shows etcd's errors",
-        explained_by=(Code.SIGNER_MOVED,),
+        explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED},
     ),
     Code.ETCD_VOTERS_APART: warning(
         "etcd's voters do not all reach each other: there is no path {detail}",
@@ -89,7 +100,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "the etcd cluster has no fault tolerance: {detail}",
         "run `keel mesh invite` to add nodes that can run etcd, until there are three voters. If"
         " the mesh already has such members, run `keel mesh etcd form` on the signer",
-        explained_by=(Code.SIGNER_LOST,),
+        explained_by={Code.SIGNER_LOST: When.ALWAYS},
     ),
     Code.RESTORED: critical(
         "this node's disk was restored from a backup or copied. Other members remember a later"
@@ -119,13 +130,17 @@ ENTRIES: Mapping[Code, Entry] = {
         "{subject} is waiting for {detail}",
         "keel continues automatically when the wait is over. To check again now, run `keel mesh"
         " etcd tend`",
-        explained_by=(Code.MEMBER_DOWN,),
+        explained_by={Code.MEMBER_DOWN: When.MEMBER_IS_AWAITED},
     ),
     Code.ETCD_FAILED: critical(
         'the task "{title}" failed: {detail}',
         "run `keel mesh etcd tend` to retry",
         delay=AT_ONCE,
-        explained_by=(Code.SIGNER_MOVED, Code.SITE_CUT_OFF, Code.MEMBER_DOWN),
+        explained_by={
+            Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED,
+            Code.SITE_CUT_OFF: When.ERROR_IS_FROM_NETWORK,
+            Code.MEMBER_DOWN: When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN,
+        },
     ),
     Code.SIGNER_MOVED: warning(
         "{subject} has replaced this node as the signer, but this node still has a copy of the root"
@@ -142,7 +157,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "the recovery key could not replace a dead member on this node: {detail}",
         "run `keel mesh etcd tend`",
         topic=Topic.RECOVERY_KEY,
-        implied_by=(Code.SIGNER_UNEXPORTED,),
+        implied_by={Code.SIGNER_UNEXPORTED: When.PROBLEM_IS_ADVICE},
     ),
     Code.COPIES_ENDED: warning(
         "no member has copied etcd's snapshots since the removal of {detail}",
@@ -217,6 +232,6 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh etcd signer` to check that the signer responds. Then run `keel mesh etcd"
         " tend` on the signer, and on this node",
         delay=AT_ONCE,
-        explained_by=(Code.SIGNER_MOVED,),
+        explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED},
     ),
 }

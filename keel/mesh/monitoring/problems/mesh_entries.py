@@ -3,32 +3,35 @@
 from collections.abc import Mapping
 
 from keel.mesh.membership.records import LOWEST_VERSION
-from keel.mesh.monitoring.problems.codes import (
-    BLOCKED_TRAFFIC,
-    NO_NETWORK,
-    SILENT_MEMBER,
-    SILENT_SITE,
-    Code,
-)
+from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
+from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
 
-_WHY_SILENT = (
-    *NO_NETWORK,
-    Code.HOST_NAME_UNRESOLVED,
-    *SILENT_SITE,
-    *SILENT_MEMBER,
-    *BLOCKED_TRAFFIC,
-)
+_NO_NETWORK: Links = {
+    Code.INTERFACE_MISSING: When.ALWAYS,
+    Code.INTERFACE_CHANGED: When.ALWAYS,
+    Code.WIREGUARD_KEY_TWICE: When.CAUSE_IS_ABOUT_THIS_NODE,
+}
+"""With these faults, this node reaches no member."""
+_WHY_SILENT: Links = {
+    **_NO_NETWORK,
+    Code.HOST_NAME_UNRESOLVED: When.CAUSE_SILENCES_THESE_MEMBERS,
+    Code.SITE_CUT_OFF: When.CAUSE_SILENCES_THESE_MEMBERS,
+    Code.SITE_OFFLINE: When.CAUSE_SILENCES_THESE_MEMBERS,
+    Code.MEMBER_DOWN: When.MEMBER_IS_LOST_RELAY,
+    Code.MEMBER_SUSPECT: When.MEMBER_IS_LOST_RELAY,
+    **always(*BLOCKED_TRAFFIC),
+}
 
 ENTRIES: Mapping[Code, Entry] = {
     Code.SITE_CUT_OFF: critical(
         "no member at another site responds, so this site's own link is the first suspect",
         "check this site's router and its internet link. keel keeps trying to reconnect",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, *BLOCKED_TRAFFIC),
+        explained_by={**_NO_NETWORK, **always(*BLOCKED_TRAFFIC)},
         scope=Scope.OUTAGE,
     ),
     Code.SITE_OFFLINE: critical(
@@ -36,21 +39,24 @@ ENTRIES: Mapping[Code, Entry] = {
         "check the power, the router and the internet link at that site. keel keeps trying to"
         " reconnect",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, *BLOCKED_TRAFFIC),
+        explained_by={**_NO_NETWORK, **always(*BLOCKED_TRAFFIC)},
         scope=Scope.OUTAGE,
     ),
     Code.HOST_NAME_UNRESOLVED: warning(
         "the host name of {subject} does not resolve on this node: {detail}",
         "check the name's DNS record and this node's name server. Then run `keel mesh resolve`",
         topic=Topic.UDP,
-        explained_by=(*NO_NETWORK, Code.SITE_CUT_OFF),
+        explained_by={**_NO_NETWORK, Code.SITE_CUT_OFF: When.CAUSE_SILENCES_THESE_MEMBERS},
         scope=Scope.OUTAGE,
     ),
     Code.MEMBER_DOWN: critical(
         "{subject} is down: {detail}",
         topic=Topic.UDP,
         explained_by=_WHY_SILENT,
-        implied_by=(Code.UDP_SILENT, Code.ALL_SILENT),
+        implied_by={
+            Code.UDP_SILENT: When.ALWAYS,
+            Code.ALL_SILENT: When.NO_DEAD_RELAY_EXPLAINS_CAUSE,
+        },
         scope=Scope.OUTAGE,
     ),
     Code.MEMBER_SUSPECT: warning(
@@ -58,7 +64,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh status` again in 30 seconds",
         topic=Topic.UDP,
         explained_by=_WHY_SILENT,
-        implied_by=(Code.UDP_SILENT,),
+        implied_by={Code.UDP_SILENT: When.ALWAYS},
         scope=Scope.OUTAGE,
     ),
     Code.MEMBER_TOO_OLD: warning(
@@ -78,7 +84,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "the clock of {subject} is {detail} this node's clock",
         "run `timedatectl set-ntp true` on the machine whose clock is wrong",
         topic=Topic.CLOCK,
-        explained_by=(Code.CLOCK_WRONG,),
+        explained_by={Code.CLOCK_WRONG: When.ALWAYS},
     ),
     Code.CLONE: critical(
         "two machines are running with the keys of {subject}",
@@ -93,7 +99,13 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.WIREGUARD_KEY_TWICE: critical(
         "{subject} cannot connect to the mesh: {detail}", topic=Topic.SETUP, scope=Scope.MESH
     ),
-    Code.NAME_TWICE: warning("{detail}", explained_by=SILENT_MEMBER),
+    Code.NAME_TWICE: warning(
+        "{detail}",
+        explained_by={
+            Code.MEMBER_DOWN: When.MEMBER_IS_DEAD_NAMESAKE,
+            Code.MEMBER_SUSPECT: When.MEMBER_IS_DEAD_NAMESAKE,
+        },
+    ),
     Code.ENDPOINT_TWICE: warning(
         "{subject} has a duplicate endpoint: {detail}",
         "correct network.wireguard.endpoints in the spec of the member whose endpoint is wrong."
@@ -164,27 +176,27 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh up` to create the interface. `journalctl -u keel-mesh.service` shows"
         " earlier errors",
         topic=Topic.SETUP,
-        explained_by=(Code.JOIN_UNCONFIRMED,),
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.INTERFACE_CHANGED: critical(
         "the WireGuard interface {subject} has wrong settings: {detail}",
         "run `keel mesh up` to restore the settings",
         topic=Topic.SETUP,
-        explained_by=(Code.JOIN_UNCONFIRMED,),
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.CHANNEL_DOWN: critical(
         "keel-channel.socket is not listening, so other members cannot send requests to this node",
         "run `keel mesh sync` to start the socket. If that fails, run `ss -ltnp` to find the"
         f" program that uses TCP port {CHANNEL_PORT}, and stop that program",
         topic=Topic.UNITS,
-        explained_by=(Code.JOIN_UNCONFIRMED,),
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.UNIT_IDLE: critical(
         "the unit {subject} {detail}",
         "run `keel spec apply` to enable and start keel's units. `journalctl -u {subject}` shows"
         " the unit's errors",
         topic=Topic.UNITS,
-        explained_by=(Code.JOIN_UNCONFIRMED,),
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.SYNC_FAILED: critical(
         "the last `keel mesh sync` failed, so this node may miss new and removed members: {detail}",
@@ -202,7 +214,7 @@ ENTRIES: Mapping[Code, Entry] = {
         " forged packets out",
         "run `keel mesh up` to load the tables",
         topic=Topic.FIREWALL,
-        explained_by=(Code.JOIN_UNCONFIRMED,),
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.HOSTS_OUTDATED: warning(
         "keel cannot update the members' names in /etc/hosts: {detail}",
@@ -221,7 +233,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "{subject} has little free disk space. On a full disk, keel and etcd stop working there",
         "run `df -h {detail}` on {subject} to find the file system, and free 1 GB on it",
         topic=Topic.DISK,
-        implied_by=(Code.DISK_SPACE,),
+        implied_by={Code.DISK_SPACE: When.DISK_IS_OWN},
     ),
     Code.DISK_SPACE: warning(
         "the disk that holds {subject} is full or almost full",

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.monitoring.problems.problem import Entry, Topic, advice, critical, warning
 
 _SEE_THERE = "run `keel mesh status` on {subject}, and follow its hints"
@@ -10,7 +11,12 @@ _SEE_THERE = "run `keel mesh status` on {subject}, and follow its hints"
 ENTRIES: Mapping[Code, Entry] = {
     Code.MEMBER_CRITICAL: critical("{subject} reports: {detail}", _SEE_THERE),
     Code.MEMBERS_APART: warning("{subject} has no path to {detail}", _SEE_THERE),
-    Code.ETCD_NOT_SERVING: warning("etcd is not serving on {detail}", _SEE_THERE),
+    Code.ETCD_NOT_SERVING: warning(
+        "etcd is not serving on {detail}",
+        _SEE_THERE,
+        # Only the cluster's members warn about its voters.
+        implied_by={ANY_CODE: When.CAUSE_IS_WARNING_BUT_NO_WAIT},
+    ),
     Code.ROOT_KEY_EXPOSED: advice(
         "the removed member {subject} had the key of etcd's root certificate"
     ),
@@ -23,7 +29,8 @@ ENTRIES: Mapping[Code, Entry] = {
         "make the UDP port of one more member reachable. See docs/network.md, or"
         " docs/install.md if the members meet inside another WireGuard network",
         topic=Topic.NAT,
-        implied_by=(Code.ETCD_VOTERS_APART,),
+        # The doctor's finding concerns this node's own paths.
+        implied_by={Code.ETCD_VOTERS_APART: When.PROBLEM_IS_NOTE},
     ),
     Code.MEMBER_WITHOUT_ALERTS: advice("alerts are set up on {detail}, but not on {subject}"),
     Code.MEMBER_WITHOUT_COPIES: advice(
@@ -39,7 +46,7 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_DISK_STALLS: advice(
         "for ten minutes, more than 1 % of etcd's syncs on this node have taken more than 0.5 s",
         "run `cat /proc/pressure/io` to see whether the disk is overloaded",
-        implied_by=(Code.ETCD_DISK_SLOW,),
+        implied_by={Code.ETCD_DISK_SLOW: When.ALWAYS},
     ),
     Code.QUOTA_DIFFERS: advice(
         "the smallest of etcd's quotas limits the whole cluster, and the quotas differ: {detail}"
@@ -48,6 +55,6 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.RECOVERY_KEY_MISSING: advice(
         "the mesh has no recovery key, with which any member could replace dead members",
         topic=Topic.RECOVERY_KEY,
-        implied_by=(Code.SIGNER_UNEXPORTED,),
+        implied_by={Code.SIGNER_UNEXPORTED: When.PROBLEM_IS_ADVICE},
     ),
 }

@@ -1,5 +1,6 @@
 """An `Entry` declares a code, and a `Problem` is one occurrence of that code. Pure."""
 
+from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import Enum, StrEnum, auto
 from functools import partial
@@ -7,6 +8,7 @@ from functools import partial
 from msgspec import Struct
 
 from keel.mesh.monitoring.problems.codes import Code
+from keel.mesh.monitoring.problems.links import Links, When
 from keel.remedy import NextCommand
 
 HOLD = timedelta(minutes=5)
@@ -75,9 +77,9 @@ class Entry(Struct, frozen=True):
     topic: Topic = Topic.STATUS
     scope: Scope = Scope.NODE
     delay: timedelta = HOLD  # How long a warning lasts before it raises an alert.
-    explained_by: tuple[Code, ...] = ()
+    explained_by: Links = {}
     """The possible causes, the best first. A display lists the problem below its cause."""
-    implied_by: tuple[Code, ...] = ()
+    implied_by: Mapping[Code | None, When] = {}
     """The problems that already say the same. A display then leaves this problem out."""
 
 
