@@ -80,7 +80,7 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.ELECTION_DIFFERS: warning(
         "the members of etcd run with different election timeouts",
-        f"set the same etcd.election_ms {_EVERYWHERE}. keel 0.3 and older must be upgraded first",
+        f"set the same etcd.election_ms {_EVERYWHERE}",
         topic=Topic.ELECTION,
     ),
     Code.ETCD_IPV4_OFF: warning(
