@@ -5,6 +5,7 @@ from ipaddress import IPv4Network
 
 from keel.errors import ProcFailed, Refused
 from keel.mesh.node import net_settings, store
+from keel.mesh.wireguard.bridge_survey import LOCAL_KINDS
 from keel.ports import Host
 from keel.ports.links import Link
 from keel.spec.model import Spec
@@ -12,9 +13,6 @@ from keel.types import Endpoint
 
 SHORTEST_PREFIX = 8
 """A wider route is a default route, or a part of one, such as the 0.0.0.0/1 of a VPN."""
-
-LOCAL_KINDS = ("veth", "netkit", "tun", "dummy")
-"""The kinds of interface that the bridges of containers and virtual machines contain."""
 
 
 def refuse_unsuitable(host: Host, spec: Spec, *, inviter: Sequence[Endpoint] = ()) -> None:

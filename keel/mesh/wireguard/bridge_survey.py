@@ -5,10 +5,11 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from keel.mesh.membership.members import join_names
-from keel.mesh.wireguard.access_checks import LOCAL_KINDS
 from keel.mesh.wireguard.access_rules import ARRIVALS
 
 BLOCKING_CHAIN = f"nftables chain inet keel {ARRIVALS}"
+LOCAL_KINDS = ("veth", "netkit", "tun", "dummy")
+"""The kinds of interface that the bridges of containers and virtual machines contain."""
 
 
 class Bridges(Struct, frozen=True, kw_only=True):
