@@ -4,7 +4,8 @@ import os
 
 import pytest
 
-from keel.mesh.monitoring.observing import status
+from keel.mesh.monitoring.deciding.local_warnings import exposed_directories
+from keel.mesh.monitoring.observing.local_status import private_directories
 from keel.system.files import DurableFiles
 from tests.flow.held import status_json
 from tests.flow.world import World
@@ -26,15 +27,17 @@ def world(tmp_path_factory):
     return made
 
 
+def exposed(host):
+    return tuple(exposed_directories(private_directories(host)))
+
+
 def one(world, name, pattern):
     root = world.net.nodes[name].root
     return sorted(root.glob(pattern))[0]
 
 
 def test_all_directories_are_private_after_installation(world):
-    assert {name: status.exposed_directories(world.host(name)) for name in "abcd"} == dict.fromkeys(
-        "abcd", ()
-    )
+    assert {name: exposed(world.host(name)) for name in "abcd"} == dict.fromkeys("abcd", ())
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -43,7 +46,7 @@ def test_a_directory_that_other_users_can_read_is_a_warning(world, kind):
     before = path.stat().st_mode & 0o7777
     os.chmod(path, before | 0o040)
     try:
-        (found,) = status.exposed_directories(world.host("a"))
+        (found,) = exposed(world.host("a"))
         assert found.subject == str(path)
         assert f"mode {before | 0o040:04o} gives other users access" in found.text
         assert f"chmod {before:o} {path}" in found.remedy
@@ -58,7 +61,7 @@ def test_a_directory_with_the_wrong_owner_is_a_warning(world, kind):
     before = node.disk.owners.get(name)
     node.disk.owners[name] = "nobody"
     try:
-        (found,) = status.exposed_directories(node.host)
+        (found,) = exposed(node.host)
         assert found.subject == str(path)
         assert f"owned by nobody instead of {before or 'root'}" in found.text
         assert f"chown {before or 'root'}:" in found.remedy
@@ -75,9 +78,9 @@ def test_a_linked_data_directory_is_checked_at_its_target(world):
     there.rename(disk)
     there.symlink_to(disk)
     try:
-        assert status.exposed_directories(node.host) == ()
+        assert exposed(node.host) == ()
         disk.chmod(0o755)
-        assert [found.subject for found in status.exposed_directories(node.host)] == [str(there)]
+        assert [found.subject for found in exposed(node.host)] == [str(there)]
     finally:
         there.unlink()
         disk.chmod(0o700)

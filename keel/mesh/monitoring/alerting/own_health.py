@@ -9,6 +9,7 @@ from keel.errors import StateCorrupt
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.monitoring.alerting.alert_records import shortened
 from keel.mesh.monitoring.alerting.alert_watch import is_shared, load_alerts
+from keel.mesh.monitoring.deciding.local_warnings import failed_checks
 from keel.mesh.monitoring.observing import checks
 from keel.mesh.monitoring.observing.member_health import MAX_PROBLEMS, HealthAnswer, Reported
 from keel.mesh.monitoring.problems.problem import Severity
@@ -16,7 +17,7 @@ from keel.mesh.reach import reach_exchange
 
 
 def answer(request: Request) -> HealthAnswer:
-    failed = checks.warnings(checks.current(request.host))
+    failed = failed_checks(checks.current(request.host))
     found = [(one.code, one.text) for one in failed if one.severity is Severity.CRITICAL]
     with suppress(StateCorrupt):  # The next tend repairs the file.
         found += [(one.code, one.text) for one in load_alerts(request.host).open if is_shared(one)]

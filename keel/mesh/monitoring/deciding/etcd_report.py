@@ -13,6 +13,7 @@ from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdstate import Failure
+from keel.mesh.monitoring.problems.catalog import NOT_SENT
 from keel.outcome import Waiting
 from keel.ports.etcd import EtcdStatus
 from keel.types import EtcdClusterId, FormationId, SigningKey
@@ -99,6 +100,11 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     def role_of(self, member: ClusterMember) -> Role | None:
         """Return None if the member did not report a role."""
         return self.roles.get(member.key) if member.key else None
+
+    @property
+    def failures_except_delivery(self) -> tuple[Failure, ...]:
+        """The failures without the failure to send alerts."""
+        return tuple(failure for failure in self.failures if failure.code != NOT_SENT)
 
     @property
     def in_cluster(self) -> bool:

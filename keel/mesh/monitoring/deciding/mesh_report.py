@@ -7,11 +7,12 @@ from msgspec import Struct
 
 from keel.errors import Refused
 from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.mesh.monitoring.deciding import liveness
 from keel.mesh.monitoring.deciding.check_results import CheckResult
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.local_report import LocalReport
 from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import pending_change as pendingchange
 from keel.mesh.node.snapshot import Node
 from keel.mesh.node.unit_states import OwnUnits
@@ -67,7 +68,7 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     pending_change: pendingchange.PendingChange | None
     etcd_roles: Mapping[SigningKey, str]
     units: OwnUnits
-    local_warnings: tuple[Problem, ...]
+    local: LocalReport
     removed: Refused | None
     tend_silent_since: Mapping[SigningKey, datetime]
     recovery: RecoverySummary
@@ -79,6 +80,11 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     """All other members responded and have this node's roster, so this node knows every member."""
 
     @property
+    def others(self) -> list[Member]:
+        """The other members, sorted by address as in the roster's view."""
+        return sorted((report.member for report in self.members), key=lambda one: one.address)
+
+    @property
     def cut_off(self) -> bool:
         """Whether several members exist and all are down. The fault is then probably local."""
         down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
@@ -86,6 +92,13 @@ class MeshReport(Struct, frozen=True, kw_only=True):
 
     def link_to(self, member: Member) -> tolerance.Link:
         return self.topology.link(self.node.key, member.key)
+
+
+def was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
+    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
+    return any(
+        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
+    )
 
 
 def fault_tolerance(mesh: MeshReport, etcd: EtcdReport) -> tolerance.Tolerance:

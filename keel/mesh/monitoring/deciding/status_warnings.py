@@ -10,6 +10,7 @@ from keel.mesh.monitoring.deciding import (
     disaster_advice,
     disk_warnings,
     etcd_warnings,
+    local_warnings,
     path_warnings,
     silent_members,
     site_outage,
@@ -97,7 +98,7 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
     for unit, why in mesh.units.wrong.items():
         unmask = unmask_hint(unit, mesh.units.states[unit]) if why == MASKED else ""
         found.append(warn(Code.UNIT_IDLE, subject=unit, detail=why, remedy=unmask))
-    return [*found, *mesh.local_warnings, *disk_warnings.low_elsewhere(mesh)]
+    return [*found, *local_warnings.warnings(spec, mesh), *disk_warnings.low_elsewhere(mesh)]
 
 
 def _interface(spec: Spec, mesh: MeshReport) -> list[Problem]:

@@ -1,4 +1,4 @@
-"""The checks of the operator's services: their names, their last results, and their warnings.
+"""The checks of the operator's services: their names and their last results.
 
 A check is a program in /etc/keel/checks.d that follows the convention of the Monitoring Plugins.
 keel.mesh.monitoring.observing.check_runner runs the programs.
@@ -7,22 +7,16 @@ Invariants:
 (K1) The status and the passes only read stored results, so no check can delay them.
 (K2) A check without a recent result is unknown. Results are in /run, and their age is measured with
      the monotonic clock, so neither a reboot nor a wrong clock can make an old result look recent.
-(K3) Every state but ok has the same warning code. Otherwise a check that alternates between two
-     states would resolve its own alert, or never raise one.
 """
 
 import re
-from collections.abc import Iterable, Iterator
 
 from keel.errors import DiskTrouble, ProcFailed
-from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState, failing
-from keel.mesh.monitoring.problems.catalog import warn
-from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.node import store
 from keel.outcome import Row
 from keel.ports import Host
-from keel.record_types import StateRecord, replace
+from keel.record_types import StateRecord
 from keel.unit_names import CHECKS_UNIT
 
 MAX_CHECKS = 32
@@ -90,15 +84,6 @@ def _unless_old(name: str, last: CheckResult | None, now: float) -> CheckResult:
     if (age := now - last.started) >= OLD_SECONDS:
         return unknown(name, f"{CHECKS_UNIT} has not run the check for {age / 60:.0f} minutes")
     return last
-
-
-def warnings(results: Iterable[CheckResult]) -> Iterator[Problem]:
-    for result in failing(results):
-        warning = warn(
-            Code.CHECK_FAILED, subject=result.name, detail=f"{result.state}: {result.text}"
-        )  # (K3)
-        is_critical = result.state is CheckState.CRITICAL
-        yield replace(warning, severity=Severity.CRITICAL if is_critical else Severity.WARNING)
 
 
 def start(host: Host) -> None:

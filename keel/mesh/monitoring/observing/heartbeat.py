@@ -8,13 +8,9 @@ Invariants:
 (H2) A failed request is not a critical problem, because that would prevent the next request.
 """
 
-from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from keel.errors import AlertFailed
-from keel.mesh.monitoring.problems.catalog import warn
-from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node import last_pass, store
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -47,6 +43,6 @@ def note_result(host: Host, error: AlertFailed | None) -> None:
         store.save_hint(host, host.paths.heartbeat_failed, error.problem.encode())
 
 
-def warnings(host: Host, spec: Spec) -> Iterator[Problem]:
-    if spec.monitor.heartbeat and (problem := host.files.read(host.paths.heartbeat_failed)):
-        yield warn(Code.HEARTBEAT_FAILED, detail=problem.decode(errors="replace"))  # (H2)
+def last_error(host: Host, spec: Spec) -> str | None:
+    problem = host.files.read(host.paths.heartbeat_failed) if spec.monitor.heartbeat else None
+    return problem.decode(errors="replace") if problem else None

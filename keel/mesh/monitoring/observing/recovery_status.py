@@ -1,7 +1,7 @@
-"""Whether this node could replace dead members, and what has ended with a removed member."""
+"""Whether this node could replace dead members, and what removed members may still have."""
 
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
@@ -10,47 +10,46 @@ from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
 from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import announced, record_builder
-from keel.mesh.membership.members import join_names, words_of
+from keel.mesh.membership import record_builder
+from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import (
     Direction,
-    KeyRemoval,
-    Removal,
-    SelfRecord,
     SignerCopy,
     SignerRecord,
     SigningRecord,
-    Vote,
 )
-from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, RecoverySummary
-from keel.mesh.monitoring.problems.catalog import warn
-from keel.mesh.monitoring.problems.codes import Code
-from keel.mesh.monitoring.problems.problem import Problem
+from keel.mesh.monitoring.deciding.local_report import RecoveryGap
+from keel.mesh.monitoring.deciding.mesh_report import (
+    THEFT_REMEMBERED,
+    RecoverySummary,
+    was_removed_after,
+)
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, signer_copy
 from keel.types import SigningKey
 
-GRACE = timedelta(minutes=10)
-"""After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
-DUTY_REMEMBERED = timedelta(days=30)
-"""After this time, keel assumes that the operator wants no copies or no alerts."""
-DUTIES = {announced.COPIES: Code.COPIES_ENDED, announced.ALERTS: Code.ALERTS_ENDED}
 
-
-def summarize(state: State) -> RecoverySummary:
+def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
     node, key = state.node, state.node.view.recovery_key
     if key is None:
-        return RecoverySummary(
-            recoverable=False, why="the mesh has no recovery key", remedy=create_key_hint(node)
-        )
+        missing = "the mesh has no recovery key"
+        return RecoverySummary(recoverable=False, why=missing, remedy=create_key_hint(node)), None
     copy = signer_copy.newest(state)
-    why, remedy = _problem(state) or _too_old(state.node) or (None, None)
-    return RecoverySummary(
+    problem = _problem(state)
+    why, remedy = problem or _too_old(node) or (None, None)
+    summary = RecoverySummary(
         recoverable=why is None,
         recipient=key.recipient,
         signer_copy=copy.time if copy else None,
         why=why,
         remedy=remedy,
+    )
+    return summary, _gap(state, *problem) if problem else None
+
+
+def _gap(state: State, why: str, remedy: str) -> RecoveryGap:
+    return RecoveryGap(
+        why=why, remedy=remedy, last_change=_last_change(state), is_root_uncopied=_is_exposed(state)
     )
 
 
@@ -60,23 +59,6 @@ def create_key_hint(node: Node) -> str:
     senior = record_builder.senior_member(node.roster)
     where = "" if senior == node.key else f" on {node.name_of(senior)}"
     return f"run `keel mesh recovery-key FILE`{where}, and store FILE outside the mesh"
-
-
-def warnings(state: State, summary: RecoverySummary) -> Iterator[Problem]:
-    now = state.host.clock.now()
-    if state.node.is_removed:
-        return
-    is_due = summary.recipient and summary.why and (_is_exposed(state) or _is_overdue(state))
-    if is_due and (problem := _problem(state)):
-        why, remedy = problem
-        yield warn(Code.RECOVERY_OUTDATED, detail=why, remedy=remedy)
-    for duty, code in DUTIES.items():
-        if former := _ended_with(state.node, duty, now):
-            yield warn(code, detail=join_names(former))
-
-
-def _is_overdue(state: State) -> bool:
-    return state.host.clock.now() - _last_change(state) > GRACE
 
 
 def _is_exposed(state: State) -> bool:
@@ -129,22 +111,10 @@ def _last_change(state: State) -> datetime:
     return max(event.time for event in (*events, me.admission if me else None) if event)
 
 
-def _ended_with(node: Node, duty: announced.Duty, now: datetime) -> list[str]:
-    """Return the recently removed members that had this duty, unless a member still has it."""
-    if any(duty.word_in(words_of(member)) for member in node.view.members):
-        return []
-    return [
-        node.name_of(record.ed25519)
-        for record in node.roster.bodies(SelfRecord)
-        if duty.word_in(record.versions)
-        and _was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
-    ]
-
-
 def removed_root_holders(state: State) -> tuple[str, ...]:
     """Return the recently removed members that had the key of a root that is still trusted."""
     node, start = state.node, state.host.clock.now() - THEFT_REMEMBERED
-    recent = (key for key in node.view.removed if _was_removed_after(node, key, start))
+    recent = (key for key in node.view.removed if was_removed_after(node, key, start))
     return exposed_root.holders(state, recent)
 
 
@@ -165,7 +135,7 @@ def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
         and any(certs.der(root) in takeover.roots for root in state.roots)
         and exposed_root.had_key(state, former)
         and any(
-            key == former or _was_removed_after(node, key, takeover.time)
+            key == former or was_removed_after(node, key, takeover.time)
             for key in node.view.removed
         )
     )
@@ -181,10 +151,3 @@ def _takeovers(state: State) -> Iterator[tuple[SigningKey, SigningRecord]]:
         before = max((epoch for epoch in signers if epoch < record.epoch), default=record.epoch)
         if before + SKIPPED_EPOCHS < record.epoch <= signer_epoch(state):
             yield signers[before], record
-
-
-def _was_removed_after(node: Node, key: SigningKey, start: datetime) -> bool:
-    bodies = (node.roster.entries[record].body for record in node.view.removed.get(key, ()))
-    return any(
-        body.time > start for body in bodies if isinstance(body, Removal | KeyRemoval | Vote)
-    )

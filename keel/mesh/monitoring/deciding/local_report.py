@@ -1,0 +1,61 @@
+"""What this node has observed in its own files, units and interfaces. Pure."""
+
+from collections.abc import Sequence
+from datetime import datetime
+from ipaddress import IPv4Network
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.mesh.wireguard.bridge_survey import Bridges
+from keel.types import SigningKey
+
+
+class PrivateDirectory(Struct, frozen=True, kw_only=True):
+    """A directory with keys or data."""
+
+    path: Path
+    mode: int
+    owner: str
+    proper_owner: str
+
+
+class UnfinishedRestore(Struct, frozen=True, kw_only=True):
+    record: Path
+    text: str
+    remedy: str
+
+
+class RecoveryGap(Struct, frozen=True, kw_only=True):
+    """Why the mesh's recovery key would not work on this node."""
+
+    why: str
+    remedy: str
+    last_change: datetime  # The last event after which this node has to fetch a file.
+    is_root_uncopied: bool  # This signer has put a root in force whose key no other member has.
+
+
+class LocalReport(Struct, frozen=True, kw_only=True):
+    """The defaults describe a node without a fault."""
+
+    time: datetime
+    directories: Sequence[PrivateDirectory] = ()
+    full_directory: Path | None = None
+    low_directory: Path | None = None
+    has_unproven_clone: bool = False  # This node has seen a clone that the roster does not show.
+    damaged_files: Sequence[tuple[str, str]] = ()  # The path, and what became of the file.
+    failed_sync: tuple[str, str] | None = None  # The error, and its remedy.
+    hosts_error: str | None = None
+    heartbeat_error: str | None = None
+    recovery_gap: RecoveryGap | None = None
+
+    is_joining: bool = False
+    inviter: SigningKey | None = None  # None if the join has just completed.
+    unfinished_restore: UnfinishedRestore | None = None
+
+    has_saved_relay_table: bool = False  # in /etc/nftables.conf
+    firewall_tables: Sequence[str] | None = None  # None if unknown, or without the interface.
+    can_relay: bool = True
+    is_proxy_down: bool = False
+    bridges: Bridges | None = None  # None without `network.bridges`.
+    ipv4_routes: Sequence[tuple[IPv4Network, str | None]] = ()  # Only with an IPv4 range.
