@@ -64,10 +64,15 @@ class Raised:
         self.report.note(f"{self.name}: {self.code} is cleared")
 
 
+def in_wide_terminal(command: str) -> list[str]:
+    """Return the arguments that run a shell command on a terminal on which keel breaks no line."""
+    script = ["script", "--quiet", "--return", "--command", command, "/dev/null"]
+    return ["env", "COLUMNS=2000", *script]
+
+
 def on_terminal(lab: Lab, name: Name, command: str, *, answer: str = "") -> str:
     """Run a shell command on a terminal. `answer` is the line to type if the command asks."""
-    argv = ["script", "--quiet", "--return", "--command", command, "/dev/null"]
-    return lab.exec(name, argv, input=f"{answer}\n" if answer else "").stdout
+    return lab.exec(name, in_wide_terminal(command), input=f"{answer}\n" if answer else "").stdout
 
 
 def codes(lab: Lab, name: Name) -> list[str]:

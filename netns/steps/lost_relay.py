@@ -31,8 +31,7 @@ class Terminal:
         self.output = ""
         report.note(f"{name}# {command}")
         limited = f"timeout --foreground {4 * PATIENCE_SECONDS:g} {command}"
-        argv = ["script", "--quiet", "--return", "--command", limited, "/dev/null"]
-        self._process = lab.popen(name, argv)
+        self._process = lab.popen(name, hints.in_wide_terminal(limited))
 
     def read_until(self, pattern: str) -> re.Match[str]:
         """Return the first match in the output that is still unread. Raises Failed."""
