@@ -55,6 +55,8 @@ class Report(Struct, frozen=True, kw_only=True):
     """`text` with colors. Replaces `text` if colors are wanted."""
     redraws: bool = False
     """On a terminal, the report replaces the previous report."""
+    verbatim: bool = False
+    """`text` is a value, such as a path or shell code. It is not wrapped, even on a terminal."""
 
 
 def lines_report(lines: Iterable[Line], document: object, *, exit: Exit = Exit.DONE) -> Report:
@@ -71,11 +73,12 @@ def report(
     *,
     notes: Iterable[str] = (),
     exit: Exit = Exit.DONE,
+    verbatim: bool = False,
     **fields: object,
 ) -> Report:
     """Return a report whose JSON document consists of `schema` and `fields`."""
     document = {"schema": schema, **codec.to_json(fields)}
-    return Report(text=text, document=document, notes=tuple(notes), exit=exit)
+    return Report(text=text, document=document, notes=tuple(notes), exit=exit, verbatim=verbatim)
 
 
 RESUME = "run the same command again to continue"

@@ -47,7 +47,9 @@ def show(host: Host) -> Report:
     """
     # With a path, the spec is not compared with the node's state, which only root can read.
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
-    return report("keel.spec/1", parse.render_spec(spec), spec=parse.as_document(spec))
+    return report(
+        "keel.spec/1", parse.render_spec(spec), spec=parse.as_document(spec), verbatim=True
+    )
 
 
 @reads(

@@ -193,4 +193,4 @@ def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
     encryption.begin_new_file(host, to)
     with taking_back():  # A partly decrypted file is removed.
         encryption.decrypt(host, file, key, to)
-    return report("keel.opened/1", str(to), path=str(to))
+    return report("keel.opened/1", str(to), path=str(to), verbatim=True)

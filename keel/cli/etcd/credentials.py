@@ -137,7 +137,7 @@ def credentials(
         voters = ",".join(etcd_client.endpoints(state))
         notes.append(f"this node runs no etcd, so the program's endpoints are {voters}")
     text = "\n".join(_files(result.path).values())
-    return answer(text, **_document(result), notes=notes)
+    return answer(text, **_document(result), notes=notes, verbatim=True)
 
 
 def _closed_directory(host: Host, owner: str | None) -> list[str]:
@@ -199,6 +199,7 @@ def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to
     return report(
         "keel.credential/1",
         "\n".join(paths.values()),
+        verbatim=True,
         name=name,
         not_after=expiry,
         root=fingerprint,

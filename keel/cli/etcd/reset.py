@@ -51,7 +51,7 @@ def reset(
         raise UsageError("--only-snapshot cannot be combined with --dead")
     if only_snapshot:
         file, note = reset_flow.save_only(replace(host, dry_run=dry_run))
-        return report("keel.snapshot/1", str(file), path=str(file), keys=note.keys)
+        return report("keel.snapshot/1", str(file), path=str(file), keys=note.keys, verbatim=True)
     node = store.require(host)
     if dry_run:
         return _survey(reset_flow.survey(host, node, dead))

@@ -148,7 +148,7 @@ def _export(host: Host, file: Path, passphrase: str | None) -> Report:
     note = (
         "hint: move the export to a machine outside the mesh, and store the passphrase separately"
     )
-    return report("keel.signer-export/1", str(file), path=str(file), notes=(note,))
+    return report("keel.signer-export/1", str(file), path=str(file), notes=(note,), verbatim=True)
 
 
 def _move(host: Host, name: str) -> Report:

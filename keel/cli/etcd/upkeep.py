@@ -58,7 +58,7 @@ def env(host: Host) -> Report:
         summary, remedy = outside
         notes = (summary, f"hint: {remedy}")
     text = "\n".join(f"export {name}={shlex.quote(value)}" for name, value in variables.items())
-    return report("keel.env/1", text, env=variables, notes=notes)
+    return report("keel.env/1", text, env=variables, notes=notes, verbatim=True)
 
 
 @changes(
