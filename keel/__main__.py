@@ -83,7 +83,14 @@ def _write(stream: TextIO, text: str) -> OSError | None:
 
 
 def _print_error(problem: str, hint: str) -> None:
-    _write(sys.stderr, f"keel: error: {problem}\nkeel: hint: {hint}\n")
+    text = f"keel: error: {problem}\nkeel: hint: {hint}\n"
+    try:
+        from keel import wrapping
+
+        text = wrapping.for_stream(text, sys.stderr)
+    except (ImportError, OSError):
+        pass  # The error may be that no module can be loaded.
+    _write(sys.stderr, text)
 
 
 def _output_lost(why: str) -> int:

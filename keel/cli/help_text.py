@@ -2,12 +2,12 @@
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from keel.cli.command_types import Argument, Entry, Group
+from keel.wrapping import DEFAULT_COLUMNS, wrap
 
-DEFAULT_COLUMNS = 80
 MIN_COLUMNS = 40
 MAX_COLUMNS = 100  # longer lines are hard to read
 RIGHT_MARGIN = 2
@@ -17,7 +17,6 @@ SPECIAL_CASES = "special cases"
 _SPECIAL_PARAGRAPH = "\n\nSpecial cases:\n\n"
 
 QUOTED_COMMAND = re.compile("`([^`]+)`")
-_NO_BREAK_SPACE = "\u00a0"
 
 
 class GroupWithHeadings(Group, frozen=True, kw_only=True):
@@ -25,6 +24,8 @@ class GroupWithHeadings(Group, frozen=True, kw_only=True):
 
     headings: Mapping[str, str]
     """Maps the name of a command to the heading that begins above it."""
+    common: Mapping[str, tuple[str, ...]] = {}
+    """The commands of the short help by their headings, without this group's name."""
 
 
 def special(add: Argument) -> Argument:
@@ -88,31 +89,37 @@ def wrap_paragraphs(text: str, line_length: int) -> str:
     return "\n\n".join("\n".join(wrap(paragraph, line_length)) for paragraph in paragraphs(text))
 
 
-def wrap(text: str, line_length: int) -> list[str]:
-    """Break the text into lines. Options, paths and quoted commands stay whole, for copying."""
-
-    def keep_together(command: re.Match[str]) -> str:
-        fits = len(command[0]) < line_length
-        return command[0].replace(" ", _NO_BREAK_SPACE) if fits else command[0]
-
-    protected = QUOTED_COMMAND.sub(keep_together, text)
-    import textwrap  # slow to import, and seldom needed
-
-    lines = textwrap.wrap(protected, line_length, break_on_hyphens=False, break_long_words=False)
-    return [line.replace(_NO_BREAK_SPACE, " ") for line in lines]
+def short_help(tree: Group, argv: Sequence[str], line_length: int) -> str | None:
+    """Return the common commands, if the command line is only the name of a group that has some."""
+    nodes = tree.paths()
+    path = " ".join((tree.name, *argv))
+    group = nodes.get(path)
+    if not isinstance(group, GroupWithHeadings) or not group.common:
+        return None
+    sections = {
+        heading: {name: nodes[f"{path} {name}"].summary for name in names}
+        for heading, names in group.common.items()
+    }
+    more = wrap_paragraphs(f"Run `{path} --help` for all commands.", line_length)
+    return f"usage: {path} COMMAND ...\n\n{_two_columns(sections, line_length)}\n\n{more}"
 
 
 def command_list(group: Group, line_length: int) -> str:
     """Return the group's commands with their summaries, in two columns."""
-    return "\n".join(_command_lines(group, line_length)).strip()
+    sections = {
+        heading: {child.name: child.summary for child in children}
+        for heading, children in by_heading(group).items()
+    }
+    return _two_columns(sections, line_length)
 
 
-def _command_lines(group: Group, line_length: int) -> Iterator[str]:
-    name_width = max(len(child.name) for child in group.children)
-    for heading, children in by_heading(group).items():
-        yield f"\n{heading}:"
-        for child in children:
-            left = f"  {child.name:{name_width}}  "
-            for line in wrap(child.summary, line_length - len(left)):
-                yield left + line
-                left = " " * len(left)
+def _two_columns(sections: Mapping[str, Mapping[str, str]], line_length: int) -> str:
+    """`sections` has the commands' summaries, by heading and by name."""
+    name_width = max(len(name) for summaries in sections.values() for name in summaries)
+    lines = []
+    for heading, summaries in sections.items():
+        lines.append(f"\n{heading}:")
+        for name, summary in summaries.items():
+            left = f"  {name:{name_width}}  "
+            lines += wrap(summary, line_length, first=left, indent=" " * len(left))
+    return "\n".join(lines).strip()

@@ -5,6 +5,7 @@ after the words, and keel.cli.values reads each value.
 """
 
 import re
+import sys
 from argparse import (
     Action,
     ArgumentError,
@@ -21,6 +22,7 @@ from typing import Any, NoReturn
 from msgspec import Struct
 
 import keel
+from keel import wrapping
 from keel.cli import docs, help_text, suggest
 from keel.cli.command_types import Command, Entry, Group, absolute
 from keel.cli.values import READERS, UNSET_VARIABLE, read_word
@@ -54,8 +56,9 @@ class Parser(ArgumentParser):
         """Wrap the options' help first. argparse would break lines inside an option's name."""
         width = help_text.width() - OPTION_HELP_COLUMN
         for action in self._actions:
-            action.help = "\n".join(help_text.wrap(action.help or "", width))
-        return re.sub(r"(?m)^ +$", "", super().format_help())  # argparse indents empty lines, too
+            action.help = "\n".join(wrapping.wrap(action.help or "", width))
+        text = re.sub(r"(?m)^ +$", "", super().format_help())  # argparse indents empty lines, too
+        return wrapping.for_stream(text, sys.stdout)
 
     def long_options(self) -> list[str]:
         return [name for name in self._option_string_actions if name.startswith("--")]

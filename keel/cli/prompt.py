@@ -13,6 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
+from keel import wrapping
 from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
@@ -20,6 +21,7 @@ from keel.text_input import encoding_of
 from keel.types import Secret
 
 MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
+ANSWER_COLUMNS = 4  # room for " yes" after a question
 
 PASTE_SECONDS = 0.1
 """The next line of a paste arrives within this time, even over SSH. A typed line takes longer."""
@@ -148,6 +150,9 @@ def _ask_line(terminal: BinaryIO, prompt: str) -> bytes:
 
 
 def _show(text: str) -> None:
+    if columns := wrapping.columns_of(sys.stderr):
+        question = text.rstrip(" ")
+        text = wrapping.fit(question, columns - ANSWER_COLUMNS) + text.removeprefix(question)
     with suppress(OSError):  # a broken stderr must not stop the command
         sys.stderr.write(text)
         sys.stderr.flush()

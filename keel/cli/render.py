@@ -1,9 +1,12 @@
 """Formats errors, tables and plans as text and as JSON."""
 
 import json
+import sys
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import zip_longest
 from typing import Any, TextIO
 
+from keel import wrapping
 from keel.cli.command_types import Color, Line, Report, Span, report
 from keel.errors import KeelError, PeerError, Refused
 from keel.outcome import Plan, Waiting
@@ -12,10 +15,14 @@ from keel.remedy import documents
 
 MAX_TEXT = 1000
 MAX_COMMANDS_IN_LINE = 2
+GAP = "  "
+MIN_SENTENCE_COLUMNS = 24
 DRY_RUN = "Dry run: nothing was changed."
 _RESET = "\x1b[0m"
 _CLEAR_SCREEN = "\x1b[H\x1b[J"
 _CUT_OFF = "(The rest does not fit on the screen.)"
+
+Column = Sequence[str]  # The header, and then the cells.
 
 
 def wants_color(choice: str, stream: TextIO, environ: Mapping[str, str]) -> bool:
@@ -86,16 +93,55 @@ def json_text(document: object) -> str:
 def table(headers: Sequence[str], rows: Iterable[Iterable[object] | Mapping[str, object]]) -> str:
     """Return aligned columns. An empty cell shows <none>, so that awk still finds each column.
 
-    A row that is a mapping must have its values in the order of the headers.
+    A row that is a mapping must have its values in the order of the headers. The table is meant
+    for standard output. If that is a terminal, the table is made to fit.
     """
     values = [row.values() if isinstance(row, Mapping) else row for row in rows]
     body = [["<none>" if cell in (None, "") else str(cell) for cell in row] for row in values]
-    cells = [list(headers), *body]
-    widths = [max(len(row[column]) for row in cells) for column in range(len(headers))]
-    return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-        for row in cells
-    )
+    columns = list(zip(headers, *body, strict=True))
+    room = wrapping.columns_of(sys.stdout)
+    return _aligned(columns, _widths(columns)) if room is None else _fitted(columns, room)
+
+
+def _widths(columns: Sequence[Column]) -> list[int]:
+    return [max(map(len, column)) for column in columns]
+
+
+def _fitted(columns: Sequence[Column], room: int) -> str:
+    """Narrow the columns that have sentences. If the table is still too wide, its last columns go
+    into a second table, which repeats the first column."""
+    for count in range(len(columns), 0, -1):
+        widths, fits = _narrowed(columns[:count], room)
+        if fits or count <= 2:
+            break
+    text = _aligned(columns[:count], widths)
+    rest = columns[count:]
+    return f"{text}\n\n{_fitted([columns[0], *rest], room)}" if rest else text
+
+
+def _narrowed(columns: Sequence[Column], room: int) -> tuple[list[int], bool]:
+    """Return the widths of the columns, and whether the table then fits."""
+    widths = _widths(columns)
+    excess = sum(widths) + len(GAP) * (len(widths) - 1) - room
+    for number in reversed(range(len(widths))):
+        if excess > 0 and any(" " in cell for cell in columns[number][1:]):
+            cut = min(excess, max(0, widths[number] - MIN_SENTENCE_COLUMNS))
+            widths[number] -= cut
+            excess -= cut
+    return widths, excess <= 0
+
+
+def _aligned(columns: Sequence[Column], widths: Sequence[int]) -> str:
+    """A cell that is wider than its column continues on the next lines."""
+    lines = []
+    for row in zip(*columns, strict=True):
+        cells = (
+            [cell] if len(cell) <= width else wrapping.wrap(cell, width)
+            for cell, width in zip(row, widths, strict=True)
+        )
+        for parts in zip_longest(*cells, fillvalue=""):
+            lines.append(GAP.join(map(str.ljust, parts, widths)).rstrip())
+    return "\n".join(lines)
 
 
 def plan_text(plan: Plan) -> str:

@@ -1,13 +1,14 @@
 """The text of `keel mesh status`: the verdict, the table of members, and the warnings.
 
-The lines fit in 80 columns. Only the details of --long, and a command or a path that is longer
-than a line, may be wider.
+The lines fit in 80 columns, or in a narrower terminal. Only a command or a path that is longer than
+a line may be wider, and the details of --long in a file or a pipe.
 """
 
-import re
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import combinations
 
+from keel import wrapping
 from keel.cli import render, status_details
 from keel.cli.command_types import Color, Line, Span
 from keel.mesh.membership.members import join_names
@@ -28,7 +29,6 @@ COLUMNS = 80
 HEADERS = ("NAME", "STATE", "PATH", "RTT", "ETCD", "ROLE")
 GAP = "  "
 EMPTY = "-"
-_WORD = re.compile(r"(?:`[^`\n]+`|\S)+")  # A quoted command counts as one word.
 
 _HEALTH_COLORS = {Health.OK: Color.GREEN, Health.WARNING: Color.YELLOW, Health.CRITICAL: Color.RED}
 _SEVERITY_COLORS = {Severity.WARNING: Color.YELLOW, Severity.CRITICAL: Color.RED}
@@ -76,10 +76,13 @@ def _table(members: Sequence[OverviewRow]) -> list[Line]:
     """
     header = [Span(text) for text in HEADERS]
     rows = [header, *(_cells(member, names_relay=True) for member in members)]
-    if sum(_widths(rows)) + len(GAP) * (len(HEADERS) - 1) > COLUMNS:
+    if sum(_widths(rows)) + len(GAP) * (len(HEADERS) - 1) > _columns():
         rows = [header, *(_cells(member, names_relay=False) for member in members)]
     _, *widths = _widths(rows)
-    room = COLUMNS - sum(widths) - len(GAP) * len(widths)
+    room = _columns() - sum(widths) - len(GAP) * len(widths)
+    if room < len(HEADERS[0]):  # The terminal is too narrow for any name beside the other columns.
+        texts = ([cell.text for cell in row] for row in rows[1:])
+        return _plain(render.table(HEADERS, texts).split("\n"))
     name_width = max(len(name.text) for name, *_ in rows if len(name.text) <= room)
     lines: list[Line] = []
     for name, *cells in rows:
@@ -198,12 +201,8 @@ def _hint(remedy: str) -> list[str]:
 
 
 def _wrap(text: str, *, first: str = "", indent: str = "  ") -> list[str]:
-    """Break a text into lines. A command stays on one line, so that it can be copied."""
-    words = _WORD.findall(render.harmless(text))
-    lines = [first + "".join(words[:1])]
-    for word in words[1:]:
-        if len(lines[-1]) + 1 + len(word) <= COLUMNS:
-            lines[-1] += f" {word}"
-        else:
-            lines.append(indent + word)
-    return lines
+    return wrapping.wrap(render.harmless(text), _columns(), first=first, indent=indent)
+
+
+def _columns() -> int:
+    return min(wrapping.columns_of(sys.stdout) or COLUMNS, COLUMNS)

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TextIO
 
-from keel.cli import parser, render
+from keel import wrapping
+from keel.cli import help_text, parser, render
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Group, Report
 from keel.errors import (
@@ -43,6 +44,10 @@ def main(
 
         stdout.writelines(f"{word}\n" for word in completion.complete(tree, argv[1:]))
         return Exit.DONE
+    columns = wrapping.columns_of(stderr) or wrapping.DEFAULT_COLUMNS
+    if short_help := help_text.short_help(tree, argv, columns):
+        _write_note(stderr, short_help)
+        return Exit.USAGE
     call = None
     try:
         call = parser.parse(tree, argv)
@@ -163,6 +168,8 @@ def _print_report(report: Report, call: parser.Invocation, stdout: TextIO, stder
             text = render.colored(report.lines)
         else:
             text = render.harmless(text.rstrip("\n"))
+        if not report.verbatim:
+            text = wrapping.for_stream(text, stdout)
         _write_data(stdout, _redrawn(text, stdout) if report.redraws else text)
     for note in report.notes:
         _write_note(stderr, f"keel: {render.harmless(note)}")
@@ -224,7 +231,7 @@ def _write_data(stdout: TextIO, text: str) -> None:
 def _write_note(stderr: TextIO, text: str) -> None:
     """Write to standard error. A failure to write must not stop the command."""
     with contextlib.suppress(OSError, ValueError):
-        print(text, file=stderr, flush=True)
+        print(wrapping.for_stream(text, stderr), file=stderr, flush=True)
 
 
 def run() -> int:

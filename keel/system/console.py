@@ -1,17 +1,19 @@
 """Prints messages and progress on standard error.
 
-On a terminal, the progress line is redrawn in place. Without a terminal, the line is printed when
-it changes, and repeated every 15 s.
+On a terminal, messages are wrapped, and the progress line is redrawn in place. Without a terminal,
+that line is printed when it changes, and repeated every 15 s.
 """
 
 from contextlib import suppress
 from typing import TextIO
 
+from keel import wrapping
 from keel.ports import Clock
 
 HEARTBEAT_SECONDS = 15.0
 
 _ERASE = "\r\x1b[K"
+_MORE = " ..."
 _DIM = "\x1b[2m"
 _PLAIN = "\x1b[0m"
 
@@ -32,18 +34,15 @@ class StderrConsole:
     def say(self, text: str) -> None:
         if self._live:  # Without a terminal, the progress line stays, and needs no repetition.
             self.end()
-        self.write(f"{text}\n")
+        self._write_lines(text)
 
     def waiting(self, text: str) -> None:
         now = self._clock.monotonic()
         if self._live:
-            import shutil  # imported late, because it loads bz2 and lzma
-
-            width = shutil.get_terminal_size().columns
-            line = text if len(text) < width else f"{text[: width - 4]}..."
+            line = _shortened(text, wrapping.columns_of(self._stream) or wrapping.DEFAULT_COLUMNS)
             self.write(f"{_ERASE}{_DIM}{line}{_PLAIN}" if self._colour else f"{_ERASE}{line}")
         elif text != self._shown or now - self._shown_at >= HEARTBEAT_SECONDS:
-            self.write(f"{text}\n")
+            self._write_lines(text)
         else:
             return
         self._shown, self._shown_at = text, now
@@ -54,6 +53,17 @@ class StderrConsole:
             self.write(_ERASE)
         self._shown = None
 
+    def _write_lines(self, text: str) -> None:
+        self.write(f"{wrapping.for_stream(text, self._stream)}\n")
+
     def write(self, text: str) -> None:
         with suppress(OSError, ValueError):  # a broken stderr must not stop the work
             print(text, end="", file=self._stream, flush=True)
+
+
+def _shortened(text: str, columns: int) -> str:
+    """Only a single line can be redrawn. Its last column stays free for the cursor."""
+    if len(text) < columns:
+        return text
+    room = columns - len(_MORE) - 1
+    return wrapping.wrap(text, room)[0][:room] + _MORE

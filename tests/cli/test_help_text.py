@@ -41,12 +41,12 @@ def test_the_width_follows_the_terminal_within_limits(monkeypatch, columns, widt
 
 
 def test_commands_and_options_are_not_broken_across_lines():
-    lines = help_text.wrap("first run `keel mesh status` and add --without-quorum", 24)
-    assert lines == ["first run", "`keel mesh status` and", "add --without-quorum"]
+    text = help_text.wrap_paragraphs("first run `keel mesh status` and add --without-quorum", 24)
+    assert text.splitlines() == ["first run", "`keel mesh status` and", "add --without-quorum"]
 
 
-def test_a_command_that_is_longer_than_a_line_is_wrapped():
-    assert help_text.wrap("`keel mesh etcd status`", 12) == ["`keel mesh", "etcd status`"]
+def test_a_command_that_is_longer_than_a_line_stays_whole():
+    assert help_text.wrap_paragraphs("`keel mesh etcd status`", 12) == "`keel mesh etcd status`"
 
 
 @pytest.mark.parametrize("path", GROUPS)

@@ -73,6 +73,22 @@ def test_data_goes_to_stdout_and_notes_to_stderr(run):
     assert (ran.status, ran.stdout, ran.stderr) == (0, "data\n", "keel: a note\n")
 
 
+LONG = "word " * 20 + "end"
+
+
+@pytest.mark.parametrize("terminal", ["out", "err"])
+def test_only_the_stream_that_is_a_terminal_is_wrapped(run, monkeypatch, terminal):
+    monkeypatch.setenv("COLUMNS", "80")
+    ran = run(Report(text=LONG, notes=(LONG,)), **{terminal: Typed()})
+    assert (LONG in ran.stdout, LONG in ran.stderr) == (terminal == "err", terminal == "out")
+
+
+def test_json_is_not_wrapped_on_a_terminal(run, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    ran = run(Report(document={"a": LONG}), "group", "act", "--json", out=Typed())
+    assert json.loads(ran.stdout) == {"a": LONG}
+
+
 def test_with_json_the_document_replaces_the_text(run):
     ran = run(Report(text="data", document={"a": 1}), "group", "act", "--json")
     assert json.loads(ran.stdout) == {"a": 1}

@@ -1,5 +1,6 @@
 import io
 import json
+from contextlib import redirect_stdout
 
 import pytest
 
@@ -82,3 +83,26 @@ def test_control_characters_from_other_members_are_escaped(said, shown):
     assert raw.isascii()
     assert "\x1b" not in raw
     assert json.loads(raw)["summary"] == f"b: {said}"
+
+
+def on_terminal(monkeypatch, columns, headers, rows):
+    monkeypatch.setenv("COLUMNS", str(columns))
+    with redirect_stdout(Typed()):
+        return render.table(headers, rows).split("\n")
+
+
+def test_on_a_terminal_a_sentence_continues_in_its_column(monkeypatch):
+    rows = [("a", "the first member ran `keel mesh sync` twice", "ok")]
+    assert on_terminal(monkeypatch, 40, ("NAME", "TEXT", "END"), rows) == [
+        "NAME  TEXT                           END",
+        "a     the first member ran           ok",
+        "      `keel mesh sync` twice",
+    ]
+
+
+def test_on_a_terminal_the_columns_that_do_not_fit_make_a_second_table(monkeypatch):
+    rows = [("a", "fd00::1234", "192.0.2.1", "up")]
+    assert on_terminal(monkeypatch, 24, ("NAME", "ADDRESS", "ENDPOINT", "STATE"), rows) == [
+        *("NAME  ADDRESS", "a     fd00::1234", ""),
+        *("NAME  ENDPOINT   STATE", "a     192.0.2.1  up"),
+    ]
