@@ -136,6 +136,11 @@ MESH = GroupWithHeadings(
         "etcd": "the etcd cluster",
         "unblock": SPECIAL_CASES,
     },
+    common={
+        "daily commands": ("status", "doctor", "log"),
+        "membership": ("create", "invite", "join", "remove", "replace"),
+        "the etcd cluster": ("etcd status", "etcd credentials", "etcd backup"),
+    },
     children=(
         _entry("create", "mesh.create", "create a new mesh with this node as its first member"),
         _entry("invite", "invite.invite", "print a token with which one new node can join"),
@@ -196,7 +201,7 @@ SPEC = Group(
     ),
 )
 
-TREE = Group(
+TREE = GroupWithHeadings(
     name="keel",
     summary="run a private mesh of Debian servers with an etcd cluster",
     description="keel connects Debian servers in a private WireGuard network, the mesh. A node is "
@@ -205,6 +210,11 @@ TREE = Group(
     "\n\n"
     "To start a mesh, run `keel mesh create --recovery-key FILE`. To check a mesh, run "
     "`keel mesh status`. The guide is /usr/share/doc/keel/docs/mesh.md.",
+    headings={},
+    common={
+        "daily commands": ("mesh status", "mesh doctor", "mesh log", "spec apply"),
+        "membership": ("mesh create", "mesh invite", "mesh join", "mesh remove", "mesh replace"),
+    },
     children=(
         MESH,
         NETWORK,
