@@ -8,6 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
+from keel import codec
 from keel.errors import Internal, PkiRejected
 from keel.mesh import etcdpki
 from keel.mesh.etcdpki import Credential, certs
@@ -57,8 +58,10 @@ def test_no_certificate_outlives_its_issuer_or_begins_before_it():
 )
 def test_an_authority_outside_its_validity_period_signs_nothing(offset):
     root = make.root()
-    with raises(PkiRejected, "issuer-dates"):
+    with raises(PkiRejected, "issuer-dates") as caught:
         make.intermediate(root, now=make.NOW + offset)
+    for time in (make.NOW + offset, root.certificate.not_valid_before_utc):
+        assert codec.time_text(time) in caught.value.summary()
 
 
 def test_an_authority_with_another_key_signs_nothing():

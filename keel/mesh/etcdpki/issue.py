@@ -211,8 +211,8 @@ def _issue(
     first = parent.not_valid_before_utc
     last = parent.not_valid_after_utc
     if not first <= now < last:
-        expected = f"a date from {first:%F} to {last:%F}, when the issuer is valid"
-        raise PkiRejected("issuer-dates", got=f"the date {now:%F}", expected=expected)
+        expected = f"a time from {first:%FT%TZ} to {last:%FT%TZ}, when the issuer is valid"
+        raise PkiRejected("issuer-dates", got=f"the time {now:%FT%TZ}", expected=expected)
     certs.check_key(issuer.key, parent)
     mesh, generation = certs.parse_root_name(parent.issuer)
     template = template_for(kind, mesh, generation, address, name, in_domain=in_domain)
