@@ -29,7 +29,8 @@ _WHY_SILENT: Links = {
 ENTRIES: Mapping[Code, Entry] = {
     Code.SITE_CUT_OFF: critical(
         "no member at another site responds, so this site's own link is the first suspect",
-        "check this site's router and its internet link. keel keeps trying to reconnect",
+        "check this site's router and its internet link, and that the other members are running."
+        " keel keeps trying to reconnect",
         topic=Topic.UDP,
         explained_by={**_NO_NETWORK, **always(*BLOCKED_TRAFFIC)},
         scope=Scope.OUTAGE,
@@ -90,8 +91,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "two machines are running with the keys of {subject}",
         "do not run `keel mesh leave`: it would remove both machines. Shut down the copy. This"
         " warning clears five minutes later. If etcd on {subject} is not serving by then, run"
-        " `keel mesh etcd recover` on the original. Erase /var/lib/keel and"
-        " /var/lib/keel-etcd on the copy before it joins as a new member",
+        " `keel mesh etcd recover` on the original. See `clone` in docs/trouble.md",
         topic=Topic.SETUP,
         delay=AT_ONCE,
         scope=Scope.MESH,
