@@ -64,7 +64,7 @@ def run(lab: Lab, report: Report) -> None:
         paths(lab, report)
         forged(lab, report)
         tried = silent.result()
-    causes = ("UDP port", "wrong token", "check that keel is running")
+    causes = ("UDP port", "invite --list", "A join gets no answer")
     explained = all(cause in str(tried.document.get("remedy")) for cause in causes)
     met = (tried.exit, tried.rule) == (INCOMPLETE, "no-answer") and explained
     report.expect(met, f"a wrong secret: {tried}")

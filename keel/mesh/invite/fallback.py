@@ -44,7 +44,7 @@ def advice_for_new_node(invite: InviteId, own: Sequence[Endpoint], port: int) ->
         f"    {accept_command(invite, own, port)}",
         "",
         f"The inviter then connects to this node, so this node's UDP port {port} must be",
-        "reachable. If the inviter's keel lacks the command, upgrade keel on the inviter.",
+        "reachable.",
     ]
     if not public(own):
         lines += [

@@ -79,8 +79,8 @@ def refuse_pending(host: Host) -> None:
         raise Refused(
             "pending-join",
             f"this node has an unfinished join to mesh {pending[0]}",
-            "to finish that join, run `keel mesh join` with the same token or a new token of that"
-            " mesh. To abandon it, run `keel mesh join --discard-pending`",
+            "to join that mesh, run `keel mesh join` again, with a new token if the last one was"
+            " refused. Otherwise run `keel mesh join --discard-pending`",
         )
 
 

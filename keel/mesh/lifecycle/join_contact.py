@@ -33,6 +33,7 @@ ANSWER_SECONDS = 120.0
 and would get an answer without etcd's part. If the inviter is unreachable or dies, the channel
 reports that much earlier."""
 RETRY_SECONDS = 1.0
+_OTHER_CAUSES = 'For other causes, see "A join gets no answer" in docs/trouble.md'
 
 
 def redeem(
@@ -148,24 +149,21 @@ def _remedy_for_silence(host: Host, spec: Spec, token: Token) -> str:
     own = self_record.own_endpoints(host, spec)
     accept = fallback.accept_command(token.invite, own, spec.network.wireguard.port)
     return (
-        "check that this node can reach the inviter's UDP port. If the inviter is behind NAT, run"
-        f" `{accept}` on the inviter. On the inviter, also check that keel is running with"
-        " `keel mesh status`, and that `keel mesh invite --list` shows the invite. The inviter"
-        " ignores a wrong token, and a token that was used, cancelled or expired more than a day"
-        " ago. Then run the same `keel mesh join` again"
+        "check that this node can reach the inviter's UDP port, and that `keel mesh invite --list`"
+        f" there shows the invite. If the inviter is behind NAT, run `{accept}` there. Then join"
+        f" again. {_OTHER_CAUSES}"
     )
 
 
 def _remedy_inside_tunnel(*, shut: bool) -> str:
     if shut:
         return (
-            "allow incoming traffic on the inviter's WireGuard interface, for example with"
-            " `ufw allow in on keel0`, then run the same command again. WireGuard responded, so a"
-            " firewall on the inviter probably drops the request. See docs/install.md for other"
-            " firewalls. If the inviter has no firewall, run `keel mesh doctor` on both machines"
+            "a firewall on the inviter probably drops the request. Allow traffic on the inviter's"
+            " WireGuard interface, for example with `ufw allow in on keel0`. Then join again."
+            f" {_OTHER_CAUSES}"
         )
     return (
-        "run `keel mesh status` on the inviter to check that keel's services are running, and"
-        f" check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then run the"
-        " same command again. WireGuard responded, so the port and the token are correct"
+        "WireGuard responded, so the port and the token are correct. Run `keel mesh status` on the"
+        f" inviter, and check that the network carries packets of {wgconf.FULL_PACKET} bytes. Then"
+        f" join again. {_OTHER_CAUSES}"
     )

@@ -117,8 +117,8 @@ def require(host: Host) -> Node:
         raise Refused(
             "not-in-mesh",
             "this node is not in a mesh",
-            "a join was interrupted. To finish it, run `keel mesh join` with the same token or with"
-            " a new token of that mesh. To cancel it, run `keel mesh join --discard-pending`"
+            "run `keel mesh join` again, with a new token if the last one was refused. To give up"
+            " joining that mesh, run `keel mesh join --discard-pending`"
             if host.files.names(host.paths.pending_joins)
             else "run `keel mesh create --recovery-key FILE` to create a mesh, or `keel mesh join`"
             " to join one",

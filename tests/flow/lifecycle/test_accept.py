@@ -74,7 +74,6 @@ def test_a_join_without_a_response_prints_the_command_and_names_it_again_in_its_
     assert printed_command(world) == accept_line(world)
     assert f"`keel {accept_line(world)}`" in found["remedy"]
     (advice,) = world.net.nodes["b"].console.said
-    assert "upgrade keel on the inviter" in advice
     assert "no public address" not in advice
     assert max(map(len, advice.splitlines())) <= 80
 

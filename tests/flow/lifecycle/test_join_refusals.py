@@ -243,13 +243,13 @@ def test_a_wrong_token_meets_silence_and_nothing_changes(world, spoil):
     before = [disk(world.net.nodes[name]) for name in "ab"]
     with raises(PeerError, "no-answer") as caught:
         world.join("b", spoil(world.tokens["b"]))
-    for cause in ("the inviter's UDP port", "check that keel is running", "ignores a wrong token"):
+    for cause in ("the inviter's UDP port", "invite --list", "A join gets no answer"):
         assert cause in caught.value.remedy()
     assert [disk(world.net.nodes[name]) for name in "ab"] == before
     assert world.net.nodes["b"].wireguard.devices == {}
 
 
-def test_a_token_that_was_used_long_ago_gets_no_response_and_the_hint_says_why(world):
+def test_a_token_that_was_used_long_ago_gets_no_response_and_the_hint_shows_why(world):
     """The invite and its temporary peer are deleted once the clocks say that a day has passed."""
     world.join("c", world.tokens["b"])
     world.settle()
@@ -261,7 +261,8 @@ def test_a_token_that_was_used_long_ago_gets_no_response_and_the_hint_says_why(w
         world.net.nodes[name].clock.wrong_by = timedelta()
     with raises(PeerError, "no-answer") as caught:
         world.join("b", world.tokens["b"])
-    assert "used, cancelled or expired more than a day ago" in caught.value.remedy()
+    assert "`keel mesh invite --list`" in caught.value.remedy()
+    assert world.tokens["b"].invite not in [one.invite for one in load_invites(world.host("a"))]
 
 
 def test_a_firewall_on_the_inviter_is_named_with_the_command_that_opens_it(world):
