@@ -105,6 +105,8 @@ class Remark(Struct, frozen=True, kw_only=True):
 
     text: str
     only_if: tuple[Condition, ...] = ()
+    stands_for: tuple[NextCommand, ...] = ()
+    """The commands that programs get instead of this sentence (see `in_manual`)."""
 
 
 class Remedy(Struct, frozen=True):
@@ -123,7 +125,7 @@ class Remedy(Struct, frozen=True):
 
     @property
     def commands(self) -> tuple[NextCommand, ...]:
-        return tuple(step for step in self.steps if isinstance(step, NextCommand))
+        return tuple(command for step in self.steps for command in _commands_of(step))
 
     def __bool__(self) -> bool:
         return bool(self.steps)
@@ -152,6 +154,14 @@ class Remedy(Struct, frozen=True):
                 yield f"{lead}run `{step.command}`{place} {step.why}".rstrip()
 
 
+def _commands_of(step: NextCommand | Remark) -> Iterator[NextCommand]:
+    if isinstance(step, NextCommand):
+        yield step
+    else:
+        for command in step.stands_for:
+            yield structs.replace(command, only_if=(*step.only_if, *command.only_if))
+
+
 def run(command: str, why: str = "", *, on: str | None = Place.HERE) -> Remedy:
     return Remedy.of(NextCommand(on=on and str(on), command=command, why=why))
 
@@ -161,6 +171,11 @@ def when(case: Case, members: Iterable[str], *parts: Remedy | NextCommand | str)
     condition = Condition(case, tuple(sorted(members)))
     steps = Remedy.of(*parts).steps
     return Remedy(tuple(structs.replace(one, only_if=(condition, *one.only_if)) for one in steps))
+
+
+def in_manual(section: str, rare: Remedy) -> Remedy:
+    """Send people to the manual for a rare case. Programs still get the commands for that case."""
+    return Remedy((Remark(text=f"for other cases, see {section}", stands_for=rare.commands),))
 
 
 def documents(commands: Iterable[NextCommand]) -> list[dict[str, object]]:

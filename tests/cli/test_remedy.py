@@ -6,7 +6,7 @@ import pytest
 
 from keel.cli import render
 from keel.errors import Refused
-from keel.remedy import Case, Place, Remedy, run, when
+from keel.remedy import Case, Place, Remedy, in_manual, run, when
 
 
 def test_a_condition_is_said_once_for_its_steps():
@@ -26,6 +26,14 @@ def test_every_machine_is_named_if_one_is_not_this_node():
 @pytest.mark.parametrize("case", Case)
 def test_every_case_has_a_clause(case):
     assert str(when(case, ["web-1"], run("x"))).startswith("if ")
+
+
+def test_a_case_that_is_left_to_the_manual_keeps_its_commands_and_their_conditions():
+    rare = when(Case.LOST, ["a"], run("keel x"))
+    remedy = Remedy.of("wait", in_manual("the manual", rare))
+    assert str(remedy) == "wait. For other cases, see the manual"
+    assert remedy.commands == rare.commands
+    assert when(Case.RUNNING, ["b"], remedy).commands == when(Case.RUNNING, ["b"], rare).commands
 
 
 def test_an_error_has_its_commands_with_all_their_conditions():

@@ -202,14 +202,19 @@ def defrag(host: Host) -> Report:
     with non_member.explaining(host, "space-no-leader"):
         result = defragmentation.defragment(host, store.require(host))
     before, after, left_out = result.before_bytes, result.after_bytes, join_names(result.left_out)
+    before_mb, after_mb = (max(sizes, default=0) / 2**20 for sizes in (before, after))
     text = (
-        f"Defragmented every member{f' except {left_out}' if left_out else ''}. The databases total"
-        f" {after / 2**20:.1f} MB (before: {before / 2**20:.1f} MB)."
+        f"Defragmented every member{f' except {left_out}' if left_out else ''}. The largest"
+        f" database has {after_mb:.1f} MB (before: {before_mb:.1f} MB)."
     )
     if left_out:
         text += f"\nIf the alarm returns because of {left_out}, run this command again."
     return report(
-        "keel.defrag/1", text, before_bytes=before, after_bytes=after, left_out=result.left_out
+        "keel.defrag/1",
+        text,
+        before_bytes=sum(before),
+        after_bytes=sum(after),
+        left_out=result.left_out,
     )
 
 

@@ -24,9 +24,11 @@ def is_member(world, name):
 
 def test_defrag_names_the_removal_of_a_dead_member(world):
     world.off("c")
-    type_first(
-        world, "b", hint_of(world, "b", "mesh etcd defrag", "space-unhealthy"), "mesh remove"
-    )
+    _, refusal = document(world, "b", "mesh etcd defrag")
+    assert refusal["rule"] == "space-unhealthy"
+    (removal,) = refusal["next"]
+    assert removal["only_if"] == [{"kind": "lost", "members": ["c"]}]
+    type_first(world, "b", f"`{removal['command']}`", "mesh remove")
     assert not is_member(world, "c")
 
 

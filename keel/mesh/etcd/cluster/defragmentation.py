@@ -32,7 +32,7 @@ from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
 from keel.ports import Host, attempts
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.remedy import Case, Remedy, join_names, run, when
+from keel.remedy import Case, Remedy, in_manual, join_names, run, when
 from keel.types import LOCALHOST
 
 WORTH_BYTES = 64 << 20
@@ -60,10 +60,10 @@ class Database(Struct, frozen=True, kw_only=True):
 
 
 class Defragmented(Struct, frozen=True, kw_only=True):
-    """The total sizes of the defragmented databases, and the members that were left out (E1)."""
+    """The size of each defragmented database, and the members that were left out (E1)."""
 
-    before_bytes: int
-    after_bytes: int
+    before_bytes: tuple[int, ...]
+    after_bytes: tuple[int, ...]
     left_out: tuple[str, ...]
 
 
@@ -99,8 +99,8 @@ def defragment(host: Host, node: Node) -> Defragmented:
         host.console.say(f"Defragmented the database of {db.name}.")
     after = _disarm(host, node, leader, full)
     return Defragmented(
-        before_bytes=sum(db.size for db in before),
-        after_bytes=sum(db.size for db in after if not db.status.learner),
+        before_bytes=tuple(db.size for db in before),
+        after_bytes=tuple(db.size for db in after if not db.status.learner),
         left_out=(*down.values(), *(db.name for db in databases if db.status.learner)),
     )
 
@@ -136,10 +136,10 @@ def _refuse_still_full(host: Host, databases: Sequence[Database], down: Collecti
         largest = max(quotas.values())
         remedy = (
             "delete unused keys, or raise etcd.quota_mb in the spec of every member and run"
-            " `keel spec apply` there"
+            " `keel spec apply` on one member at a time"
         )
         if db.size < largest << 20:
-            remedy = how_to_raise(largest, join_names(n for n in quotas if quotas[n] < largest))
+            remedy = how_to_raise(largest, *(name for name in quotas if quotas[name] < largest))
         if down:  # The restart may pause the reads, but the cluster rejects writes anyway.
             remedy += (
                 f". If that command postpones the restart of etcd because of {join_names(down)},"
@@ -209,7 +209,9 @@ def _refuse_down(host: Host, node: Node, down: Mapping[IPv6Address, str]) -> Non
         if_lost = Remedy()
         peer = node.view.by_address(address) if address != node.address else None
         if peer and not broadcast.answered(broadcast.ping(host, node, [peer])):
-            if_lost = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
+            remedy = f"check that {name} is running and online, then try again"
+            removal = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
+            if_lost = in_manual("member-down in docs/trouble.md", removal)
         raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
 
 

@@ -14,6 +14,7 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
+from keel.remedy import join_names
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 
 FILLING_PERCENT = 80  # The status warns from here on.
@@ -62,8 +63,10 @@ def for_spec(quota_mb: int) -> int:
     return min(max(quota_mb, MIN_QUOTA_MB), MAX_QUOTA_MB)
 
 
-def how_to_raise(quota_mb: int, where: str) -> str:
+def how_to_raise(quota_mb: int, *members: str) -> str:
+    """`keel spec apply` restarts etcd, so several members must take turns."""
+    where = join_names(members)
     return (
         f"set etcd.quota_mb to {for_spec(quota_mb)} in /etc/keel/spec.yaml on {where}, and run"
-        f" `keel spec apply` on {where}"
+        f" `keel spec apply` on {'one member at a time' if len(members) > 1 else where}"
     )

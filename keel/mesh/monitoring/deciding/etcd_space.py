@@ -39,7 +39,7 @@ def advice(etcd: EtcdReport, own_name: str) -> Iterator[Problem]:
             yield filling
     elif (smaller := _smaller(etcd.quotas)) and not _is_full(etcd):  # Those hints name the members.
         detail = ", ".join(f"{etcd.quotas[name]} MB on {name}" for name in sorted(etcd.quotas))
-        remedy = how_to_raise(max(etcd.quotas.values()), join_names(smaller))
+        remedy = how_to_raise(max(etcd.quotas.values()), *smaller)
         yield note(Code.QUOTA_DIFFERS, detail=detail, remedy=remedy)
 
 
@@ -50,7 +50,7 @@ def remedy_if_full(etcd: EtcdReport, name: str) -> str:
         return ""
     largest = max(etcd.quotas.values())
     return (
-        f"{how_to_raise(largest, join_names(smaller))}, because {name} has a quota of only"
+        f"{how_to_raise(largest, *smaller)}, because {name} has a quota of only"
         f" {etcd.quotas[name]} MB. Then run `keel mesh etcd defrag` to clear the alarm"
     )
 
@@ -85,7 +85,7 @@ def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
             smaller = _smaller(quotas)
             limiting = join_names(name for name in smaller if quotas[name] == smallest)
             detail = f"{data} % of the quota of {limiting}, which is only {smallest} MB"
-            remedy = how_to_raise(largest, join_names(smaller))
+            remedy = how_to_raise(largest, *smaller)
             found = warn(Code.ETCD_FILLS, detail=detail, remedy=remedy)
     elif file >= FILLING_PERCENT:
         detail = f"{file} % of this node's quota of {quotas[own_name]} MB"

@@ -53,7 +53,7 @@ def _different_elections(members: Sequence[Member], up: Collection[str]) -> Iter
         listed = ", ".join(f"{timeout} ms on {name}" for name, timeout in timeouts.items())
         remedy = (
             "set the same etcd.election_ms in /etc/keel/spec.yaml on these members, and run"
-            " `keel spec apply` there"
+            " `keel spec apply` on one member at a time"
         )
         text = f"the longest election timeout can delay a failover, and the specs differ: {listed}"
         found = note(Code.ELECTION_DIFFERS, remedy=remedy)

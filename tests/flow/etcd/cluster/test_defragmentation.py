@@ -48,7 +48,7 @@ def test_members_are_defragmented_one_at_a_time_and_the_leader_last(world):
     assert world.etcd.free
     world.net.nodes["a"].effects.done.clear()
     assert defrag(world) == [
-        "Defragmented every member. The databases total 0.1 MB (before: 300.1 MB)."
+        "Defragmented every member. The largest database has 0.0 MB (before: 100.0 MB)."
     ]
     assert done(world) == ["defragment"] * 3
     asked = [one for one in world.net.nodes["a"].effects.done if "etcd defragment" in one]
@@ -89,7 +89,7 @@ def test_defrag_is_refused_unless_every_member_is_a_healthy_voter(world):
     with pytest.raises(Refused, match="etcd on d is not serving") as caught:
         defrag(world)
     # Without this hint, a lost member would keep the cluster from being defragmented.
-    assert "`keel mesh remove d`" in caught.value.remedy()
+    assert [step.command for step in caught.value.advice.commands] == ["keel mesh remove d"]
     off(world, "c")
     assert refused(world) == "space-unhealthy"
     off(world, "b")
