@@ -28,7 +28,7 @@ from keel.mesh.replace.replace import Replaced
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.ports import Host
-from keel.remedy import documents
+from keel.remedy import Remedy, documents
 
 
 @changes(
@@ -186,12 +186,13 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
             "If old voters run again, they may keep serving their own programs with old data."
         )
     if found.credentials:
+        # Only the dead member knew whether a credential was created with --owner or with --out.
         lines = ["These credentials will be revoked. Create them again:"]
         lines += [
-            f"  on the new {member}: keel mesh etcd credentials {name} --owner USER"
+            f"  on the new {member}: keel mesh etcd credentials {name} OPTIONS"
             for member, name in found.credentials
         ]
-        lines.append("For a program on another machine, use --out DIR instead of --owner USER.")
+        lines.append("Use the same OPTIONS as before: either --owner USER or --out DIR.")
         yield "\n".join(lines)
     # Members announce their IPv4 range, which guests need, but not their bridges.
     if with_ipv4 := join_names(member.display for member in found.dead if member.ipv4_range):
@@ -213,11 +214,9 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
         )
     if found.signer_files is not None:
         yield (
-            "The old signer's disk has the key of etcd's root certificate. If that disk is\n"
-            "not in your hands, run `keel mesh etcd rotate-ca start --follow` on the signer\n"
-            "after the replacement. If the machine was stolen, a rotation is too slow.\n"
-            "In that case, run this command on this node after the replacement:\n"
-            f"  keel mesh etcd replace-ca-now --confirm {found.node.name} --follow"
+            "The old signer's disk has the key of etcd's root certificate. If you cannot\n"
+            "erase that disk, replace the root afterwards.\n"
+            """See "Replacing etcd's root certificate" in docs/upkeep.md."""
         )
     if _maybe_running(found):
         yield _doubt(found, order)
@@ -331,7 +330,9 @@ def _hints(state: State, result: Replaced) -> list[str]:
     if signer := signer_member(state):
         first = ". Do that before you move the signer" if moves else ""
         for name in exposed_root.holders(state, (one.key for one in result.found.targets)):
-            hints.append(f"hint: {exposed_root.if_stolen(name, signer.display)}{first}")
+            keep = f"do not give away the disk of {name}, which has the key of etcd's root"
+            remedy = Remedy.of(keep, exposed_root.if_stolen(name, signer.display))
+            hints.append(f"hint: {remedy}{first}")
     return hints + moves
 
 

@@ -56,7 +56,7 @@ def status_lines(found: Status, *, long: bool = False) -> list[Line]:
         paragraphs += [_plain(text.split("\n")) for text in status_details.paragraphs(found)]
     paragraphs += [
         list(_problem_lines(found, long=long)),
-        list(_note_lines("advice", found.advice)),
+        list(_note_lines("advice", found.advice, long=long)),
     ]
     lines: list[Line] = [(health, Span(verdict_text(verdict).removeprefix(health.text)))]
     for paragraph in filter(None, paragraphs):
@@ -181,13 +181,15 @@ def _problem_lines(found: Status, *, long: bool) -> Iterator[Line]:
             yield from _plain(_wrap(f"{each.text} ({each.code})", first="  - ", indent="    "))
         yield from _plain(_hint(story.remedy if long else story.hint))
     for note in found.problems_elsewhere:
-        yield from _note_lines("problem", [note], _SEVERITY_COLORS[note.severity])
+        yield from _note_lines("problem", [note], _SEVERITY_COLORS[note.severity], long=long)
 
 
-def _note_lines(label: str, notes: Iterable[Problem], color: Color | None = None) -> Iterator[Line]:
+def _note_lines(
+    label: str, notes: Iterable[Problem], color: Color | None = None, *, long: bool
+) -> Iterator[Line]:
     for note in notes:
         yield from _labeled(label, note.text, color)
-        yield from _plain(_hint(note.remedy))
+        yield from _plain(_hint(note.remedy if long else note.hint))
 
 
 def _labeled(label: str, text: str, color: Color | None) -> Iterator[Line]:

@@ -71,7 +71,11 @@ def expect(state: str, found: Status, *more: str) -> None:
         golden.write_text(text)
     assert text == golden.read_text()
     short = status_text(found).splitlines()
-    whole_hints = replace(found, warnings=tuple(replace(one, likely="") for one in found.warnings))
+    whole_hints = replace(
+        found,
+        warnings=tuple(replace(one, likely="") for one in found.warnings),
+        advice=tuple(replace(one, likely="") for one in found.advice),
+    )
     in_both = set(status_text(whole_hints).splitlines())
     assert in_both <= set(status_text(found, long=True).splitlines())
     assert [line for line in short if len(line) > 80] == []

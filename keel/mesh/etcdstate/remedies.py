@@ -14,8 +14,7 @@ def replace_root(signer_name: str, why: str) -> Remedy:
 
 
 def if_stolen(holder: str, signer_name: str) -> Remedy:
-    why = "to replace the root certificate, because the thief has its key"
-    return when(Case.STOLEN, [holder], replace_root(signer_name, why))
+    return when(Case.STOLEN, [holder], replace_root(signer_name, "to replace the root at once"))
 
 
 PATRONI_STEPS = '"When etcd goes back in time" in docs/postgresql.md'

@@ -162,10 +162,8 @@ def check_may_leave(host: Host) -> Node:
                 "leave-holder",
                 f"cannot leave: {node.name} is the signer, which issues etcd's certificates",
                 "run `keel mesh etcd signer move NAME`, where NAME is the member that becomes the"
-                " signer. Then run this command again. If `keel mesh status` on another member"
-                " does not list this node, this node has missed its own removal, and cannot move"
-                " the signer. In that case, run `keel mesh invite` on that member and `keel mesh"
-                " join` on this node. The join tells this node about the removal. Then leave",
+                " signer. Then run this command again. If the other members no longer list this"
+                ' node, see "A node that was removed while it was offline" in docs/members.md',
             )
         if not node.is_removed and _members_to_notify(node):
             restore_record.refuse_leaving(host, node.mesh)

@@ -278,6 +278,4 @@ def _exposed(state: State, subject: SigningKey) -> Iterator[str]:
 def _lock_out_on(other: Member, name: str, exact: str) -> Remedy:
     there = other.display
     why = f"to lock {name} out there too, if not done yet. First copy the recovery key to {there}"
-    if other.is_too_old:
-        why += f". keel on {there} has no --stolen, so upgrade it if its status still lists {name}"
     return when(Case.RUNNING, (there,), run(removal_policy.stolen_command(exact), why, on=there))

@@ -4,13 +4,13 @@ import errno
 
 import pytest
 
-from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, VERSIONS, KeyRemoval
+from keel.mesh.membership.records import KeyRemoval
 from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.faults.full_disk import GROWS
 from tests.flow.growing import days, voters
-from tests.flow.held import crl, says
+from tests.flow.held import crl
 from tests.flow.lifecycle.stolen_kit import (
     assert_recovered,
     can_write,
@@ -30,7 +30,7 @@ from tests.flow.replace.replace_kit import (
     three,
     without_etcd,
 )
-from tests.flow.threats.threats_kit import intermediate_of, is_peer, keep
+from tests.flow.threats.threats_kit import intermediate_of, is_peer
 
 pytestmark = pytest.mark.lives
 
@@ -63,15 +63,6 @@ def test_an_ordinary_voter_is_revoked_and_needs_no_new_root(world):
     add_successor(world, result)
     assert_whole(world, "abx", "abc")
     assert not root_advice(world, "b")
-
-
-def test_an_unreached_member_that_is_too_old_needs_an_upgrade(world):
-    versions = tuple(
-        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
-    )
-    keep(world, "b", [says(world, "c", versions=versions)])
-    world.off("c")
-    assert "keel on c has no --stolen" in lock_out(world, "b", "a")["next"][0]["why"]
 
 
 def root_advice(world, at, line="mesh status"):

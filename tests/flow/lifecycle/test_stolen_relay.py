@@ -118,7 +118,6 @@ def test_the_thief_writes_until_the_command_has_run_on_the_other_member(tmp_path
 
 
 def test_a_member_on_which_the_command_never_runs_gets_the_removal_with_its_join(tmp_path):
-    """A member with keel 0.4.0 has no --stolen."""
     world = removed_on_b(tmp_path)
     result = lock_out(world, "b", "a")
     replace_relay(world, result)

@@ -43,7 +43,8 @@ def test_when_most_voters_have_lost_their_data_the_hint_is_a_reset(world):
     for name in "abc":
         hints = [commands(warning["remedy"]) for warning in warned(world, name)]
         assert {hint[-1] for hint in hints} == {"mesh etcd reset"}
-        assert typed(world, name, "mesh status")[1].count("keel mesh etcd reset") == 1
+        line = "mesh status --long" if name == "a" else "mesh status"  # a first refers to b and c.
+        assert typed(world, name, line)[1].count("keel mesh etcd reset") == 1
         assert_one_story(world, name)
     run(world, "a", "mesh etcd reset")
     until_voters(world, "abc")

@@ -71,7 +71,7 @@ def test_the_log_names_both_a_member_that_was_down_and_one_that_was_cut_off(heal
 def test_at_home_the_own_link_is_the_first_suspect(offline, name):
     text = shown(offline, name).partition("advice:")[0]
     assert "own link is the first suspect (site-cut-off)" in text
-    assert "a is unreachable: this site is cut off" in text
+    assert "a is unreachable: either this site is cut off, or that member is down" in text
     assert (text.count("hint:"), "down:" in text, "replace" in text) == (1, False, False)
     assert "`keel mesh replace a b" in shown(offline, name, "mesh status --long")
     assert_one_story(offline, name)

@@ -132,8 +132,8 @@ def test_only_the_certificates_of_the_dead_are_revoked(tmp_path):
     die(world, "ab")
     plan = run(world, "c", f"mesh replace a b --key {key(world)} --dry-run")
     assert [line.strip() for line in plan.splitlines() if " etcd credentials " in line] == [
-        "on the new a: keel mesh etcd credentials laptop --owner USER",
-        "on the new b: keel mesh etcd credentials backup --owner USER",
+        "on the new a: keel mesh etcd credentials laptop OPTIONS",
+        "on the new b: keel mesh etcd credentials backup OPTIONS",
     ]
     replace(world, "c", "a b")
     world.settle()
@@ -148,7 +148,7 @@ def test_a_signer_that_survives_lists_and_revokes_the_credentials(tmp_path):
     replace(world, "b", "c")
     said = "\n".join(world.net.nodes["b"].console.said)
     assert "on the new c: keel mesh etcd credentials laptop" in said
-    assert "rotate-ca" not in said
+    assert "replace the root" not in said
     assert crl(world, "a").revokes(lost)
 
 

@@ -65,7 +65,7 @@ def test_the_dry_run_shows_the_plan_and_changes_nothing(tmp_path):
     assert "splits the mesh" in alone
     assert switch_off.startswith("Switch a and b off permanently.")
     assert last_writes.startswith("The last writes to etcd may have reached only a and b.")
-    assert "`keel mesh etcd rotate-ca start --follow`" in old_disk
+    assert "replace the root" in old_disk
     assert machines(world) == before
 
 
@@ -87,7 +87,7 @@ def test_a_yes_to_the_plan_prints_a_labelled_token(world):
     assert (status, count) == (0, 1)
     assert world.net.nodes["b"].console.said[-3].startswith("This command will:\n")
     token, hint, _, new_root = output.splitlines()
-    assert new_root.startswith("keel: hint: if a is stolen, run `keel mesh etcd replace-ca-now ")
+    assert "If a is stolen, run `keel mesh etcd replace-ca-now " in new_root
     assert parse_token(token.removeprefix("a: ")).mesh == world.loaded("b").mesh
     assert token.startswith("a: keel1.")
     assert hint.startswith("keel: hint: run `keel mesh join` on the new a before ")

@@ -63,7 +63,7 @@ def test_every_hint_finishes_the_replacement_of_the_old_machine(tmp_path):
     assert f"Removing {old_name(world)} from etcd" in world.host("b").console.waited
     assert_recovered(world, "bcx")
     status, out, (new_root, hint) = typed(world, "b", f"mesh replace {old_name(world)}")
-    assert f"if {old_name(world)} is stolen" in new_root
+    assert f"If {old_name(world)} is stolen" in new_root
     assert commands(new_root) == ["mesh etcd replace-ca-now --confirm b --follow"]
     assert (status, out, commands(hint)) == (0, "Nothing to do.", ["mesh etcd signer move a"])
 

@@ -67,10 +67,6 @@ class Override(Struct, frozen=True, kw_only=True):
 LEAVE = "keel mesh leave"
 WITHOUT_QUORUM = "--without-quorum --end-cluster"
 """Both options, because the one that is needed depends on how many voters are already removed."""
-BRING_BACK = (
-    "start the voters that are down, so that etcd serves again. `keel mesh status` lists them. If"
-    " they are permanently lost, read docs/trouble.md before you remove any member"
-)
 
 
 def quorum(members: Sequence[ClusterMember]) -> int:
@@ -115,7 +111,7 @@ def refuse(
         raise Refused(
             "removal-no-quorum",
             f"{cannot}: etcd would have no quorum, because too few other voters are healthy",
-            BRING_BACK + _override_hint(command, name, "--without-quorum"),
+            _bring_back(command, name, "--without-quorum", "removal-no-quorum in docs/trouble.md"),
         )
     if impact is QuorumImpact.ENDS_CLUSTER and not override.end_cluster:
         left = _remaining(members, subject)
@@ -130,7 +126,9 @@ def refuse(
             f"wait a minute, then run `{LEAVE}` on {name}. Every voter is healthy, so that command"
             f" can remove {name} from etcd first"
             if all_serve
-            else BRING_BACK + _override_hint(command, name, "--end-cluster"),
+            else _bring_back(
+                command, name, "--end-cluster", "removal-ends-cluster in docs/trouble.md"
+            ),
         )
     if impact is QuorumImpact.ONE_VOTER and not override.one_voter:
         raise Refused(
@@ -219,14 +217,15 @@ def _names(members: Sequence[ClusterMember]) -> str:
     return ", ".join(sorted(m.name for m in members if m.name))
 
 
-def _override_hint(command: str, name: str, option: str) -> str:
+def _bring_back(command: str, name: str, option: str, section: str) -> str:
     """Suggest the override only to a node that was already removed, where it costs nothing."""
-    if command != LEAVE:
-        return ""
-    return (
-        ". If `keel mesh status` on another member does not list this node, this node was already"
-        f" removed. Only in that case, run `{command} {option} --confirm {name}`"
-    )
+    start = "start the voters that are down, which `keel mesh status` lists"
+    if command == LEAVE:
+        start += (
+            ". Only if the status on another member does not list this node, run"
+            f" `{command} {option} --confirm {name}`"
+        )
+    return f"{start}. For other cases, see {section}"
 
 
 def _voters(members: Sequence[ClusterMember]) -> list[ClusterMember]:

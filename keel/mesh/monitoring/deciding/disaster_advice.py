@@ -76,7 +76,7 @@ TABLE = (
     Row(SILENT_MEMBER, Situation.is_heard, members.check_path),
     Row(NEED_RELAY, Situation.new_relay, members.reconnect),
     Row(NEED_RELAY, Situation.has_removed_relay, members.replace_removed_relay),
-    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back, members.likely_outage),
+    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back, members.likely_relay),
     Row(NEED_BLOCKED, Situation.blocked_voters, etcd.unblock_first),
     # No wait brings back what was removed or has expired.
     Row(NEED_RESET, Situation.needs_removed_voters, etcd.restart_without_removed),
@@ -86,7 +86,7 @@ TABLE = (
     Row({Code.ETCD_WAITS}, Situation.is_reset_unfinished, etcd.finish_reset),
     Row({Code.ETCD_WAITS, Code.ETCD_FAILED}, Situation.distrusts_signer, etcd.trust_signer),
     # Enough voters respond, so the members that are down do not explain the lost quorum.
-    Row({NO_QUORUM}, Situation.is_only_etcd_silent, etcd.examine_voters),
+    Row({NO_QUORUM}, Situation.is_only_etcd_silent, etcd.examine_voters, etcd.likely_voters),
     Row({NO_QUORUM}, Situation.do_voters_respond, etcd.examine_etcd),
     # Members are silent.
     Row({Code.HOST_NAME_UNRESOLVED}, Situation.is_down, members.repair_name, members.likely_name),

@@ -127,10 +127,14 @@ def finish_removal(seen: Situation) -> Remedy:
 
 
 def examine_voters(seen: Situation) -> Remedy:
+    return Remedy.of(likely_voters(seen), _if_quorum_is_gone(seen))
+
+
+def likely_voters(seen: Situation) -> str:
     look = (
         f"run `keel mesh status` on {', '.join(seen.not_serving())} to see why etcd is not serving"
     )
-    return Remedy.of(look, CHECK_FIREWALL, _if_quorum_is_gone(seen))
+    return str(Remedy.of(look, CHECK_FIREWALL))
 
 
 def look_at_voters(seen: Situation) -> Remedy:

@@ -45,13 +45,16 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
 def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
     if etcd.signer is None:  # Only a signer can replace the root, and a warning asks for one.
         return
-    ends = (
-        f"otherwise ignore this advice, which ends {THEFT_REMEMBERED.days} days after the removal"
-    )
+    ends = f"ends {THEFT_REMEMBERED.days} days after the removal"
+    otherwise = f"otherwise ignore this advice, which {ends}"
     for name in etcd.removed_root_holders:
         if_unerased = when(Case.UNERASED, [name], _rotate(etcd, etcd.signer))
-        remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), if_unerased, ends)
-        yield with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy)
+        remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), if_unerased, otherwise)
+        likely = (
+            f"if the disk of {name} is in your hands, ignore this advice, which {ends}. Otherwise"
+            " replace the root"
+        )
+        yield replace(with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy), likely=likely)
 
 
 def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Problem]:

@@ -89,7 +89,8 @@ def offline_sites(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Site, li
 def why_silent(mesh: MeshReport, etcd: EtcdReport) -> dict[str, str]:
     """Map the name of each member that an outage of a site explains to that explanation."""
     if is_cut_off(mesh, etcd):
-        return {report.member.display: "this site is cut off" for report in at_other_sites(mesh)}
+        either = "either this site is cut off, or that member is down"  # Both look the same here.
+        return {report.member.display: either for report in at_other_sites(mesh)}
     sites = offline_sites(mesh, etcd)
     return {name: "its site is offline" for site, _ in sites for name in site.member_names}
 

@@ -281,7 +281,7 @@ def test_the_isolated_old_signer_is_advised_to_try_a_join(deaf):
     assert way in found["remedy"]
     status, _, err = typed(deaf, "a", "mesh leave --yes")
     assert status == 3
-    assert "`keel mesh invite` on that member and `keel mesh join` on this node" in err[1]
+    assert '"A node that was removed while it was offline" in docs/members.md' in err[1]
 
 
 def test_the_removed_signer_gives_the_same_refusal_for_every_command(told):
