@@ -68,15 +68,17 @@ def test_a_usual_slip_gets_a_short_hint(world, off, name, line):
     assert_ordinary("\n".join(errors).split("keel: hint: ")[1:])
 
 
-@pytest.mark.parametrize("off", ["c", "a", "ac"])
-def test_while_members_reboot_only_the_long_status_names_their_replacement(world, off):
+@pytest.mark.parametrize("off", ["c", "a"])
+def test_the_hint_for_a_silent_member_is_short_and_ends_with_its_replacement(world, off):
+    """The operator may have only this text, in an alert, when the machine has died."""
     die(world, off)
     collect_status(world.host("b"))  # samples the time of the last packets
-    for seconds in (60, 600):
-        world.net.clock.sleep(seconds)
-        world.find_paths(seconds=60)
-        assert_ordinary(status_hints(world, "b"))
-        assert "`keel mesh replace " in run(world, "b", "mesh status --long")
+    world.net.clock.sleep(600)
+    world.find_paths(seconds=60)
+    hint = status_hints(world, "b")[0]
+    assert length(hint) <= MAX_WORDS
+    assert not DISASTER.search(hint.partition(". ")[0])
+    assert f"`keel mesh replace {off} " in hint
 
 
 def test_while_etcd_is_stopped_on_most_voters_the_hint_is_to_look_there(world):

@@ -76,7 +76,7 @@ TABLE = (
     Row(SILENT_MEMBER, Situation.is_heard, members.check_path),
     Row(NEED_RELAY, Situation.new_relay, members.reconnect),
     Row(NEED_RELAY, Situation.has_removed_relay, members.replace_removed_relay),
-    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back, members.likely_relay),
+    Row(NEED_RELAY, Situation.lost_relays, members.bring_relay_back, members.likely_outage),
     Row(NEED_BLOCKED, Situation.blocked_voters, etcd.unblock_first),
     # No wait brings back what was removed or has expired.
     Row(NEED_RESET, Situation.needs_removed_voters, etcd.restart_without_removed),

@@ -234,19 +234,12 @@ def replace_removed_relay(seen: Situation) -> Remedy:
 
 
 def bring_relay_back(seen: Situation) -> Remedy:
-    return Remedy.of(_start_relay(seen), replace_if_lost(seen))
-
-
-def likely_relay(seen: Situation) -> str:
-    return _likely_link(seen) or str(_start_relay(seen))
-
-
-def _start_relay(seen: Situation) -> Remedy:
     names = join_names(one.member.display for one in seen.concerned() if one in seen.stranded())
     relays = seen.names([key for key in seen.lost_relays() if seen.node.view.by_key(key)])
     return Remedy.of(
         f"{names} may be running, so do not replace {names}",
         f"bring {join_names(relays)} back online",
+        replace_if_lost(seen),
     )
 
 
@@ -270,13 +263,6 @@ def _first_checks(seen: Situation) -> str:
 
 
 def likely_outage(seen: Situation) -> str:
-    """Most silent members come back. A replacement or a rotation that waits needs every step."""
-    if seen.warning.code in (Code.NAME_TWICE, Code.ROTATION_WAITS):
-        return _likely_link(seen)
-    return _likely_link(seen) or _first_checks(seen)
-
-
-def _likely_link(seen: Situation) -> str:
     """If several members fall silent at once, a link has failed more often than the machines."""
     if site := seen.silent_site():
         return entry_of(site).remedy
