@@ -39,6 +39,8 @@ wg show plain0 public-key
 IPERF_UNIT = "lab-iperf3.service"
 IPERF_PORT = "5202"
 FAST_SECONDS, SLOW_SECONDS = 4, 20
+SLOW_ROUNDS = 12
+"""These rounds outlast the first five minutes, in which a relayed pair probes for a direct path."""
 DIRECT_GOAL, RELAYED_GOAL = ("wireguard-go", 0.9), ("Nebula", 1.0)
 """The reference, and the lowest ratio of keel's rate to its rate."""
 MEGABYTE = 1e6
@@ -58,19 +60,25 @@ Results = Mapping[str, Sequence[Transfer]]
 
 
 def measure(lab: Lab, rounds: int, out: Say) -> list[Row]:
-    """Boot the lab once for each path. The lab must be down."""
-    found = []
-    for kind, path in ((Nat.ONE_TO_ONE, DIRECT), (Nat.RANDOM, A)):
-        lab.down()
-        lab.up(mode=Mode.CLOUD, family=Family.IPV4, base="nebula", nat={B: kind, C: kind})
-        out(f"{lab.describe()}, nebula {build.installed_version(lab.state().layers[1:], 'nebula')}")
-        found += compare(lab, path, rounds, out)
-    return found
+    """Boot the lab once for each path."""
+    return [*compare(lab, DIRECT, rounds, out), *compare(lab, A, rounds, out)]
 
 
-def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
+def measure_slow(lab: Lab, out: Say) -> Row:
+    """Repeat the relayed transfer over the slow link, to see how far a single transfer falls."""
+    addresses = start_tunnels(lab, A, out)
+    slow = slow_turns(lab, addresses, SLOW_ROUNDS, out, is_relayed=True)
+    row = _row("relayed: one TCP stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2)
+    return replace(row, goal=lowest_verdict(slow))
+
+
+def start_tunnels(lab: Lab, path: str, out: Say) -> dict[str, str]:
+    """Boot the lab so that b reaches c on this path. Return c's address in each tunnel."""
     is_relayed = path != DIRECT
-    label = "relayed" if is_relayed else "direct"
+    kind = Nat.RANDOM if is_relayed else Nat.ONE_TO_ONE
+    lab.down()
+    lab.up(mode=Mode.CLOUD, family=Family.IPV4, base="nebula", nat={B: kind, C: kind})
+    out(f"{lab.describe()}, nebula {build.installed_version(lab.state().layers[1:], 'nebula')}")
     keel = tunnels.join_through_first(lab, EVERYONE)
     keel.wait_for_path(B, C, path)
     start_nebula(lab, use_relay=is_relayed)
@@ -80,22 +88,47 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
         start_plain(lab)
         addresses["wireguard-go"] = PLAIN[C]
     batches.wait_until_allowed(lab, *EVERYONE)
+    return addresses
 
-    def turns(order: Sequence[str], seconds: int) -> Results:
-        results: dict[str, list[Transfer]] = {tunnel: [] for tunnel in order}
-        for _ in range(rounds):
-            speeds = []
-            for tunnel in order:
-                done = transfer(lab, addresses[tunnel], seconds, is_relayed=is_relayed)
-                results[tunnel].append(done)
-                speeds.append(f"{tunnel} {done.megabits:.1f}")
-            out(f"{label}: {', '.join(speeds)} Mbit/s, load {os.getloadavg()[0]:.1f}")
-        return results
 
-    fast = turns([*addresses, *reversed(addresses)], FAST_SECONDS)  # This order cancels a drift.
+def turns(
+    lab: Lab,
+    order: Sequence[tuple[str, str]],
+    seconds: int,
+    rounds: int,
+    out: Say,
+    *,
+    is_relayed: bool,
+) -> Results:
+    """In each round, send through each tunnel of `order` to its address."""
+    results: dict[str, list[Transfer]] = {tunnel: [] for tunnel, _ in order}
+    label = "relayed" if is_relayed else "direct"
+    for _ in range(rounds):
+        speeds = []
+        for tunnel, address in order:
+            done = transfer(lab, address, seconds, is_relayed=is_relayed)
+            results[tunnel].append(done)
+            speeds.append(f"{tunnel} {done.megabits:.1f}")
+        out(f"{label}: {', '.join(speeds)} Mbit/s, load {os.getloadavg()[0]:.1f}")
+    return results
+
+
+def slow_turns(
+    lab: Lab, addresses: Mapping[str, str], rounds: int, out: Say, *, is_relayed: bool
+) -> Results:
     for name in EVERYONE:
         lab.set_link(name, STANDARD)
-    slow = turns(["keel", "Nebula"], SLOW_SECONDS)
+    order = [(tunnel, addresses[tunnel]) for tunnel in ("keel", "Nebula")]
+    return turns(lab, order, SLOW_SECONDS, rounds, out, is_relayed=is_relayed)
+
+
+def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
+    is_relayed = path != DIRECT
+    label = "relayed" if is_relayed else "direct"
+    addresses = start_tunnels(lab, path, out)
+    order = [*addresses.items(), *reversed(addresses.items())]  # This order cancels a drift.
+    fast = turns(lab, order, FAST_SECONDS, rounds, out, is_relayed=is_relayed)
+    slow = slow_turns(lab, addresses, rounds, out, is_relayed=is_relayed)
     rate = _row(f"{label}: one TCP stream without delay or loss (Mbit/s)", fast, "megabits", 0)
     found = [
         _row(f"{label}: one TCP stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2),
@@ -187,6 +220,14 @@ def verdict(results: Results, reference: str, goal: float) -> str:
     ratio = statistics.median(ours.megabits / theirs.megabits for ours, theirs in pairs)
     outcome = "met" if ratio >= goal else "**not met**"
     return f"at least {goal:g} x {reference} in the median ({ratio:.2f}): {outcome}"
+
+
+def lowest_verdict(results: Results) -> str:
+    """Compare keel's slowest transfer with the median of Nebula's transfers."""
+    limit = statistics.median(one.megabits for one in results["Nebula"]) / 2
+    lowest = min(one.megabits for one in results["keel"])
+    outcome = "met" if lowest >= limit else "**not met**"
+    return f"none below half of Nebula's median ({lowest:.2f} against {limit:.2f}): {outcome}"
 
 
 def _row(what: str, results: Results, field: str, digits: int) -> Row:

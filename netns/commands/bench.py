@@ -81,6 +81,7 @@ class Part(StrEnum):
     KEYS = "keys"
     PATHS = "paths"
     RELAY = "relay"
+    RELAY_SLOW = "relay-slow"
     IPV4 = "ipv4"
     IDLE = "idle"
 
@@ -116,6 +117,7 @@ parts:
   keys       duration of `compare` and of a restore's dry run with many keys
   paths      time until members find a path after a join, a cut and a move
   relay      throughput and CPU time, direct and relayed, compared with wireguard-go and Nebula
+  relay-slow only the relayed transfers over the slow link, in {relay.SLOW_ROUNDS} rounds
   ipv4       throughput over the members' IPv4 addresses, compared with IPv6
   idle       CPU time of a mesh with direct paths, compared with keel {sources.RELEASE_0_2.version}
 """
@@ -242,7 +244,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
         yield replaced(asked)
     if Part.KEYS in asked.parts:
         yield from many_keys(asked)
-    if set(asked.parts) & {Part.PATHS, Part.RELAY, Part.IPV4, Part.IDLE}:
+    if set(asked.parts) & {Part.PATHS, Part.RELAY, Part.RELAY_SLOW, Part.IPV4, Part.IDLE}:
         yield from on_any_network(asked)
     if set(asked.parts) & set(PAIRED):
         yield from paired(asked)
@@ -326,6 +328,8 @@ def on_any_network(asked: Wanted) -> Iterator[Row]:
             yield from paths.measure(lab, asked.rounds, out)
         if Part.RELAY in asked.parts:
             yield from relay.measure(lab, asked.rounds, out)
+        if Part.RELAY_SLOW in asked.parts:
+            yield relay.measure_slow(lab, out)
         if Part.IPV4 in asked.parts:
             yield from ipv4.measure(lab, asked.rounds, out)
     if Part.IDLE in asked.parts:

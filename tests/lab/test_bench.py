@@ -94,6 +94,9 @@ def test_the_goal_of_the_throughput_is_the_median_of_the_ratios():
     results = {"keel": rates(95, 10, 400), "Nebula": rates(100, 100, 200)}
     assert relay.verdict(results, "Nebula", 0.9).endswith("(0.95): met")
     assert "not met" in relay.verdict(results, "Nebula", 1.0)
+    uneven = {"keel": rates(1, 6.4, 8.6), "Nebula": rates(6.6, 7, 8.7)}
+    assert relay.lowest_verdict(uneven).endswith("(1.00 against 3.50): **not met**")
+    assert relay.lowest_verdict({**uneven, "keel": rates(3.5, 9)}).endswith(": met")
 
 
 def death(pause, *, of_primary=False, of_etcd_leader=True, lost=0):
