@@ -80,8 +80,8 @@ def after_join(host: Host, inviter: Member, *, asks: bool, is_repeated: bool) ->
     except KeelError as error:
         notes = (f"the settings were not copied and applied: {error.summary()}",)
         hints = (f"hint: {error.remedy()}", *(() if "spec copy" in error.remedy() else (later,)))
-        copied = Report(notes=(*notes, *hints), exit=Exit.INCOMPLETE)
-    return replace(copied, exit=Exit.DONE) if asks else copied
+        copied = Report(notes=(*notes, *hints), exit=Exit.INCOMPLETE, failed=True)
+    return replace(copied, exit=Exit.DONE, failed=False) if asks else copied
 
 
 def _agrees(host: Host, proposal: Proposal, *, asks: bool) -> bool:

@@ -44,7 +44,8 @@ _TIMESTAMP = re.compile(
         (?P<clock> \d\d? : \d\d? (?: : \d\d? (?: [.,] \d+ )? )? )
     )?
     (?:
-        [ ]? (?P<offset> Z | [+-] \d\d (?: :? [0-5]\d )? )
+        # No zone is more than 14 hours from UTC, so 22:00-23:00 is a range, which is refused.
+        [ ]? (?P<offset> Z | [+-] (?: 0\d | 1[0-4] ) (?: :? [0-5]\d )? )
         | [ ] (?P<zone> [A-Za-z] [\w/+-]* )
     )?
     """,

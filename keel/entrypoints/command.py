@@ -85,6 +85,9 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
         if isinstance(error, UsageError):  # Make the hint refer to this command's help.
             raise UsageError(error.summary(), command=call.path) from error
         raise
+    except Exception:  # A bug. Ctrl-C is no Exception.
+        failed = True
+        raise
     finally:
         host.console.end()  # Erase the progress line before an error is printed.
         _log_command(call, host, logged_status, failed=failed)

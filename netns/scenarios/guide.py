@@ -110,7 +110,7 @@ def works_without_an_edit(lab: Lab, report: Report, address: str) -> None:
     report.expect(output(lab, D, "keel diff") == "", "etcd runs with the copied quota")
     lab.wait(lambda: not lacks_settings(lab), PATIENCE_SECONDS, "b to know the new a's settings")
     for name in (B, C, D):
-        logs = output(lab, name, "journalctl --no-pager") + output(lab, name, "keel mesh log")
+        logs = output(lab, name, "journalctl --no-pager") + output(lab, name, "keel mesh log -v")
         report.expect(SECRET not in logs, f"no log on {name} has the webhook's secret")
 
 

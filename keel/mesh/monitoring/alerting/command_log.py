@@ -181,8 +181,7 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
             else:
                 sentence = f"{text}, on {shown(by)}"
         case RecoveryKey(time=time, ed25519=by) as key:
-            # `keel mesh create` can make the first key, too.
-            command = "keel mesh recovery-key" if key.previous else ""
+            command = "keel mesh recovery-key"
             which = "the current recovery key" if key == view.recovery_key else "a recovery key"
             text = f"{shown(by)} created {which}"
         case Vote(time=time, subject=subject, voter=by):
