@@ -222,8 +222,8 @@ def _bring_back(command: str, name: str, option: str, section: str) -> str:
     start = "start the voters that are down, which `keel mesh status` lists"
     if command == LEAVE:
         start += (
-            ". Only if the status on another member does not list this node, run"
-            f" `{command} {option} --confirm {name}`"
+            ". If another member's status does not list this node, this node was already removed."
+            f" Only then run `{command} {option} --confirm {name}`"
         )
     return f"{start}. For other cases, see {section}"
 

@@ -104,7 +104,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         note(f"reserved {', '.join(sorted(due[Action.RESERVE]))} for the new cluster")
     if due[Action.MAKE_ROOT]:
         _make_root(host)
-        note("created the root certificate g1; this node is the signer", entry=ROOT_CREATED)
+        note("created etcd's root certificate; this node is the signer", entry=ROOT_CREATED)
     if due[Action.GRANT_SELF]:
         enrol.grant_self(host, store.require(host))
         note("issued this node's intermediate certificate")

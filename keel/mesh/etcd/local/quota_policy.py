@@ -68,5 +68,5 @@ def how_to_raise(quota_mb: int, *members: str) -> str:
     where = join_names(members)
     return (
         f"set etcd.quota_mb to {for_spec(quota_mb)} in /etc/keel/spec.yaml on {where}, and run"
-        f" `keel spec apply` on {'one member at a time' if len(members) > 1 else where}"
+        f" `keel spec apply` on {where}{', one member at a time' if len(members) > 1 else ''}"
     )
