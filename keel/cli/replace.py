@@ -330,7 +330,7 @@ def _hints(state: State, result: Replaced) -> list[str]:
     if signer := signer_member(state):
         first = ". Do that before you move the signer" if moves else ""
         for name in exposed_root.holders(state, (one.key for one in result.found.targets)):
-            keep = f"the disk of {name} has the key of etcd's root, so keep or erase that disk"
+            keep = f"keep the disk of {name} if you can, because it has the key of etcd's root"
             remedy = Remedy.of(keep, exposed_root.if_stolen(name, signer.display))
             hints.append(f"hint: {remedy}{first}")
     return hints + moves
