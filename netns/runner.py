@@ -15,9 +15,11 @@ Invariants:
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import multiprocessing
 import os
+import signal
 import time
 import traceback
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -52,6 +54,7 @@ WHY_CHARS = 600
 EXIT_SECONDS = 60  # How long a process may take to exit after it has sent its result.
 SPAWN = multiprocessing.get_context("spawn")
 LEFT_OUT = "left-out"
+INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,6 +147,13 @@ Work = Callable[[str, int, Connection], None]
 """Runs the named scenario, and sends its Result."""
 Ended = Callable[[Result], None]
 """Gets each result as soon as its scenario has ended, but none after Ctrl-C."""
+
+
+def end_like_ctrl_c() -> None:
+    """Let a closed terminal or `kill` take this process's lab down, which would otherwise stay."""
+    for ending in INTERRUPTIONS:
+        if signal.getsignal(ending) != signal.SIG_IGN:  # As by nohup.
+            signal.signal(ending, signal.default_int_handler)
 
 
 def scenarios_at_once() -> int:
@@ -259,8 +269,10 @@ def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Resul
 
 
 def _run_named(name: str, run: int, sender: Connection, *, seed: int) -> None:
+    end_like_ctrl_c()
     (scenario,) = (one for one in discover() if one.name == name)
-    sender.send(run_scenario(scenario, run, seed))
+    with contextlib.suppress(KeyboardInterrupt):
+        sender.send(run_scenario(scenario, run, seed))
 
 
 def _take_down(scenario: Scenario, run: int) -> None:

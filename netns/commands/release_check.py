@@ -4,8 +4,8 @@ The run takes hours. It records the result of each make target and of each scena
 command continues after an interruption.
 
 Invariants:
-(R1) A result counts only for the commit on which it was obtained. It is recorded only while the
-     checkout is at that commit, and has no changes.
+(R1) A result counts only for the commit on which it was obtained. When a target or a scenario
+     ends, the checkout must still be at that commit, and have no changes.
 (R2) The release has passed only if the last result of every target and every scenario is a pass.
      A scenario that was left out has not passed.
 (R3) The next run repeats what has failed, but the table keeps every failure.
@@ -45,6 +45,9 @@ BESIDE_SCENARIOS = ("image-coverage", "image-test", "sequences", "simulate")
 LAST = ("vm",)
 """The emulated guest needs idle processors."""
 PASSED = "passed"
+SELECTING = ("MAKE", "GNUMAKE", "MFLAGS", "PYTEST_ADDOPTS", "SEEDS", "KEEL_")
+"""Variables that begin like this could skip a part of the work, as `SEEDS=1` does."""
+OF_THE_MACHINE = ("KEEL_CACHE", "KEEL_MIRROR", "KEEL_PATIENCE", "KEEL_SCENARIOS_AT_ONCE")
 HEADERS = ("PART", "PASSED", "MINUTES", "RESULT")
 
 Parts = Mapping[str, Sequence[str]]
@@ -140,25 +143,22 @@ def table(parts: Parts, results: Sequence[Result]) -> str:
 
 
 def make(target: str, record: Record, *, nice: int = 0) -> Result:
-    """Run a target, and keep its output. Raises KeyboardInterrupt if a signal has ended it (R4)."""
+    """Run a target, and keep its output. Raises KeyboardInterrupt if it was interrupted (R4)."""
     record.directory.mkdir(parents=True, exist_ok=True)
     log = record.directory / f"{target}-{time.strftime('%Y%m%dT%H%M%S')}.log"
     say(f"{target_name(target)}: started; the output is in {log}")
-    # These variables could select a part of a target's work, as `SEEDS=1` does.
-    dropped = ("MAKEFLAGS", "MFLAGS", "SEEDS", "PYTEST_ADDOPTS", "KEEL_GOLDEN")
-    environment = {name: value for name, value in os.environ.items() if name not in dropped}
     begun = time.monotonic()
     with log.open("w") as output:
         status = subprocess.run(
             ["nice", f"--adjustment={nice}", "make", target],
             cwd=record.checkout,
-            env=environment | {"KEEL_LEAVE_NOTHING_OUT": "1"},
+            env=os.environ | {"KEEL_LEAVE_NOTHING_OUT": "1"},
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
             check=False,
         ).returncode
-    if status < 0:
+    if -status in runner.INTERRUPTIONS:
         raise KeyboardInterrupt
     return Result(
         name=target_name(target),
@@ -187,6 +187,9 @@ def run_scenarios(record: Record) -> None:
 
 def run(record: Record, scenarios: Callable[[Record], None] = run_scenarios) -> None:
     """Run everything that has not passed on this commit."""
+    for name in list(os.environ):
+        if name.startswith(SELECTING) and name not in OF_THE_MACHINE:
+            del os.environ[name]
     stop = threading.Event()
     run_targets(FIRST, record, stop)
     with ThreadPoolExecutor(1) as pool:
@@ -196,8 +199,23 @@ def run(record: Record, scenarios: Callable[[Record], None] = run_scenarios) -> 
             computing.result()
         except BaseException:
             stop.set()
+            say("stopping; waiting for the targets that are running")
             raise
     run_targets(LAST, record, stop)
+
+
+def run_until_stopped(record: Record) -> int:
+    """Return 0 if the run has reached its end, whatever its results are."""
+    runner.end_like_ctrl_c()
+    try:
+        with image.one_at_a_time("release-check"):
+            run(record)
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
+    except (NotOneCommit, *EXPECTED) as error:
+        sys.stderr.write(f"netns/releasecheck: error: {error}\n")
+        return 1
+    return 0
 
 
 def report(record: Record, parts: Parts) -> int:
@@ -225,19 +243,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/releasecheck: error: the lab requires root\n")
         return 77
-    parts = parts_of(suites.read())
     try:
         commit = commit_of(sources.CHECKOUT)
-        directory = image.cache() / "release-checks" / commit
-        record = Record(checkout=sources.CHECKOUT, commit=commit, directory=directory)
-        try:
-            if not asked.table:
-                with image.one_at_a_time("release-check"):
-                    run(record)
-        except KeyboardInterrupt:
-            report(record, parts)
-            return 128 + signal.SIGINT
-    except (NotOneCommit, *EXPECTED) as error:
+    except NotOneCommit as error:
         sys.stderr.write(f"netns/releasecheck: error: {error}\n")
         return 1
-    return report(record, parts)
+    directory = image.cache() / "release-checks" / commit
+    record = Record(checkout=sources.CHECKOUT, commit=commit, directory=directory)
+    status = 0 if asked.table else run_until_stopped(record)
+    return max(status, report(record, parts_of(suites.read())))

@@ -1,5 +1,6 @@
 """The release check, with real git and make in a small repository, and without the lab."""
 
+import os
 import re
 import subprocess
 
@@ -17,7 +18,7 @@ MAKEFILE = f"""
 SEEDS ?= all
 {" ".join(TARGETS)}:
 \t@echo $@ $(SEEDS) >> ../ran
-\t@if [ -e ../interrupt-$@ ]; then kill -KILL $$PPID; fi
+\t@if [ -e ../interrupt-$@ ]; then kill -TERM $$PPID; fi
 \t@if [ -e ../edit-$@ ]; then echo >> Makefile; fi
 \t@if [ -e ../fail-$@ ]; then echo the reason; false; fi
 """
@@ -34,7 +35,9 @@ def record_of(checkout):
 
 
 @pytest.fixture
-def record(tmp_path):
+def record(tmp_path, monkeypatch):
+    for name in [one for one in os.environ if one.startswith(release_check.SELECTING)]:
+        monkeypatch.delenv(name)  # The check deletes them, and other tests need them back.
     checkout = tmp_path / "checkout"
     checkout.mkdir()
     (checkout / "Makefile").write_text(MAKEFILE)
@@ -82,8 +85,9 @@ def test_an_interrupted_run_continues_with_the_interrupted_target(record, tmp_pa
     assert release_check.report(record, PARTS) == 0
 
 
-def test_only_failures_run_again_and_the_table_keeps_them(record, tmp_path, capsys):
+def test_only_failures_run_again_and_the_table_keeps_them(record, tmp_path, capsys, monkeypatch):
     (tmp_path / "fail-simulate").touch()
+    monkeypatch.setenv("GNUMAKEFLAGS", "--ignore-errors")
     assert run(record, two=LEFT_OUT) == [*TARGETS, "one", "two"]
     assert release_check.report(record, PARTS) == 1
     text = capsys.readouterr().out
