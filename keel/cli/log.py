@@ -11,18 +11,21 @@ from keel import codec
 from keel.cli import render, times
 from keel.cli.command_types import Report, argument, reads, report
 from keel.errors import UsageError
+from keel.mesh.membership.members import call_old
+from keel.mesh.membership.records import KeyRemoval, Removal
 from keel.mesh.monitoring.alerting import command_log, history, timeline
 from keel.mesh.monitoring.alerting.command_log import Event
 from keel.mesh.monitoring.alerting.timeline import Line
 from keel.mesh.node import store
+from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import fields_of, replace
 
 HINTS = (
-    "hint: `keel mesh log -v` also shows who ran which command",
+    "hint: with -v, the log also shows who ran which command",
     "hint: `journalctl -u 'keel-*' --since yesterday` shows keel's own actions",
 )
-_OLD_MACHINE = re.compile(r"([a-z0-9-]+)~[0-9a-f]+")  # The exact name of a replaced machine.
+FORMER_MEMBERS = "outages and elections that only a former member has recorded are missing"
 
 
 def _accept_negative_spans(parser: ArgumentParser) -> None:
@@ -68,10 +71,23 @@ def log(host: Host, *, since: str | None = None) -> Report:
         notes=(
             *(f"could not fetch the commands that were run on {name}" for name in missing),
             *(f"could not fetch the alerts of {name}" for name in without_alerts),
+            *([FORMER_MEMBERS] if _has_removal(node, start) else []),
             *HINTS,
         ),
     )
     return replace(result, verbose_text=_table(everything))
+
+
+def _has_removal(node: Node, start: datetime | None) -> bool:
+    """Whether a member has gone in the period, and has taken its records with it."""
+    removals: list[Removal | KeyRemoval] = [
+        *node.roster.bodies(Removal),
+        *node.roster.bodies(KeyRemoval),
+    ]
+    return any(
+        one.subject in node.view.removed and (start is None or one.time >= start)
+        for one in removals
+    )
 
 
 def _since(start: datetime | None, lines: Iterable[Line]) -> list[Line]:
@@ -95,7 +111,7 @@ def _fields(event: Event) -> dict[str, object]:
 
 
 def _change_line(event: Event) -> Line:
-    text = _OLD_MACHINE.sub(r"the old \1", event.sentence or event.text)
+    text = call_old(event.sentence or event.text)
     return Line(begin=event.time, end=event.time, text=text)
 
 

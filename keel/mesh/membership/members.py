@@ -14,6 +14,7 @@ Invariants:
      does not free the first name.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Address
@@ -312,6 +313,11 @@ def distinct_name(name: NodeName, key: SigningKey, among: Sequence[SigningKey]) 
     while len({other[:digits] for other in among}) < len(among):
         digits += 1
     return f"{name}~{key[:digits]}" if len(among) > 1 else name
+
+
+def call_old(text: str) -> str:
+    """Write "the old a" for a~61e9, in a sentence about machines that were replaced."""
+    return re.sub(r"([a-z0-9-]+)~[0-9a-f]+", r"the old \1", text)
 
 
 def _warnings(members: Sequence[Member]) -> Iterator[RosterWarning]:

@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from keel.cli.log import FORMER_MEMBERS
 from keel.cli.status import collect_status
 from keel.mesh.etcd.local.quota_policy import how_to_raise
 from keel.mesh.monitoring.deciding import stories
@@ -112,3 +113,11 @@ def test_after_a_used_token_the_status_asks_for_a_new_one(world):
     hint = document(world, "y", "mesh status")[1]["remedy"]
     assert ("new token" in hint, "interrupted" in hint) == (True, False)
     run(world, "y", join_line(world, "y", run(world, "a", "mesh invite")))
+
+
+def test_after_a_replacement_the_status_and_the_log_call_the_dead_machine_old(replaced):
+    assert "the old a was removed, and had the key" in run(replaced, "b", "mesh status")
+    _, table, notes = typed(replaced, "b", "mesh log")
+    assert ("the old a" in table, "~" in table) == (True, False)
+    assert f"keel: {FORMER_MEMBERS}" in notes
+    assert f"keel: {FORMER_MEMBERS}" not in typed(replaced, "b", "mesh log --since tomorrow")[2]

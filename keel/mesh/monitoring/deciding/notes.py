@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from itertools import combinations
 
 from keel.mesh.etcdstate import remedies
-from keel.mesh.membership.members import join_names
+from keel.mesh.membership.members import call_old, join_names
 from keel.mesh.monitoring.deciding import etcd_space, etcd_trends, missing_settings, site_status
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -51,10 +51,11 @@ def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
         if_unerased = when(Case.UNERASED, [name], _rotate(etcd, etcd.signer))
         remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), if_unerased, otherwise)
         likely = (
-            f"if the disk of {name} is in your hands, ignore this advice, which {ends}. Otherwise"
+            f"if that member's disk is in your hands, ignore this advice, which {ends}. Otherwise"
             " replace the root"
         )
-        yield replace(with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy), likely=likely)
+        found = with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy)
+        yield replace(found, text=call_old(found.text), likely=likely)
 
 
 def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Problem]:

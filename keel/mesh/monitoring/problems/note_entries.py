@@ -18,7 +18,7 @@ ENTRIES: Mapping[Code, Entry] = {
         implied_by={ANY_CODE: When.CAUSE_IS_WARNING_BUT_NO_WAIT},
     ),
     Code.ROOT_KEY_EXPOSED: advice(
-        "the removed member {subject} had the key of etcd's root certificate"
+        "{subject} was removed, and had the key of etcd's root certificate"
     ),
     Code.REVOCATION_INCOMPLETE: advice(
         "removed members may have valid certificates that {detail} signed after the signer's keys"
