@@ -16,6 +16,8 @@ _WORD = re.compile(
     r"(?:^|(?<=[:#] ))(?<!usage: )keel (?:mesh|spec|network|diff)\b(?: \S+)*"
     # A token stays beside the name of the node that is to use it.
     r"|^\S+: keel\d+\.\S+"
+    # A number stays beside its unit.
+    r"|\d[\d.]* (?:ms|s|min|minutes|hours|days|[kMG]i?B|%)(?![\w-])\S*"
     # A word may contain a quoted command.
     r"|(?:`[^`\n]+`|\S)+"
 )

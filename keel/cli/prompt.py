@@ -192,6 +192,9 @@ def agrees(question: str) -> bool:
     """Ask on the terminal. Any answer other than yes means no."""
     _show(f"keel: {question} [y/N] ")
     try:
-        return sys.stdin.readline().strip().lower() in ("y", "yes")
+        answer = sys.stdin.readline()
     except UnicodeDecodeError:
         return False
+    if not answer:  # Ctrl-D leaves the cursor behind the question.
+        _show("\n")
+    return answer.strip().lower() in ("y", "yes")

@@ -19,6 +19,7 @@ RED = "keel: \x1b[1;31merror:\x1b[0m"
 LAYOUTS = {
     "a line that fits": ["a  b   c"],
     "a sentence": ["one two three four five six", "  seven"],
+    "a number and its unit": ["one two three four five six", "  34 s."],
     "a hint": ["keel: hint: one two three four", "            five"],
     "colors take no room": [f"{RED} one two three six", "             seven"],
     "a step": ["  - one two three four five", "    seven"],
