@@ -196,7 +196,7 @@ SPEC = Group(
     children=(
         _entry("show", "spec.show", "print the spec with all defaults filled in"),
         _entry("check", "spec.check", "check the spec for errors"),
-        _entry("apply", "spec.apply", "apply the spec to this node"),
+        _entry("apply", "spec.apply", "apply the settings in /etc/keel/spec.yaml to this node"),
         _entry("copy", "spec_copy.copy", "copy the mesh-wide settings from another member"),
     ),
 )

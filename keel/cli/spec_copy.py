@@ -142,6 +142,6 @@ def _tests(proposal: Proposal) -> Iterator[str]:
         yield "hint: run `keel mesh etcd alert --test` to test the alerts of this node"
     if directories:
         yield (
-            f"hint: make {members.join_names(directories)} available on this node, too. Once etcd"
-            " runs here, `keel mesh etcd backup now` tests the copies"
+            f"hint: make {members.join_names(directories)} available on this node, too. On a member"
+            " with etcd, `keel mesh etcd backup now` tests the copies"
         )

@@ -38,6 +38,10 @@ OTHER_TOOLS: Mapping[str, tuple[str, ...]] = {
 """Maps the commands of other tools to keel's commands. A command of the current group is preferred.
 Otherwise the first command is suggested."""
 NO_WORD: Mapping[str, tuple[str, str]] = {
+    "keel mesh log": (
+        "takes no argument. A time comes after --since, and needs quotes if it has spaces",
+        'keel mesh log --since "2 days ago"',
+    ),
     "keel mesh join": (
         "takes no argument. The command prompts for the token, or reads it from --token-file",
         "keel mesh join --token-file FILE",

@@ -132,9 +132,8 @@ def _show(host: Host) -> Report:
         lines.append(f"The signer or the roots last changed at {codec.time_text(view.since)}.")
     if view.ends:
         expiry = codec.format_time(view.ends)
-        lines.append(
-            f"Without a signer, the certificate of {view.ends_of} expires first: {expiry}."
-        )
+        first = f"a certificate of {view.ends_of} expires first, at {expiry}"
+        lines.append(f"If the signer stays offline, {first}.")
     if view.here and view.exported:
         lines.append(f"The keys were last exported at {codec.time_text(view.exported)}.")
     elif view.here:

@@ -133,4 +133,4 @@ def _doubts(facts: Facts) -> Iterator[str]:
         for version in versions
     )
     if versions and (has_filter or facts.has_legacy_firewall):
-        yield "found no drop, but cannot send a bridge's packets through this host's firewall"
+        yield "found nothing blocked, but cannot send a bridge's packets through the firewall"

@@ -98,7 +98,7 @@ def check(ruleset: str, ufw_settings: str, counts: Mapping[Flow, Count], needs: 
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
     if untested := _untested(firewall, needs) or _untested_ipv4(ipv4, needs):
-        return Check(Topic.FIREWALL, f"found no drop, but {untested}", is_known=False)
+        return Check(Topic.FIREWALL, f"found nothing blocked, but {untested}", is_known=False)
     return Check(Topic.FIREWALL, "packets to and from the other members have passed")
 
 

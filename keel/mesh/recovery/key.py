@@ -69,11 +69,11 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
     try:
         seed = encryption.decrypt_secret(host, host.paths.recovery / record.seed.digest, key_file)
     except (BadSignature, BadValue) as error:
-        raise Refused(
-            "recovery-key-wrong",
-            _why_wrong(key_file, error),
-            f"use the mesh's recovery key, which is the private key for {record.recipient}",
-        ) from error
+        remedy = (
+            "copy the mesh's recovery key to this machine, and name that file. Its public key is"
+            f" {record.recipient}"
+        )
+        raise Refused("recovery-key-wrong", _why_wrong(key_file, error), remedy) from error
     return _derive(seed)
 
 

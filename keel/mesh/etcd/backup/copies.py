@@ -47,8 +47,8 @@ REMINDER = timedelta(days=7)
 """How long keel reminds the operator of unencrypted copies at a command destination. keel cannot
 check whether those copies still exist."""
 REMEDY = (
-    "fix the cause, then run `keel mesh etcd backup copy`. If the destination is a command,"
-    f" `journalctl -t {JOURNAL_TAG}` shows the command's output"
+    "fix the cause, such as a share that is not mounted, then run `keel mesh etcd backup copy`. If"
+    f" the destination is a command, `journalctl -t {JOURNAL_TAG}` shows the command's output"
 )
 
 

@@ -397,7 +397,7 @@ def test_the_signer_command_shows_the_signer_and_the_first_expiry(world):
         0,
         ["The signer is a, with root certificate number 1 (g1).", "The signer responds."],
     )
-    assert re.fullmatch(r"Without a signer, the certificate of [abc] expires first: 20.*", lines[2])
+    assert re.fullmatch(r"If the signer .* of [abc] expires first, at 20.*", lines[2])
     world.net.clock.sleep(0.5)
     move(world, "a", "c")
     rounds(world)
