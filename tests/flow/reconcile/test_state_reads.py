@@ -86,6 +86,7 @@ SYNC = {
     "the members' answers may have brought host names": "reach.json",
     "the self record announces the new sample of the space": "space-sample.json",
     "the new samples show whether an outage has begun or ended": "liveness.json",
+    "the new quota shows whether the database is nearly full": "space-sample.json",
 }
 READ_AGAIN = {
     tend_without_status: TEND,
