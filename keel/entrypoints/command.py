@@ -69,29 +69,28 @@ def _run(call: parser.Invocation, host: Host, stdout: TextIO, stderr: TextIO) ->
     needs_root = call.command.needs_root and not call.command.own_files_only(call.options)
     if needs_root and not host.machine.is_root():
         raise NotRoot
-    status = Exit.DONE
     logged_status = Exit.INCOMPLETE  # An interrupted command is logged with this status.
-    failed = False
+    failed = True  # This value stays if a bug ends the command.
     try:
+        report = Report()  # A command may yield none.
         with _watching_changes(host) as watched:
             for report in _execute(call, watched):
                 host.console.end()
                 _print_report(report, call, stdout, stderr)
-                status, failed = report.exit, report.failed
-        logged_status = status
+        logged_status, failed = report.exit, report.failed
     except KeelError as error:
         logged_status = error.exit
         failed = not isinstance(error, DeadlinePassed)
         if isinstance(error, UsageError):  # Make the hint refer to this command's help.
             raise UsageError(error.summary(), command=call.path) from error
         raise
-    except Exception:  # A bug. Ctrl-C is no Exception.
-        failed = True
+    except (KeyboardInterrupt, SystemExit):
+        failed = False
         raise
     finally:
         host.console.end()  # Erase the progress line before an error is printed.
         _log_command(call, host, logged_status, failed=failed)
-    return int(status)
+    return int(logged_status)
 
 
 @contextlib.contextmanager
