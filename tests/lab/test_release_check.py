@@ -14,11 +14,12 @@ from netns.runner import LEFT_OUT, Result
 
 TARGETS = (*FIRST, *BESIDE_SCENARIOS, *LAST)
 PARTS = release_check.parts_of({"shard 1": {"one": 2, "two": 1}, "outside": {"other": 0}})
+# An interrupted recipe keeps running, because make can miss a signal while it collects a child.
 MAKEFILE = f"""
 SEEDS ?= all
 {" ".join(TARGETS)}:
 \t@echo $@ $(SEEDS) >> ../ran
-\t@if [ -e ../interrupt-$@ ]; then kill -TERM $$PPID; fi
+\t@if [ -e ../interrupt-$@ ]; then kill -TERM $$PPID; exec sleep 60; fi
 \t@if [ -e ../edit-$@ ]; then echo >> Makefile; fi
 \t@if [ -e ../fail-$@ ]; then echo the reason; false; fi
 """
