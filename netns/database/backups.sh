@@ -49,6 +49,8 @@ full_directory() {
 }
 
 dropped_log() {
+    sql "alter system set archive_command = '$library/pgbackrest-push %p 64'"
+    sql 'select pg_reload_conf()'
     use_directory
     chmod 0 /mnt/backup
     for _ in $(seq 70); do echo 'select pg_current_xact_id(), pg_switch_wal();'; done | as_postgres psql -Xq >/dev/null
@@ -101,6 +103,7 @@ lost_lock() {
 many_tables() {
     use_sftp
     each_table 1 'create table t%s as select 1 as id'
+    wait_for_archive
     keel-postgresql-backup backup --full
     each_table 2 'insert into t%s values (2)'
     keel-postgresql-backup backup
@@ -112,8 +115,10 @@ many_tables() {
 dropped_connections() {
     use_sftp
     sql 'create table filler as select gen_random_uuid() from generate_series(1, 1000000)'
+    wait_for_archive
     keel-postgresql-backup backup --full
     for _ in $(seq 50); do echo 'insert into orders values (2); select pg_switch_wal();'; done | as_postgres psql -Xq >/dev/null
+    wait_for_archive
     keel-postgresql-backup flush
 
     expect_orders 51 latest &
@@ -295,6 +300,11 @@ new_passwords() {
 # Runs the statement $2 for every $1-th of 4000 tables.
 each_table() {
     as_postgres psql -Xq <<<"select format('$2', n) from generate_series(1, 4000, $1) n \gexec"
+}
+
+# A backup and a flush wait only 30 s for their log, which a busy machine can need for a long queue.
+wait_for_archive() {
+    while compgen -G "$data/pg_wal/archive_status/*.ready" >/dev/null; do sleep 0.5; done
 }
 
 count_backups() { keel-postgresql-backup list | grep -c ' MB '; }

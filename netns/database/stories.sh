@@ -24,7 +24,7 @@ set_up() {
     mount -t tmpfs -o size=2G tmpfs "${data%/*}" # A restore wants 1 GB of spare room.
     as_postgres initdb --no-sync --auth-local peer --auth-host md5 --data-checksums -c password_encryption=scram-sha-256 \
         --wal-segsize 1 "$data" \
-        -c archive_mode=on -c "archive_command=$library/pgbackrest-push %p 64"
+        -c archive_mode=on -c "archive_command=$library/pgbackrest-push %p 4096"
     as_postgres pg_ctl start -D "$data" -l /tmp/log
     sql 'create table orders as select 1'
 
@@ -62,7 +62,7 @@ configure() {
     keel-postgresql-backup configure <<JSON
 {"repository": "$1", "passphrase": "p #=x", "is_new_database": false,
  "s3_key": "id", "s3_secret": "se/+cret", "s3_region": "us-east-1",
- "keep_days": 14, "queue_mb": 64, "archive_seconds": 30, "test_days": 7, "verify_days": 7,
+ "keep_days": 14, "queue_mb": 4096, "archive_seconds": 30, "test_days": 7, "verify_days": 7,
  "ssh_key": "${ssh_key:-}", "host_keys": "${host_keys:-}",
  "options": {${options:-} "repo1-storage-ca-file": "/tmp/ca", "job-retry": 0}}
 JSON

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from netns.images import image
-from netns.images.sandbox import run_in_layers
+from netns.images.sandbox import SandboxFailed, run_in_layers
 from netns.images.sources import CHECKOUT
 
+LAST_LINES = 25  # The command that failed is at the end of a long trace.
 STORIES = {
     "backups": (
         *("s3_repository", "damaged_directory", "full_directory", "dropped_log", "lost_lock"),
@@ -33,7 +36,13 @@ STORIES = {
 @pytest.mark.parametrize(
     ("file", "story"), [(file, story) for file, stories in STORIES.items() for story in stories]
 )
-def test_story(file: str, story: str) -> None:
+def test_story(file: str, story: str, tmp_path: Path) -> None:
     script = f"timeout 600 bash /run/source/netns/database/stories.sh {file} {story}"
     layers = image.roots("s3" if story == "s3_repository" else "vector")
-    run_in_layers(layers, script, what=story, binds={CHECKOUT: "/run/source"})
+    log = tmp_path / "trace"
+    try:
+        run_in_layers(layers, script, what=story, binds={CHECKOUT: "/run/source"}, log=log)
+    except SandboxFailed as error:
+        end = log.read_text(errors="replace").splitlines()[-LAST_LINES:]
+        message = "\n".join([f"{error}. The end of {log} is:", *end])
+        raise pytest.fail.Exception(message, pytrace=False) from None
