@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
@@ -204,8 +205,9 @@ class PkiRejected(KeelError):
     def __init__(self, check: str, *, got: str, expected: str) -> None:
         super().__init__(
             f"certificate check {check} failed: got {got}, expected {expected}",
-            "keep the current certificates. Run `keel mesh status` to find the signer, and follow"
-            " the hints of `keel mesh status` on that member",
+            "keep the current certificates. Run `keel mesh status` to find the signer. On that"
+            " member, first follow the hints of `keel mesh status` about clocks and the root"
+            " certificate",
         )
         self.check = check
         self.got = got
@@ -354,28 +356,31 @@ class DiskTrouble(KeelError):
     for_others = "a disk operation failed"
 
     def __init__(self, path: Path, error_number: int) -> None:
+        quoted, directory = shlex.quote(str(path)), shlex.quote(str(path.parent))
         match error_number:
             case errno.ENOSPC | errno.EDQUOT:
                 remedy = (
-                    f"free some disk space (see `df -h {path.parent}`), then run the same command"
+                    f"free some disk space (see `df -h {directory}`), then run the same command"
                     " again"
                 )
             case errno.EROFS:
                 remedy = (
-                    f"make the file system writable (see `findmnt -T {path.parent}`), then run the"
+                    f"make the file system writable (see `findmnt -T {directory}`), then run the"
                     " same command again"
                 )
             case errno.EACCES | errno.EPERM:
-                remedy = f"check the permissions with `namei -l {path}`, or run the command as root"
+                remedy = (
+                    f"check the permissions with `namei -l {quoted}`, or run the command as root"
+                )
             case errno.ENOENT:
                 remedy = (
-                    f"run `namei -l {path}` to see which part of the path is missing. Create a"
+                    f"run `namei -l {quoted}` to see which part of the path is missing. Create a"
                     " missing directory or correct the path, then run the command again"
                 )
             case _:
                 remedy = (
-                    f"check the path with `namei -l {path}` and the disk with `dmesg`, then run the"
-                    " same command again"
+                    f"check the path with `namei -l {quoted}` and the disk with `dmesg`, then run"
+                    " the same command again"
                 )
         super().__init__(f"{path}: {os.strerror(error_number).lower()}", remedy)
         self.path = path

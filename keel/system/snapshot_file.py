@@ -17,6 +17,7 @@ import fcntl
 import gzip
 import hashlib
 import os
+import shlex
 import stat
 import tempfile
 import zlib
@@ -136,8 +137,8 @@ class SnapshotReader(Struct, frozen=True):
                     raise Refused(
                         "snapshot-no-room",
                         f"unpacking {name} needs more than the available {max(0, room) >> 20} MB",
-                        f"free some space (see `df -h {directory}`), or unpack the file on another"
-                        " disk",
+                        f"free some space (see `df -h {shlex.quote(str(directory))}`), or unpack"
+                        " the file on another disk",
                     )
                 with disk_errors(directory):
                     target.write(piece)

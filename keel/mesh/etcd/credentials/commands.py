@@ -149,6 +149,8 @@ def export(host: Host, node: Node, name: str, to: Path, enrol: Enrol = None) -> 
             (True, "sign", name, f"get a certificate for {name} that is valid for a year"),
             (True, "write", str(to), write),
         )
+        # A path that cannot be written must fail before the signer records a certificate.
+        host.files.remove(stage_directory(host, to, {}))
         if enrol is not None:
             enrol(host)
         key = files.new_key(host, signer.algorithm(State(host), programs=True))

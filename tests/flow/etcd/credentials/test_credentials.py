@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from cryptography import x509
 
-from keel.errors import DeadlinePassed, PeerError, Refused
+from keel.errors import DeadlinePassed, DiskTrouble, PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import (
@@ -349,6 +349,14 @@ def test_a_certificate_that_etcd_rejects_is_not_exported(world):
     status, out, err = typed(world, "b", line)
     assert (status, len(out.splitlines()), len(list((before / "laptop").iterdir()))) == (0, 3, 3)
     assert err[0].startswith("keel: The new files could not be tested against etcd: ")
+
+
+def test_nothing_is_signed_for_a_directory_that_cannot_be_created(world):
+    (home(world) / "a file").touch()
+    with pytest.raises(DiskTrouble) as trouble:
+        export(world, "a file/laptop")
+    assert f"`namei -l '{home(world)}/a file/" in trouble.value.remedy()
+    assert "laptop" not in typed(world, "a", "mesh etcd credentials")[1]
 
 
 def test_nothing_is_exported_while_the_signer_is_unreachable(world):
