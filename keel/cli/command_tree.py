@@ -159,7 +159,7 @@ MESH = GroupWithHeadings(
         _entry("status", "status.status", "show the members, the etcd cluster and all warnings"),
         _entry("checks", "checks.checks", "run the checks of your own services now"),
         _entry("page", "page.command.page", "serve the status as a web page on localhost"),
-        _entry("log", "log.log", "show the history of outages, alerts, members and commands"),
+        _entry("log", "log.log", "show the history of outages, alerts, elections and members"),
         _entry("doctor", "doctor.doctor", "find the cause of a problem on this node"),
         _entry("sync", "sync.sync", "exchange the list of members with the other members now"),
         _entry("resolve", "resolve.resolve", "look up the host names in the members' endpoints"),

@@ -2,7 +2,6 @@
 
 import os
 import sys
-import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from pathlib import Path
@@ -159,7 +158,7 @@ def _confirm(host: Host, order: Order, found: Survey, *, yes: bool) -> None:
 
 
 def _cautions(found: Survey, order: Order) -> Iterator[str]:
-    """What the operator has to know before the replacement. Each paragraph fits in 80 columns."""
+    """What the operator has to know before the replacement. No sentence has a line break."""
     if found.lost_relay is not None:
         yield _cut_off(found, found.lost_relay)
     dead = join_names(member.display for member in found.dead)
@@ -214,8 +213,8 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
         )
     if found.signer_files is not None:
         yield (
-            "The old signer's disk has the key of etcd's root certificate. If you cannot\n"
-            "erase that disk, replace the root afterwards.\n"
+            "The old signer's disk has the key of etcd's root certificate. If you cannot"
+            " erase that disk, replace the root afterwards.\n"
             """See "Replacing etcd's root certificate" in docs/upkeep.md."""
         )
     if _maybe_running(found):
@@ -252,7 +251,7 @@ def _doubt(found: Survey, order: Order) -> str:
 
 
 def _paragraph(*sentences: str) -> str:
-    return "\n".join(textwrap.fill(sentence, 80) for sentence in sentences)
+    return "\n".join(sentences)
 
 
 def _already_replaced(found: Survey, order: Order) -> list[str]:

@@ -19,8 +19,8 @@ from keel.mesh.monitoring.deciding.status_document import (
 _SOURCES = {
     Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
     Source.RECORD: (
-        "etcd did not return its member list. The list below is the last one from the signer,\n"
-        "and shows any learner as a voter."
+        "etcd did not return its member list. The list below is the last one from the signer,"
+        " and shows any learner as a voter."
     ),
 }
 """Where the list of members comes from, if etcd cannot return the current list."""

@@ -40,7 +40,7 @@ Otherwise the first command is suggested."""
 NO_WORD: Mapping[str, tuple[str, str]] = {
     "keel mesh log": (
         "takes no argument. A time comes after --since, and needs quotes if it has spaces",
-        'keel mesh log --since "2 days ago"',
+        'keel mesh log --since "TIME"',
     ),
     "keel mesh join": (
         "takes no argument. The command prompts for the token, or reads it from --token-file",
