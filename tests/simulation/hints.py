@@ -39,6 +39,8 @@ FOR_ANOTHER_CASE = re.compile(
     r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join|etcd restore /"
 )
 """Texts offer these commands for an operator who has changed their mind, or who has a token."""
+LEAVE_AND_RETURN = "`keel mesh leave` and join with a new invite"
+"""This advice is for a member that the operator wants to keep."""
 
 
 @dataclass(frozen=True)
@@ -85,7 +87,7 @@ def in_text(hint, refused=None, *, is_foreign=False):
         found += [Advice(f"{refused} {option}", here) for option in options]
     found += [replace(advice, line=advice.line or refused) for advice in commands_in(hint)]
     return tuple(
-        replace(advice, only_if=_implied_conditions(advice))
+        replace(advice, only_if=_implied_conditions(advice, hint))
         for advice in found
         if advice.line
         and not (READS_ONLY.match(advice.line) or FOR_ANOTHER_CASE.search(advice.line))
@@ -93,8 +95,8 @@ def in_text(hint, refused=None, *, is_foreign=False):
     )
 
 
-def _implied_conditions(advice):
-    if advice.line.startswith("mesh leave"):
+def _implied_conditions(advice, hint):
+    if advice.line.startswith("mesh leave") and LEAVE_AND_RETURN not in hint:
         return (Condition(Case.UNWANTED, advice.places),)
     if advice.line.startswith(("mesh replace", "mesh remove")) or "--dead" in advice.line:
         return (Condition(Case.LOST, tuple(re.findall(rf"(?<= ){NAME}(?= |$)", advice.line))),)

@@ -10,7 +10,7 @@ Invariants:
 (W5) A cluster record makes a formed member discard its member ID and its data only if the operator
      has requested a replacement.
 (W6) The root that a token names restricts a first grant only if its sender is not trusted. The
-     root may have been replaced since the token was made.
+     root may have been replaced since the token was made, also by this node itself.
 """
 
 from collections.abc import Iterable
@@ -48,7 +48,8 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     """Verify and store a grant. The caller must hold the lock."""
     state = State(host)
     current = signer.current_statement(state)
-    pinned = frozenset() if trusted and current is None else files.load_pinned(host)  # (W6)
+    follows_nobody = current is None or current.ed25519 == node.key
+    pinned = frozenset() if trusted and follows_nobody else files.load_pinned(host)  # (W6)
     number, key = files.request_key(host)
     checked = check_grant(
         grant,

@@ -19,7 +19,7 @@ Invariants:
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from keel.errors import KeelError, LockHeld, PeerError, Refused
+from keel.errors import KeelError, LockHeld, PeerError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.ca import enrol, health_probe, signing
@@ -106,7 +106,8 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
         _make_root(host)
         note("created etcd's root certificate; this node is the signer", entry=ROOT_CREATED)
     if due[Action.GRANT_SELF]:
-        enrol.grant_self(host, store.require(host))
+        with after_change(changed=bool(changed)):
+            enrol.grant_self(host, store.require(host))
         note("issued this node's intermediate certificate")
     failed = _enrol(host, [by_name[name] for name in due[Action.ENROL]])
     if enrolled := [name for name in due[Action.ENROL] if name not in failed]:
