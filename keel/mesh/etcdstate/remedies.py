@@ -1,11 +1,22 @@
 """The remedies about etcd that both the commands and the status give. Pure."""
 
+from collections.abc import Collection
+
+from keel.mesh.node.snapshot import Node
 from keel.remedy import Case, Remedy, run, when
+from keel.types import SigningKey
 
 
 def trust_signer(name: str) -> Remedy:
     """Return the remedy for a node that cannot verify that this member is the signer."""
     return when(Case.SIGNER, [name], run(f"keel mesh trust add --root {name}"))
+
+
+def unblock_others(node: Node, *, but: Collection[SigningKey]) -> Remedy:
+    """Prepare a removal, which counts a blocked voter as lost, and may be refused for that."""
+    keys = node.blocked.difference(but)
+    names = [member.display for member in node.view.members if member.key in keys]
+    return Remedy.of(*(when(Case.TRUSTED, [one], run(f"keel mesh unblock {one}")) for one in names))
 
 
 def replace_root(signer_name: str, why: str) -> Remedy:

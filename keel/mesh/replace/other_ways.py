@@ -11,6 +11,7 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
+from keel.mesh.etcdstate.remedies import unblock_others
 from keel.mesh.etcdstate.signer import revive_or_replace
 from keel.mesh.membership import commands, record_builder, succession
 from keel.mesh.membership.members import Member, View, join_names, list_names
@@ -132,7 +133,9 @@ def too_few(retry: Retry, offline: Sequence[Member]) -> Refused:
 def _revive_or_name(retry: Retry, offline: Sequence[Member]) -> Remedy:
     names = [member.display for member in offline]
     return Remedy.of(
-        f"bring {join_names(names)} online", when(Case.LOST, names, run(retry.command(offline)))
+        f"bring {join_names(names)} online. On a member that is running already,"
+        " `keel mesh status` shows what keeps it from responding",
+        when(Case.LOST, names, run(retry.command(offline))),
     )
 
 
@@ -248,7 +251,10 @@ def without_right(
             for voter in voters
         ]
         names = [member.display for member in dead]
-        return Refused("replace-no-right", problem, when(Case.LOST, names, *votes, again))
+        remedy = Remedy.of(
+            unblock_others(node, but=retry.dead), when(Case.LOST, names, *votes, again)
+        )
+        return Refused("replace-no-right", problem, remedy)
     senior = record_builder.senior_member(node.roster)
     if senior in (node.key, *(member.key for member in survivors)):
         create_key = run("keel mesh recovery-key FILE", on=node.name_of(senior))

@@ -37,7 +37,7 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
-from keel.mesh.etcdstate.remedies import trust_signer
+from keel.mesh.etcdstate.remedies import trust_signer, unblock_others
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
@@ -310,10 +310,8 @@ def _way_to_new_root(
         )
         for member in offline
     ]
-    # The removal of the signer counts a blocked voter as lost, and may be refused for that reason.
-    blocked = [one.display for one in view.members if one.key in node.blocked - {previous}]
     return Remedy.of(
-        *(when(Case.TRUSTED, [one], run(f"keel mesh unblock {one}")) for one in blocked),
+        unblock_others(node, but=[previous]),
         *revivals,
         when(Case.LOST, [name], *steps, run("keel mesh etcd signer replace", "again")),
         "with a copy of the keys, use `--from PATH` instead",

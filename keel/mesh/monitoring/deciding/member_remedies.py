@@ -30,10 +30,14 @@ DO_NOT_SPLIT = "do not replace members that are running, because that splits the
 def replace_members(
     seen: Situation, keys: Collection[SigningKey], why: str = "", *options: str
 ) -> Remedy:
-    """Without a recovery key, the command may have to ask for votes or for the signer's keys."""
+    """Without a recovery key, the command may have to ask for votes or for the signer's keys.
+
+    It may also have to ask for a path to a survivor, because a new signer must hear from most.
+    """
     member = seen.replacer(keys)
     lacks_keys = seen.lacks_signer_keys(keys) and not options
-    if lacks_keys or not (member and seen.may_remove(member, keys)):
+    lacks_path = member and seen.etcd.signer_key in keys and seen.is_apart(member, keys)
+    if lacks_keys or lacks_path or not (member and seen.may_remove(member, keys)):
         why = FURTHER_STEPS
     command = commands.replace(seen.node.view, keys, options or None)
     return run(

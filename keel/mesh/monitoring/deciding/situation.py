@@ -20,6 +20,7 @@ from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.problem import Origin, Problem
 from keel.mesh.node.snapshot import Node
+from keel.mesh.reach.tolerance import LinkKind
 from keel.remedy import Place
 from keel.types import SigningKey
 
@@ -297,6 +298,13 @@ class Situation(Struct, frozen=True, kw_only=True):
 
         survivors = (member for member in self.running() if member.key not in keys)
         return max(survivors, key=ability, default=None)
+
+    def is_apart(self, member: Member, keys: Collection[SigningKey]) -> bool:
+        """Whether this member has no path to another one that runs, and that a repair may need."""
+        witnessed = (one.member for one in self.cut_off() if one not in self.stranded())
+        others = {one.key for one in (*self.running(), *witnessed) if one.capable}
+        links = (self.mesh.topology.link(member.key, key) for key in others - {member.key, *keys})
+        return any(link.kind is LinkKind.NONE for link in links)
 
     def lacks_signer_keys(self, keys: Collection[SigningKey]) -> bool:
         """Whether a replacement needs a new signer, in a mesh without a recovery key."""
