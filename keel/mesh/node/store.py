@@ -56,9 +56,9 @@ def locked_node(host: Host) -> Iterator[Node]:
         yield require(host)
 
 
-def between_passes(host: Host) -> AbstractContextManager[None]:
+def between_passes(host: Host, wait_seconds: float = PASS_SECONDS) -> AbstractContextManager[None]:
     """Lock out the tend, which changes the same files and may start etcd."""
-    return host.locks.hold(host.paths.tend_lock, what="the etcd state", wait_seconds=PASS_SECONDS)
+    return host.locks.hold(host.paths.tend_lock, what="the etcd state", wait_seconds=wait_seconds)
 
 
 def load(host: Host) -> Node | None:

@@ -51,6 +51,8 @@ from keel.types import SigningKey
 SURVEY_SECONDS = 30.0
 """A survey that is older when the operator confirms is repeated."""
 CATCH_UP_SECONDS = 120.0
+REPAIRING_PASS_SECONDS = 300.0
+"""The takeover starts a tend, which has far more work than an ordinary one."""
 WAIT_SECONDS = 3600.0
 """The time that a person gets for the next command on another machine."""
 MAY_NEED_OPERATOR = ("replace-busy", "reset-unread")
@@ -275,7 +277,7 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     sync.sync(host, spec)  # a node that reached no member refuses requests until its next sync
     _catch_up(host)
     if found.needs_reset:
-        with store.between_passes(host):
+        with store.between_passes(host, REPAIRING_PASS_SECONDS):
             renew.renew(State(host))  # etcd cannot start with certificates of a replaced root
         reset.reset(host, store.require(host), ())
         host.console.say("etcd is running again, with this node's data.")
@@ -330,7 +332,7 @@ def _catch_up(host: Host) -> None:
     waiting: tuple[Waiting, ...] = ()
     for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=2.0):
         host.console.waiting("Asking the other members which certificates they have")
-        with store.between_passes(host):
+        with store.between_passes(host, REPAIRING_PASS_SECONDS):
             waiting = catch_up.catch_up(State(host)).waiting
         if not waiting:
             return

@@ -1,7 +1,11 @@
 """`keel mesh replace` refuses as its dry run does, and a refusal changes no machine."""
 
+from contextlib import ExitStack
+
 import pytest
 
+from keel.mesh.node import store
+from keel.mesh.reconcile import sync
 from tests.fakes import age as fake_age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -80,6 +84,21 @@ def test_a_new_signer_needs_most_of_the_other_members(tmp_path):
     error = refused(world, "b", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "replace-too-few"
     assert error["remedy"].startswith("bring d and e online")
+
+
+def test_a_long_tend_after_the_takeover_is_no_reason_to_stop(world, monkeypatch):
+    host, synchronize, running = world.host("b"), sync.sync, ExitStack()
+
+    def start_a_tend(*arguments):
+        monkeypatch.undo()
+        result = synchronize(*arguments)
+        running.enter_context(store.between_passes(host))
+        world.net.clock.after(100, running.close)
+        return result
+
+    monkeypatch.setattr(sync, "sync", start_a_tend)
+    assert tokens(replace(world, "b", "a"))
+    assert sync.sync is synchronize
 
 
 def test_a_pending_network_change_comes_first(world):
