@@ -8,7 +8,8 @@ Invariants:
      machine on which etcd last served.
 (M2) On such a machine etcd does not start while another machine signs with this node's key.
 (M3) On such a machine etcd starts only after this node has announced itself and has waited for five
-     minutes. The exception is a node that reaches no member, and so cannot announce itself.
+     minutes. The exceptions are a node that reaches no member, and so cannot announce itself, and
+     a machine on which etcd has served since the boot.
 """
 
 from keel.mesh.etcdstate import Stage, files
@@ -61,6 +62,8 @@ def wait_before_start(host: Host, node: Node, *, is_cut_off: bool = False) -> Wa
         return None
     if clone_watch.is_cloned(host, node):
         return IS_COPY
+    if host.files.exists(host.paths.disk_age_counted):  # Only a running machine's address changed.
+        return None
     signed = clone_watch.load(host, node)
     if signed is None:
         return None if is_cut_off else MAY_BE_COPY
