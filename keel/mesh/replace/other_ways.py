@@ -133,9 +133,7 @@ def too_few(retry: Retry, offline: Sequence[Member]) -> Refused:
 def _revive_or_name(retry: Retry, offline: Sequence[Member]) -> Remedy:
     names = [member.display for member in offline]
     return Remedy.of(
-        f"bring {join_names(names)} online. On a member that is running already,"
-        " `keel mesh status` shows what keeps it from responding",
-        when(Case.LOST, names, run(retry.command(offline))),
+        f"bring {join_names(names)} online", when(Case.LOST, names, run(retry.command(offline)))
     )
 
 
