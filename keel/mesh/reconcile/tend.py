@@ -189,10 +189,11 @@ def _run_all(current: Pass, steps: tuple[TendStep, ...]) -> tuple[StepResult, ..
 
 
 def _merge(before: StepResult, after: StepResult) -> StepResult:
-    """Merge a step's results of two rounds: all of its changes, and its latest waits."""
+    """Merge a step's results of two rounds: each of its changes once, and its latest waits."""
     if before.result is not Result.DONE or after.result is Result.FAILED:
         return after
-    text = f"{before.text}; {after.text}" if after.result is Result.DONE else before.text
+    is_new = after.result is Result.DONE and not before.text.endswith(after.text)
+    text = f"{before.text}; {after.text}" if is_new else before.text
     return replace(before, text=text, waiting=after.waiting, open=before.open or after.open)
 
 

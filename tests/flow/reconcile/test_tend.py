@@ -8,9 +8,9 @@ import pytest
 
 from keel.errors import LockHeld
 from keel.mesh.etcdstate import Queued, Wanted, enqueue, files
-from keel.mesh.node.tend_steps import WITH_ETCD
+from keel.mesh.node.tend_steps import SNAPSHOT, WITH_ETCD
 from keel.mesh.reconcile import tend
-from keel.outcome import Result
+from keel.outcome import Result, done
 from keel.unit_names import FAST_TIMER
 from tests.fakes.machine import FakeUnits
 from tests.flow.commands import typed
@@ -120,6 +120,12 @@ def test_a_pass_that_changed_something_runs_another_round_if_there_is_time(
     found = {one.name: one for one in world.tend("a")}
     assert found["membership"].text.startswith("added d as a learner")
     assert found["served"].result is came_to
+
+
+def test_a_change_that_a_later_round_repeats_is_reported_once(world, monkeypatch):
+    texts = iter(("signed", "started", "started"))
+    monkeypatch.setitem(tend.ACTIONS, SNAPSHOT, lambda _: done(next(texts), is_open=True))
+    assert {one.name: one.text for one in world.tend("a")}["snapshot"] == "signed; started"
 
 
 def test_two_passes_never_run_at_once(world):
