@@ -8,6 +8,7 @@ import pytest
 from keel.errors import Exit, LockHeld, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.exchange import ETCD_PATH
+from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.form.form_plan import Action
 from keel.mesh.etcdmsg import Ask, Grant, TakeGrant
 from keel.mesh.etcdmsg.formmessages import (
@@ -96,6 +97,19 @@ def test_form_creates_the_root_and_the_cluster(tmp_path):
     again = world.form("a")
     assert isinstance(again, Done)
     assert again.changed == ()
+
+
+def test_a_refusal_after_the_root_was_created_reports_unfinished_work(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise Refused("grant-root", "the grant names another root", "run the command again")
+
+    world = without_root(tmp_path)
+    with monkeypatch.context() as broken:
+        broken.setattr(enrol, "grant_self", refuse)
+        with pytest.raises(Refused) as caught:
+            world.form("a")
+    assert caught.value.exit is Exit.INCOMPLETE
+    assert isinstance(world.form("a"), Done)
 
 
 def test_the_signer_enrols_members_that_could_not_run_etcd_when_they_joined(world):
