@@ -46,6 +46,7 @@ from netns.benches.rows import Row, table
 from netns.images import sources
 from netns.machines.lab import Lab, LabError, forget_snapshot
 from netns.network.topology import Mode, names
+from netns.runner import end_like_ctrl_c
 from netns.scenario import SHORT, STANDARD, is_void, measure_link
 from netns.steps import etcdcluster, mesh
 
@@ -196,6 +197,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/bench: error: the lab requires root\n")
         return 77
+    end_like_ctrl_c()
     out(f"{os.cpu_count()} processors, load {os.getloadavg()[0]:.1f}")
     out(f"parts: {', '.join(asked.parts)}")
     return run_parts(asked, measure)

@@ -20,6 +20,7 @@ from netns.commands.cli import EXPECTED
 from netns.images import build, sources
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
+from netns.runner import end_like_ctrl_c
 from netns.scenario import STANDARD, Failed, Report, is_void, measure_link
 from netns.steps import etcdoptions, mesh, rekeying
 from netns.steps.writer import Writer
@@ -42,6 +43,7 @@ def main() -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/quiet: error: the lab requires root\n")
         return 77
+    end_like_ctrl_c()
     build.package_layer()
     lab, report = Lab(f"quiet-{os.getpid()}"), Report()
     try:

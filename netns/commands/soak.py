@@ -18,6 +18,7 @@ from netns.images import build
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
+from netns.runner import end_like_ctrl_c
 from netns.scenario import STANDARD, Failed, Report, is_void, measure_link
 from netns.steps import etcdcluster, mesh
 from netns.steps.writer import Writer
@@ -32,6 +33,7 @@ def main() -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/soak: error: the lab requires root\n")
         return 77
+    end_like_ctrl_c()
     build.package_layer()
     lab, report = Lab(f"soak-{os.getpid()}"), Report()
     try:

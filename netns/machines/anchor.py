@@ -102,6 +102,7 @@ def main(state: str, group: str) -> None:
             raise SystemExit(1)
         sys.stdout.write(f"{child}\n")
         return
+    os.close(ready)  # If the parent is killed, nobody learns this PID, so the write must fail.
     os.setsid()
     subprocess.run(["sh", "-c", SETUP, "anchor", state, group], check=True)
     os.write(notify, b"+")

@@ -2,14 +2,15 @@
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from netns.machines.lab import ExecFailed, Lab, LabError, forget_snapshot
-from netns.machines.process import PATIENCE_SECONDS, output
-from netns.machines.state import BASE
+from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, output
+from netns.machines.state import BASE, started
 from netns.network.link import Counters
 from netns.network.topology import names, node
 from netns.steps import underlay
@@ -196,3 +197,20 @@ def test_packages_install_offline_in_a_booted_appliance_that_lacks_them() -> Non
         offer(lab, A)
         install(lab, A, "etcd-server", "python3-cryptography")
         assert lab.exec(A, ["systemctl", "is-active", "etcd"]).stdout == "active\n"
+
+
+def test_an_interrupted_start_leaves_no_anchor(tmp_path: Path) -> None:
+    """The anchor's set-up is held until the process that would report the anchor is dead."""
+    held, released = tmp_path / "held", tmp_path / "released"
+    shell = tmp_path / "sh"
+    shell.write_text(f"#!/bin/sh\ntouch {held}\nuntil [ -e {released} ]; do sleep 0.1; done\n")
+    shell.chmod(0o755)
+    argv = [sys.executable, "-m", "netns.machines.anchor", "unused", "unused"]
+    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    waiter = Lab()
+    with subprocess.Popen(argv, cwd=LAB.parents[1], env=environment) as parent:
+        waiter.wait(held.exists, SHORT_PATIENCE_SECONDS, "the set-up to begin")
+        anchor = int(Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text())
+        parent.kill()
+    released.touch()
+    waiter.wait(lambda: not started(anchor), SHORT_PATIENCE_SECONDS, "the anchor to exit")
