@@ -37,6 +37,7 @@ monitor:
 """
 """The webhook is outside the home, so only the command works there during the outage."""
 ALERT_SECONDS = 480.0  # the delay of five minutes, and the samples before and after it
+EITHER = "either this site is cut off, or that member is down"
 
 Message = dict[str, Any]
 
@@ -70,7 +71,9 @@ def during(lab: Lab, report: Report) -> None:
     for name in (C, D):
         text = status_with(lab, name, "site-cut-off")
         is_right = "own link is the first suspect" in text and "keel mesh replace" not in text
-        report.expect(is_right and "is down" not in text, f"{name}: {text}")
+        # From inside the home, a dead member and a dead link look the same.
+        report.expect(all(f"{far} is unreachable: {EITHER}" in text for far in (A, B)), text)
+        report.expect(is_right and "is down" not in text.replace(EITHER, ""), f"{name}: {text}")
     text = status_with(lab, A, "site-offline")
     is_right = "the site of c and d is offline. etcd keeps serving" in text
     report.expect(is_right and "is down" not in text, f"{A}: {text}")
