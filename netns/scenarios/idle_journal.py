@@ -8,7 +8,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster
+from netns.steps import batches, etcdcluster
 
 NAME = "idle_journal"
 LINK = "5ms,0ms,0%"
@@ -30,6 +30,8 @@ STAMPS = {"sync": "/run/keel/clocks.json", "tend": "/run/keel/tended.json"}
 
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
+    # Each member logs this change once, and the line must not fall among the idle passes.
+    batches.wait_until_allowed(lab, *EVERYONE)
     lab.wait(partial(has_settled, lab), PATIENCE_SECONDS, "the work after the bootstrap to end")
     idle_passes(lab, report)
     tend_starts_etcd(lab, report)
