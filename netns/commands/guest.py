@@ -10,6 +10,7 @@ import dataclasses
 import json
 import os
 import re
+import socket
 import statistics
 import time
 from collections.abc import Callable, Iterator
@@ -37,6 +38,7 @@ ATTEMPTS = 3
 INCOMPLETE = 4  # keel's exit status
 CUT_SECONDS = 60.0
 CHANNEL = "keel-channel.service"
+SO_TIMESTAMP = 29  # Python's socket module lacks this name.
 
 
 class SlowLab(Lab):
@@ -59,7 +61,7 @@ class SlowLab(Lab):
 
 def main() -> None:
     report = Report("vm")
-    with SlowLab("vm") as lab:
+    with timestamping_socket(), SlowLab("vm") as lab:
         allow_limits(lab)
         lab.up(members=len(EVERYONE), link=STANDARD, layers=[APPLIANCE])
         try:
@@ -72,6 +74,17 @@ def main() -> None:
             raise
         report.note(f"-- passed: {lab.describe()}")
     PASSED.touch()
+
+
+def timestamping_socket() -> socket.socket:
+    """Return a socket that keeps the kernel's timestamps of packets enabled.
+
+    Otherwise the kernel rewrites its own code whenever ping starts or ends, and an emulated guest
+    can then panic. netns.commands.vm explains that fault at HOLD_HOOKS.
+    """
+    held = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    held.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMP, 1)
+    return held
 
 
 def allow_limits(lab: Lab) -> None:
