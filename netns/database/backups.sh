@@ -60,6 +60,11 @@ dropped_log() {
     done
     fails_with 'has had a gap' /etc/keel/checks.d/postgresql-archive-gap
     sql 'insert into orders values (2)'
+
+    # As after a long outage, the queue is at its limit, and the archiver waits for the next segment.
+    sql 'select pg_switch_wal()'
+    until [ "$(find "$data/pg_wal/archive_status" -name '*.ready' | wc -l)" = 64 ] &&
+        tail -n 1 /tmp/log | grep 'will try again later'; do sleep 0.2; done
     chmod 777 /mnt/backup
     keel-postgresql-backup backup --if-due | grep 'Created the backup'
     /etc/keel/checks.d/postgresql-archive-gap

@@ -135,6 +135,19 @@ def test_a_backup_closes_the_gap_of_dropped_log(a):
     assert restored(a) == ["first", "dropped", "later"]
 
 
+def test_one_backup_closes_the_gap_while_the_queue_is_at_its_limit(a, repository):
+    a.queue_limit = 2
+    repository.is_reachable = False
+    for row in ("dropped", "waits", "also waits"):
+        a.write(row)
+    repository.is_reachable = True
+
+    timer(a)
+    assert failing(a) == {}
+    assert kinds(repository) == "FD"
+    assert restored(a) == ["first", "dropped", "waits", "also waits"]
+
+
 def test_a_new_primary_archives_what_the_former_one_has_left(a, b):
     a.archiver_works = False
     a.write("left")

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from keel_postgresql.backup import cli, paths
+from keel_postgresql.backup import cli, paths, state
 from keel_postgresql.host import Done, Failure, Reply
 
 from .host import Call, Clock, FakeHost, Query, no_server
@@ -45,6 +45,8 @@ class BackupHost:
         self.repository = repository
         self.has_lock = False
         self.archiver_works = True
+        self.queue_limit = 4096
+        """The number of waiting segments above which the oldest is dropped."""
         self.has_hanging_mount = False
         self.servers: dict[Path, WalServer] = {}
         """The running servers, by the directory of their socket."""
@@ -143,6 +145,9 @@ class BackupHost:
         return server.connect(address) if server else no_server(address)
 
     def _archive_command(self, file: Path) -> bool:
+        if len(list(file.parent.glob("archive_status/*.ready"))) > self.queue_limit:
+            state.note_gap(self.host)
+            return True
         if not self.archiver_works:
             return False
         try:

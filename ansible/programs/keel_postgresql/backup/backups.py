@@ -25,6 +25,8 @@ from .state import Known
 from .times import shown
 
 RETRY_SECONDS = 120
+WAIT_FOR_QUEUE = "--archive-timeout=900"
+"""pgBackRest waits for the current segment, which may be at the end of a long queue."""
 
 
 def initialize(host: Host) -> None:
@@ -126,11 +128,12 @@ def back_up(host: Host, known: Known, segment: str, kind: str, *, force: bool) -
         host.say(f"The backup waits up to 15 minutes for archiving, which has failed: {error}")
     # The repository responds, so the archiver need not pause.
     paths.failed(host).unlink(missing_ok=True)
-    # The time of a backup's start is rounded down, and must lie after the gap.
-    host.sleep(1)
     try:
-        # A backup waits for its log, which may be at the end of a long queue.
-        options = [*kind_options(host, kind), "--archive-timeout=900", "--no-expire-auto"]
+        if policy.has_open_gap(known.newest_start, state.last_gap(host)):
+            empty_queue(host)
+        # The time of a backup's start is rounded down, and must lie after the gap.
+        host.sleep(1)
+        options = [*kind_options(host, kind), WAIT_FOR_QUEUE, "--no-expire-auto"]
         output = pgbackrest.run(
             host, "backup", *options, seconds=None, watch=leadership.guard(host)
         )
@@ -149,6 +152,15 @@ def back_up(host: Host, known: Known, segment: str, kind: str, *, force: bool) -
     made = backups[-1]
     host.say(f"Created the backup {made.label}.")
     pages.note(host, made)
+
+
+def empty_queue(host: Host) -> None:
+    """Wait until the log up to now is archived. Raises Failure.
+
+    After a gap, the queue may still be at its limit. A backup ends a segment when it starts, so
+    the archiver would drop one more, and the backup would not count as later than the gap.
+    """
+    pgbackrest.run(host, "check", WAIT_FOR_QUEUE, seconds=None, watch=leadership.guard(host))
 
 
 def kind_options(host: Host, kind: str) -> list[str]:

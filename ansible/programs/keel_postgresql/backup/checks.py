@@ -8,7 +8,7 @@ from typing import Any
 from keel_postgresql.host import DAY, HOUR, Host
 from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING
 
-from . import losses, pages, paths, server, state
+from . import losses, pages, paths, policy, server, state
 from .paths import PROGRAM
 from .server import NEEDS_RESTART, NEEDS_STANDBY
 from .state import Known
@@ -39,7 +39,7 @@ def judge_age(known: Known, now: float) -> Result:
 def judge_gap(known: Known, segment: str | None, gap: float) -> Result:
     if not segment:  # A new primary finds every gap by itself, or fills it and needs no backup.
         return OK, "Only the primary looks for gaps."
-    if gap and gap >= known.newest_start:
+    if policy.has_open_gap(known.newest_start, gap):
         return CRITICAL, (
             f"The archive has had a gap since the last backup, seen at {shown(gap)}. No restore "
             "can pass a gap. The primary makes a new backup when the repository works."

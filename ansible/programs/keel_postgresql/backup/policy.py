@@ -58,9 +58,13 @@ def needed_files(backup: Backup, current: str, history: Sequence[Fork]) -> Itera
         yield f"{timeline:08X}{directory:08X}{rest:08X}"
 
 
+def has_open_gap(newest_start: float, gap: float) -> bool:
+    """Only a backup that has started after a gap closes that gap. 0 means that there is none."""
+    return gap > 0 and gap >= newest_start
+
+
 def is_due(newest_start: float, gap: float, now: float) -> bool:
-    """Only a backup that has started after a gap closes that gap."""
-    return gap >= newest_start or now - newest_start >= DAY
+    return has_open_gap(newest_start, gap) or now - newest_start >= DAY
 
 
 def next_type(backups: Sequence[Backup], now: float) -> str:
