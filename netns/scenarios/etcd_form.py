@@ -127,8 +127,11 @@ def two_apart(lab: Lab, report: Report) -> None:
     for name, (code, document) in results.items():
         refused = (code, document.get("rule")) == (3, "form-silent")
         report.expect(refused, f"{name}, cut off from the other: {document.get('summary')}")
-        advised = f"--without {D}" in str(document.get("remedy"))
-        report.expect(advised, f"the hint on {name}: {document.get('remedy')}")
+        hint = str(document.get("remedy"))
+        # Without the two silent members, too few would remain for a cluster.
+        report.expect(
+            f"{D} as up" in hint and "--without" not in hint, f"the hint on {name}: {hint}"
+        )
     held = [name for name in EVERYONE if has(lab, name, "/var/lib/keel/etcd/roots")]
     report.expect(held == [], "still no member has a root")
     for pair in ((A, B), (B, A)):

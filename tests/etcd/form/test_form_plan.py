@@ -196,12 +196,12 @@ REFUSALS: dict[str, tuple[FormView, str, tuple[str, ...]]] = {
         ("cannot leave out d:",),
     ),
     "a silent one": (
-        view(peer("b"), silent("d")),
+        view(peer("b"), peer("f"), silent("d")),
         "form-silent",
         ("could not check d (no answer in time)", "--without d"),
     ),
     "a second silent one": (
-        view(peer("b"), silent("d"), silent("e"), without=frozenset({key("d")})),
+        view(peer("b"), peer("f"), silent("d"), silent("e"), without=frozenset({key("d")})),
         "form-silent",
         ("--without d --without e",),
     ),
@@ -266,3 +266,10 @@ def test_each_refusal_has_its_own_reason(row):
         decide(seen)
     text = f"{refused.value.summary()} {refused.value.remedy()}"
     assert [word for word in words if word not in text] == []
+
+
+def test_leaving_a_member_out_is_not_offered_if_too_few_would_remain():
+    with raises(Refused, "form-silent") as refused:
+        decide(view(peer("b"), silent("d")))
+    assert "shows d as up" in refused.value.remedy()
+    assert "--without" not in refused.value.remedy()

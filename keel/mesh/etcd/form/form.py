@@ -32,7 +32,7 @@ from keel.mesh.etcdmsg.formmessages import RESERVE, EnrolledAnswer, Reserve, Res
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, first_granted, granted_to
 from keel.mesh.etcdstate import Stage, Wanted, files, reservationfile, signer
-from keel.mesh.etcdstate.bootstraps import current_attempt
+from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, current_attempt
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find, short_list
 from keel.mesh.node import clock_check, removed, self_record, spec_file, store, units
@@ -138,12 +138,10 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
             _release(host, node, asked, finished=False)
             summary = f"cannot form the cluster with {name}: {error.text}"
             if isinstance(error, PeerError) and error.reason in ("unreachable", "timeout"):
-                raise Refused(
-                    "form-silent",
-                    summary,
-                    f"run this command again when {name} responds. To form the cluster without"
-                    f" {name}, add `--without {name}`",
-                ) from error
+                remedy = f"run this command again when {name} responds"
+                if len(names) > BOOTSTRAP_SIZE:
+                    remedy += f". To form the cluster without {name}, add `--without {name}`"
+                raise Refused("form-silent", summary, remedy) from error
             rule = error.rule if isinstance(error, Refused) else error.reason
             raise Refused(rule, summary, error.remedy()) from error
 

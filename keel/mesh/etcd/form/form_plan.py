@@ -242,12 +242,11 @@ def _check_silent(view: FormView) -> None:
         reasons = ", ".join(f"{peer.name} ({peer.why})" for peer in peers)
         left_out = [peer for peer in view.peers if peer in peers or peer.key in view.without]
         options = " ".join(f"--without {peer.name}" for peer in left_out)
-        raise Refused(
-            "form-silent",
-            f"cannot form the cluster: keel could not check {reasons}",
-            f"check that `keel mesh status` shows {names} as up. Wait a few seconds, {AGAIN}. To"
-            f" form the cluster without {names}, use `{options}`",
-        )
+        remedy = f"check that `keel mesh status` shows {names} as up. Wait a few seconds, {AGAIN}"
+        if 1 + sum(map(is_capable, view.peers)) >= BOOTSTRAP_SIZE:
+            remedy += f". To form the cluster without {names}, use `{options}`"
+        summary = f"cannot form the cluster: keel could not check {reasons}"
+        raise Refused("form-silent", summary, remedy)
 
 
 def silent(view: FormView) -> list[Peer]:

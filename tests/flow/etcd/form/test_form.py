@@ -219,14 +219,18 @@ def test_a_refused_reservation_releases_all_members_and_names_the_member(tmp_pat
     assert State(world.host("a")).authority is None
 
 
-def test_a_member_that_stops_responding_during_the_reservations_is_named(tmp_path):
-    world = without_root(tmp_path)
-    last = _last_of(world, "bc")
+@pytest.mark.parametrize(("names", "enough_remain"), [("abc", False), ("abcd", True)])
+def test_a_member_that_stops_responding_during_the_reservations_is_named(
+    tmp_path, names, enough_remain
+):
+    world = without_root(tmp_path, names)
+    last = _last_of(world, names[1:])
     world.net.lose("reply", source="a", target=last, path=ETCD_PATH, skip=1)  # Skip the probe.
     with raises(Refused, "form-silent") as refused:
         world.form("a")
-    assert f"--without {last}" in refused.value.remedy()
-    for each in "abc":
+    assert f"when {last} responds" in refused.value.remedy()
+    assert (f"--without {last}" in refused.value.remedy()) == enough_remain
+    for each in names:
         assert reservationfile.load(world.host(each)) is None
 
 
