@@ -74,11 +74,14 @@ unshare --user --map-root-user --net sh -c 'echo $$; exec sleep infinity' | {
 # $1 name, $2 machine name, $3 control group. systemd-nspawn keeps running as a child of the anchor.
 # Unlike --private-network, --network-namespace-path does not imply CAP_NET_ADMIN.
 # Without bpf(2), systemd would silently ignore IPAddressDeny= and DevicePolicy= in every unit.
+# A killed systemd-nspawn 257 leaves its mount in unix-export, which prevents the next boot.
 BOOT = """
 set -eu
 group=/sys/fs/cgroup/$3
 mkdir -p "$group"
 echo $$ > "$group/cgroup.procs"
+leftover=/run/systemd/nspawn/unix-export/$2
+! mountpoint -q "$leftover" || umount "$leftover"
 export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
 setsid systemd-nspawn -q -D "/run/lab/$1/root" --machine="$2" --hostname="$1" --boot \
     --register=no --keep-unit --network-namespace-path="/run/netns/$1" \
