@@ -16,8 +16,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from netns.machines import anchor
+from netns.machines import anchor, memory_limit
 from netns.machines.process import SHORT_PATIENCE_SECONDS, copy, resume_nsenter, run
+from netns.machines.real_disk import RealDisk
 from netns.network.topology import Mode, Name, Node, spec
 
 SPEC = "etc/keel/spec.yaml"
@@ -114,6 +115,20 @@ class Machine:
         return anchor.disks(self.anchor_pid) / self.name
 
     @property
+    def real_disk(self) -> RealDisk:
+        return RealDisk(
+            name=self.name,
+            lab_group=group_of(self.instance),
+            anchor_pid=self.anchor_pid,
+            run_in_lab=self._within,
+        )
+
+    @property
+    def _memory_file(self) -> Path:
+        """The file with the appliance's megabytes, if its memory is limited."""
+        return self.disk.with_suffix(".memory")
+
+    @property
     def _group(self) -> str:
         return f"{group_of(self.instance)}/{self.name}"
 
@@ -166,10 +181,25 @@ class Machine:
     def add_file_system(self, path: str, megabytes: int) -> None:
         """Move a directory of the appliance, which must be off, to a file system of its own.
 
-        Snapshots and clones do not include that file system.
+        Snapshots and clones do not include that file system. It cannot be added to a real disk.
         """
         directory = f"{anchor.DISKS}/{self.name}/root{path}"
         self._within("sh", "-c", ADD_FILE_SYSTEM, "add", directory, str(megabytes))
+
+    def can_limit_memory(self) -> bool:
+        return memory_limit.is_available(self._group_directory)
+
+    def limit_memory(self, megabytes: int) -> None:
+        """Limit the memory from the next boot on. The appliance must have a real disk."""
+        if not memory_limit.is_v1():  # cgroup v2 charges a loop device's new pages to the writer.
+            self.real_disk.allocate()
+        self._memory_file.write_text(str(megabytes))
+        memory_limit.show_in_meminfo(self.disk / "root", megabytes)
+        self._within("sync", "--file-system", f"{anchor.DISKS}/{self.name}")
+
+    def memory_kills(self) -> int:
+        """Return the kernel's kills for lack of memory since the boot of a limited appliance."""
+        return memory_limit.kills(self._group_directory)
 
     def add_namespace(self, *, unprivileged: bool = False) -> None:
         script = ADD_UNPRIVILEGED_NAMESPACE if unprivileged else ADD_NAMESPACE
@@ -182,9 +212,12 @@ class Machine:
 
     def boot(self) -> None:
         """Start systemd, without waiting for the boot to finish."""
-        self._within(
-            "sh", "-c", BOOT, "boot", self.name, f"{self.instance}-{self.name}", self._group
-        )
+        argv = ["sh", "-c", BOOT, "boot", self.name, f"{self.instance}-{self.name}", self._group]
+        command = within(self.anchor_pid, argv)
+        if self._memory_file.exists():
+            megabytes = int(self._memory_file.read_text())
+            command = [*memory_limit.create(self._group_directory, megabytes), *command]
+        subprocess.run(command, check=True, stdin=subprocess.DEVNULL)
 
     def cut_power(self) -> None:
         """Kill all processes of the appliance, and wait until they have exited.
@@ -196,6 +229,8 @@ class Machine:
         if not group.exists():
             return
         (group / "cgroup.kill").write_text("1")
+        if self.real_disk.exists():
+            self.real_disk.thaw()
         deadline = time.monotonic() + SHORT_PATIENCE_SECONDS
         while "populated 1" in (group / "cgroup.events").read_text():
             if time.monotonic() > deadline:
@@ -206,6 +241,7 @@ class Machine:
             time.sleep(0.02)
         for directory, _, _ in os.walk(group, topdown=False):
             Path(directory).rmdir()
+        memory_limit.sweep(self._group)
 
     def freeze(self, *, frozen: bool) -> None:
         """Suspend or resume all processes of the appliance."""

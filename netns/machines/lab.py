@@ -23,7 +23,7 @@ from typing import Self
 
 from netns.images import build, image, wheels
 from netns.images.image import say
-from netns.machines import anchor, probe, state
+from netns.machines import anchor, memory_limit, probe, real_disk, state
 from netns.machines.appliance import Machine, NotRunning, group_of
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, Capture, copy, run
 from netns.machines.state import State
@@ -132,14 +132,19 @@ class Lab:
     def down(self) -> None:
         """Remove the lab with its processes and disks. Does nothing if the lab is not up."""
         with state.locked(self.instance):
+            real_disk.thaw_all(group_of(self.instance))
             found = state.read(self.instance)
             if found and state.alive(found):
-                self.cpu_seconds += anchor.cpu_seconds(found.anchor_pid, group_of(self.instance))
+                with contextlib.suppress(FileNotFoundError):  # The anchor is already exiting.
+                    self.cpu_seconds += anchor.cpu_seconds(
+                        found.anchor_pid, group_of(self.instance)
+                    )
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(found.anchor_pid, signal.SIGKILL)
                 gone = "the lab's processes to exit"
                 self.wait(lambda: not state.alive(found), SHORT_PATIENCE_SECONDS, gone)
             anchor.sweep_control_groups(group_of(self.instance))
+            memory_limit.sweep(group_of(self.instance))
             state.forget(self.instance)
 
     # --- One appliance
@@ -184,7 +189,7 @@ class Lab:
             self._power_on(off, unprivileged=unprivileged)
 
     def kill(self, *which: Name) -> None:
-        """Cut the power of appliances. Their disks stay as they were at that moment."""
+        """Cut the power of appliances. Only a real disk loses what was not synced."""
         with state.locked(self.instance):
             for name in which:
                 self._power_off(self.machine(name))
@@ -242,6 +247,54 @@ class Lab:
             if b"listening on" in line:
                 return Capture(path=path, process=process)
         raise OSError(f"tcpdump did not start on {name}")
+
+    # --- The disk and the memory
+
+    def use_real_disk(
+        self, name: Name, file_system: real_disk.FileSystem = "ext4", *, megabytes: int = 2048
+    ) -> None:
+        """Move an appliance to a real file system, and leave the appliance off.
+
+        `kill` then loses unsynced data. A lab that is loaded from a snapshot has no real disks.
+        """
+        with state.locked(self.instance):
+            machine = self.machine(name)
+            if machine.real_disk.exists():
+                raise LabError(f"{name} already has a real disk\nhint: choose the disk first")
+            self._power_off(machine)
+            machine.unmount()
+            machine.real_disk.create(file_system, megabytes)
+            machine.mount(self.state().layers)
+
+    @contextlib.contextmanager
+    def hanging_disk(self, name: Name) -> Iterator[None]:
+        """Block every write to a real disk, until the block ends or the power is cut.
+
+        Reads still work. A command that writes cannot be killed, so start it with `popen`.
+        """
+        disk = self.machine(name).real_disk
+        try:
+            disk.freeze()
+            yield
+        finally:
+            disk.thaw()
+
+    def limit_memory(self, name: Name, megabytes: int) -> None:
+        """Give an appliance this much memory and no swap, and leave the appliance off.
+
+        The appliance gets a real disk, because files in a tmpfs would count as its memory. The
+        limit covers all units, but not the commands of `exec` and `popen`.
+        """
+        machine = self.machine(name)
+        if not machine.can_limit_memory():
+            raise LabError(
+                "the lab's control group has no memory controller\n"
+                "hint: write +memory to /sys/fs/cgroup/cgroup.subtree_control"
+            )
+        self.kill(name)
+        if not machine.real_disk.exists():
+            self.use_real_disk(name)
+        machine.limit_memory(megabytes)
 
     # --- The links
 
@@ -508,7 +561,11 @@ class Lab:
             Router(node=member, anchor_pid=current.anchor_pid).translate()
 
     def _power_off(self, machine: Machine) -> None:
+        was_running = machine.leader() is not None
         machine.cut_power()
+        if was_running and machine.real_disk.exists():
+            machine.real_disk.lose_unsynced_data()
+            machine.mount(self.state().layers)
         self._link(self.state()).detach(machine.node)
         if machine.node.nat:
             Router(node=machine.node, anchor_pid=machine.anchor_pid).delete()
