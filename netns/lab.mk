@@ -89,7 +89,7 @@ release-check: lab-deps ## run every check of a release on this commit; continue
 
 .PHONY: vm
 vm: ## run the lab on Debian 13's kernel in QEMU (not part of `make check-all`)
-	@netns/deps qemu-system-x86 e2fsprogs
+	@netns/deps qemu-system-x86
 	netns/vm
 
 .PHONY: bench
