@@ -124,7 +124,7 @@ def _write(source: Path, target: Path) -> None:
         with suppress(OSError):
             partial.unlink()
     try:
-        disk.Disk().sync_dir(target.parent.resolve())
+        disk.Disk().sync_dir(target.parent)
     except OSError as error:
         if error.errno not in (errno.EINVAL, errno.ENOTSUP):  # some shares cannot sync directories
             raise

@@ -63,7 +63,7 @@ class Disk:
 
     def set_access(self, path: Path, *, mode: int, owner: str | None) -> None:
         """Set a directory's mode and owner. If `owner` is None, the owner does not change."""
-        with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        with open_descriptor(_follow_own_link(path), os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             _set_access(descriptor, mode, owner)
 
     def access(self, path: Path) -> tuple[int, str]:
@@ -72,7 +72,7 @@ class Disk:
         return stat.S_IMODE(info.st_mode), owner_name(str(info.st_uid))
 
     def sync_dir(self, path: Path) -> None:
-        with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        with open_descriptor(Path(os.path.realpath(path)), os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             os.fsync(descriptor)
 
 
@@ -84,6 +84,16 @@ def open_descriptor(path: Path, flags: int) -> Iterator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
+
+
+def _follow_own_link(path: Path) -> Path:
+    """Resolve a link only in a directory that no other user can change, such as /var/lib.
+
+    Otherwise that user could make keel change the owner of any directory.
+    """
+    parent = path.parent.stat()
+    is_own = parent.st_uid == os.geteuid() and not parent.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    return Path(os.path.realpath(path)) if is_own else path
 
 
 def owner_name(owner: str) -> str:

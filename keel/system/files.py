@@ -12,6 +12,8 @@ Invariants:
 (F5) `edit_shared` writes nothing before the first byte that differs. The order is: check that the
      file is writable, write the spare copy, write the rest of the new content with blanks up to the
      old size, sync, cut off the blanks, sync, and remove the copy. A failed write is undone.
+(F6) A directory may be a symbolic link, as to a data disk. Its target is never created, because
+     that disk may not be mounted.
 """
 
 import errno
@@ -155,7 +157,7 @@ class DurableFiles:
             for missing in itertools.filterfalse(os.path.lexists, (*path.parents[::-1], path)):
                 self._disk.mkdir(missing, mode=mode)
                 self._disk.sync_dir(missing.parent)
-            if owner is not None or stat.S_IMODE(path.lstat().st_mode) != mode:
+            if owner is not None or stat.S_IMODE(path.stat().st_mode) != mode:
                 self._disk.set_access(path, mode=mode, owner=owner)
                 self._disk.sync_dir(path)
             self._sweep(path)

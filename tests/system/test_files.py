@@ -261,3 +261,29 @@ def test_the_replay_finds_a_write_that_forgot_to_sync(tmp_path):
         image = model.write_image(tmp_path / f"image{done}", Unsynced.NAMES_KEPT)
         seen.add((image / "f").read_bytes())
     assert b"" in seen
+
+
+@pytest.fixture
+def linked(tmp_path):
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "disk").chmod(0o755)
+    (tmp_path / "link").symlink_to("disk")
+    return tmp_path / "link"
+
+
+def test_every_change_works_in_a_linked_directory(linked, files):
+    files.make_dir(linked, owner=str(os.geteuid()))
+    files.make_dir(linked / "data")
+    files.write(linked / "written", b"")
+    files.create(linked / "created", b"")
+    files.rename(linked / "data", linked / "aside")
+    files.remove(linked / "aside")
+    assert files.names(linked) == ("created", "written")
+    assert (linked.is_symlink(), linked.stat().st_mode & 0o777) == (True, 0o700)
+
+
+def test_no_mode_is_set_through_a_link_that_another_user_could_have_made(linked, files):
+    linked.parent.chmod(0o777)
+    with pytest.raises(DiskTrouble):
+        files.make_dir(linked)
+    assert linked.stat().st_mode & 0o777 == 0o755
