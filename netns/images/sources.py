@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.6.0", commit="4ba40e33edc2dafc2ad54522e73c87715bc151eb", image="released"
+    version="0.7.0", commit="17a2eb6114f8e1033569107155050c9b859f3e93", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(

@@ -26,6 +26,7 @@ fi
 if [ -f /etc/wireguard/guest0.conf ]; then
     systemctl start wg-quick@guest0
 fi
+systemctl daemon-reload
 keel mesh up
 keel spec apply
 """
@@ -107,12 +108,18 @@ OLDER = (
         copy="b-84766de0-b3c1c2e6-20261229T004040Z.age",
         members=names(4),
     ),
+    KeptState(
+        "4ba40e33",
+        datetime(2027, 12, 29, tzinfo=UTC),
+        copy="b-070d14b3-7c617d42-20261230T041015Z.age",
+        members=names(4),
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "4ba40e33",
-    datetime(2027, 12, 29, tzinfo=UTC),
-    copy="b-070d14b3-7c617d42-20261230T041015Z.age",
+    "17a2eb61",
+    datetime(2027, 12, 31, tzinfo=UTC),
+    copy="b-802a7695-e07c0f36-20270101T015432Z.age",
     members=names(4),
 )
-"""a is the signer, and d has no etcd. The voters send their alerts to a webhook on e."""
+"""b is the signer, and d has no etcd. The members send their alerts to a webhook on e."""

@@ -18,6 +18,7 @@ from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster.etcd_package import PackageRecord
 from keel.mesh.etcd.cluster.restart import RestartRequest
 from keel.mesh.etcd.local.in_use import Loaded
+from keel.mesh.etcd.local.quota import Outgrown
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer.export import Exported
 from keel.mesh.etcd.signer.state import SignerState
@@ -38,6 +39,7 @@ from keel.mesh.node import (
     last_pass,
     pending_change,
     resolved_names,
+    space_sample,
     spec_file,
 )
 from keel.mesh.reach import current_paths, hints
@@ -46,6 +48,7 @@ from tests.fakes.net import FakeNet
 
 STATE = Path(__file__).parents[1] / "state"
 FIRST_RELEASE = "d75afd2"
+RELEASES = (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906", "4ba40e33", "17a2eb61")
 RECORDS = {
     ".spec.json": spec_file.CachedSpec,
     "alerts.json": Alerts,
@@ -56,6 +59,7 @@ RECORDS = {
     "daily.json": copies.Daily,
     "doubted.json": stale_signer.UnprovenClaims,
     "etcd-loaded.json": Loaded,
+    "etcd-outgrown.json": Outgrown,
     "etcd-package.json": PackageRecord,
     "exported.json": Exported,
     "failure.json": daily.Failure,
@@ -86,6 +90,7 @@ RECORDS = {
     "self-signed.json": clone_watch.Signed,
     "signer-state.json": SignerState,
     "snapshots/TIME.json": snapshots.SnapshotNote,
+    "space-sample.json": space_sample.Sample,
     "tended.json": last_pass.Stamp,
     "trial.json": Trial,
     "trust.json": TrustStore,
@@ -94,7 +99,7 @@ RECORDS = {
 }
 SAMPLES = {
     (commit, name): samples
-    for commit in (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906", "4ba40e33")
+    for commit in RELEASES
     for name, samples in json.loads((STATE / f"records-{commit}.json").read_text()).items()
 }
 OLD_CLAIMS = (FIRST_RELEASE, "doubted.json")

@@ -43,6 +43,7 @@ SAVED = {
     "496b4358": datetime(2026, 12, 28, 9, 45, tzinfo=UTC),
     "55b13906": datetime(2026, 12, 29, 0, 50, tzinfo=UTC),
     "4ba40e33": datetime(2026, 12, 30, 4, 14, tzinfo=UTC),
+    "17a2eb61": datetime(2027, 1, 1, 1, 56, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -52,14 +53,15 @@ UNUSED = {
     "496b4358": r"/(pinned|roots/g1/copied|copies/lived)$",
     "55b13906": r"/((pinned|copied|copies/lived)$|(intermediate|leaf|server)/1/|roots/g1/)",
     "4ba40e33": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "17a2eb61": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
 VOTERS = "abc"
-MEMBERS = dict.fromkeys(SAVED, VOTERS) | {"55b13906": "abcd", "4ba40e33": "abcd"}
-SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b"}
-WITHOUT_CERTIFICATES = ("4ba40e33", "d")
-"""This member has no etcd, and has never been its client."""
+MEMBERS = dict.fromkeys(SAVED, VOTERS) | dict.fromkeys(("55b13906", "4ba40e33", "17a2eb61"), "abcd")
+SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b", "17a2eb61": "b"}
+WITHOUT_CERTIFICATES = {("4ba40e33", "d"), ("17a2eb61", "d")}
+"""These members have no etcd, and have never been its clients."""
 
 
 def warned(found):
@@ -184,7 +186,7 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     status.collect_status(node.host)
     assert (State(node.host).authority is not None) == (name == SIGNER[release])
     write_again(node.host)
-    if (release, name) != WITHOUT_CERTIFICATES:
+    if (release, name) not in WITHOUT_CERTIFICATES:
         write_certificates_again(node.host)
     store.load_anyway(node.host, alert_records.Alerts, node.paths.alerts)
     store.load_anyway(node.host, clock_skew.HighestTime, node.paths.mesh / "clock.json")
