@@ -207,6 +207,8 @@ class Paths:
         """The time of a status without a critical problem, until the heartbeat has reported it."""
         self.heartbeat_failed = self.run / "heartbeat-failed"
         """The reason why the last heartbeat failed."""
+        self.etcd_worked = self.run / "etcd-worked.json"
+        """The time when a sync last saw this node's etcd apply a write."""
         self.leaderless = self.run / "leaderless.json"
         """The time when a sync found this node's etcd without a leader."""
         self.log_syncs = self.run / "log-syncs.json"

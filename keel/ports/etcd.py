@@ -122,6 +122,9 @@ class EtcdApi(Protocol):
     def listed(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
         """This etcd's own copy of the member list. It needs no quorum, and may be stale."""
 
+    def commit_noop(self, *, timeout_seconds: float = ...) -> None:
+        """Add an entry that changes nothing to the log, and wait until this voter applies it."""
+
     def add_learner(self, peer_url: str) -> EtcdMember: ...
 
     def promote(self, member_id: int) -> None: ...

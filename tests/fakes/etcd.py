@@ -158,6 +158,9 @@ class Process:
     seen: tuple[tuple[int, int], bytes] | None = None
     inactive: frozenset[int] = frozenset()
     """The IDs of connected peers that this process counts as inactive, as after some outages."""
+    hung: EtcdStatus | None = None
+    """The status that it has repeated since its disk began to hang."""
+    write_seconds: float = 0.0
 
     def __post_init__(self) -> None:
         self.shows = self.node.paths.etcd_config / "member.pem"
@@ -267,6 +270,11 @@ class FakeEtcd:
         """Make that node's etcd the leader; otherwise the member IDs decide."""
         process = self.processes[name]
         process.cluster.leader = process.member
+
+    def hang(self, name: str) -> None:
+        """The syncs of that node's etcd never return, so it takes no more part in Raft."""
+        process = self.processes[name]
+        process.hung = FakeGateway(self, process.node, LOCALHOST).status()
 
     def births(self) -> list[Cluster]:
         """The clusters that ever had a leader; more than one is a disaster."""
@@ -469,6 +477,8 @@ class FakeEtcd:
 
     def reaches(self, one: Process, other: Process) -> bool:
         """Whether raft gets from one to the other."""
+        if one.hung or other.hung:
+            return False
         if {one.node.name, other.node.name} & self.shut:
             return one is other
         if one is other:
@@ -621,6 +631,8 @@ class FakeGateway:
             leaf = x509.load_pem_x509_certificate(credential.read_bytes())
             if leaf.issuer.public_bytes() not in process.accepts:
                 raise EtcdError(GrpcCode.UNAVAILABLE, "tlsv1 alert unknown ca")
+        if process.hung:
+            return process.hung
         cluster = process.cluster
         led = self._world.led(process)
         # A removed member that does not know of its removal continues as before.
@@ -676,6 +688,11 @@ class FakeGateway:
         if own.learner:
             raise EtcdError(GrpcCode.UNAVAILABLE, "etcdserver: rpc not supported for learner")
         return tuple(member.listed() for member in known.values())
+
+    def commit_noop(self, *, timeout_seconds: float = 20.0) -> None:
+        """The index stays, because this fake also uses it as the revision."""
+        if self._led(timeout_seconds).write_seconds > timeout_seconds:
+            self._fail(GrpcCode.DEADLINE, "context deadline exceeded", timeout_seconds)
 
     def add_learner(self, peer_url: str) -> EtcdMember:
         with self._change("add_learner", peer_url) as process:

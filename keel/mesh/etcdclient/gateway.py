@@ -154,6 +154,11 @@ class GatewayClient:
         """Read this etcd's own copy of the member list. It needs no quorum, and may be stale."""
         return self._post("cluster/member/list", {"linearizable": False}, timeout_seconds).members
 
+    def commit_noop(self, *, timeout_seconds: float = 20.0) -> None:
+        """Add an entry to the log, and wait until this voter applies it. The request for the alarms
+        does that without a new revision, and works while an alarm stops other writes."""
+        self._post("maintenance/alarm", {"action": "GET"}, timeout_seconds)
+
     def add_learner(self, peer_url: str, *, timeout_seconds: float = 20.0) -> EtcdMember:
         request = {"peerURLs": [peer_url], "isLearner": True}
         added = self._post("cluster/member/add", request, timeout_seconds).member

@@ -14,7 +14,8 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
 
     Attributes:
         member_id: etcd's ID of the member.
-        leader: The member ID of the leader; 0 if there is none, or if the member's data is corrupt.
+        leader: The member ID of the leader; 0 if there is none, if the member's data is corrupt,
+            or if the member does no work.
         commit: The index of the last raft entry that the member knows to be committed.
         applied: The index of the last raft entry that the member has applied.
         learner: Whether the member is a learner.

@@ -151,7 +151,8 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         given_up=cluster.given_up,
         newest_of_you=self_record.newest_of(node, sender) if request.body.of_me else None,
         trusts_you=may_ask(node.trust, sender),
-        etcd=health,
+        # The start guard counts no voters, and must not wait for a quorum that lacks its member.
+        etcd=health if request.body.of_me else local_status.retested(host, health),
         replacing=savereceived.wants_replacement(host, node.key),
     )
 

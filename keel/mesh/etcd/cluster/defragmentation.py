@@ -24,14 +24,14 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
-from keel.mesh.etcd.local import in_use
+from keel.mesh.etcd.local import in_use, work
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
 from keel.ports import Host, attempts
-from keel.ports.etcd import Alarm, EtcdStatus
+from keel.ports.etcd import Alarm, EtcdApi, EtcdStatus
 from keel.remedy import Case, Remedy, in_manual, join_names, run, when
 from keel.types import LOCALHOST
 
@@ -215,6 +215,18 @@ def _refuse_down(host: Host, node: Node, down: Mapping[IPv6Address, str]) -> Non
         raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
 
 
+def _status_if_serving(etcd: EtcdApi) -> EtcdStatus | None:
+    try:
+        status = etcd.status(timeout_seconds=6.0)
+    except EtcdError:
+        return None
+    if not status.leader:
+        return None
+    if status.learner or work.is_working(etcd, status.applied_index, work.PATIENT_SECONDS):
+        return status
+    return None
+
+
 def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Address, str]]:
     """Return the serving members' databases, the leader's last, and the other members' names."""
     listed = member_list.read_list(host, [peer.address for peer in capable_others(node)])
@@ -225,11 +237,8 @@ def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Addr
     for member in listed.members:
         address = member.address or LOCALHOST
         name = member_list.name_at(node, address)
-        try:
-            status = host.etcd_at(address).status(timeout_seconds=6.0)
-        except EtcdError:
-            status = None
-        if status is None or not status.leader:
+        status = _status_if_serving(host.etcd_at(address))
+        if status is None:
             down[address] = name
         else:
             databases.append(Database(name=name, address=address, status=status))

@@ -194,14 +194,19 @@ def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:
 
 
 def with_leader(host: Host, node: Node, answers: Answers) -> list[Member]:
-    """Return the members whose etcd has a leader, including this node."""
-    health = health_of(host, node, answers)
-    return [m for m in node.view.members if (etcd := health.get(m.address)) and etcd.leader]
+    """Return the members whose etcd has a leader, including this node.
+
+    One slow write does not exclude a member, because the result can allow a reset.
+    """
+    addresses = set(endpoints(answers))
+    if local_status.serves(host):
+        addresses.add(node.address)
+    return [member for member in node.view.members if member.address in addresses]
 
 
 def health_of(host: Host, node: Node, answers: Answers) -> Health:
     health = {member.address: answer.etcd for member, answer in answers.items()}
-    return {node.address: local_status.health(host), **health}
+    return {node.address: local_status.retested(host, local_status.health(host)), **health}
 
 
 def identify(node: Node, listed: Iterable[EtcdMember], health: Health) -> tuple[ClusterMember, ...]:

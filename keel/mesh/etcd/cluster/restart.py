@@ -15,8 +15,8 @@ Invariants:
      Nor does an etcd that is down: its unit is not active, or it keeps refusing connections.
 (S6) etcd is never stopped for a restart if the start guard would refuse the start because of this
      node's files, unit, address or quota.
-(S7) An etcd whose status requests time out, or which rejects keel, may be serving. So it needs the
-     same consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
+(S7) An etcd whose requests time out, or which rejects keel, may be serving. So it needs the same
+     consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
 (S8) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script that
      repeats the command would keep a slow etcd from ever serving.
 """
@@ -131,7 +131,7 @@ def in_turn(
 
 def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
     start_guard.refuse_next_start(host)
-    own = local_status.ask_patiently(host, listing=True)
+    own = _ask_own(host)
     objection = _ask_voters(host, node, own, RESTARTING) if _needs_consent(own, hung=hung) else None
     if objection is not None:
         return Plan(waiting=(objection,))
@@ -144,7 +144,7 @@ def answer(request: Request) -> RestartAnswer:
     asking = store.load_hint(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why=BUSY)
-    return RestartAnswer(why=_why_no_quorum(request) if local_status.serves(host) else NOT_SERVING)
+    return RestartAnswer(why=_why_no_quorum(request) if _serves(host) else NOT_SERVING)
 
 
 def _why_no_quorum(request: Request) -> str | None:
@@ -171,15 +171,21 @@ def _own_status(host: Host) -> LocalStatus:
 
     That wait begins with etcd's first response, because a stall may have caused the election.
     """
-    own = local_status.ask_patiently(host, listing=True)
+    own = _ask_own(host)
     election = Deadline.after(host.clock, SERVES_SECONDS)
     while own.status is not None and not (own.status.leader or own.status.learner):
         if election.passed(host.clock):
             break
         host.console.waiting("Waiting for etcd to elect a leader")
         host.clock.sleep(POLL_SECONDS)
-        own = local_status.ask_patiently(host, listing=True)
+        own = _ask_own(host)
     return own
+
+
+def _ask_own(host: Host) -> LocalStatus:
+    """A stalled etcd is treated like one that does not respond (S7)."""
+    own = local_status.ask_patiently(host, listing=True)
+    return LocalStatus(timed_out=True) if own.stalled else own
 
 
 def _needs_consent(own: LocalStatus, *, hung: bool) -> bool:
@@ -216,11 +222,10 @@ def wait_until_served(host: Host) -> Waiting | None:
 def _serves(host: Host) -> bool:
     """Whether this node's etcd serves.
 
-    A voter must pass a linearizable read, because a voter that is cut off still names a leader for
-    a few seconds.
+    A voter is tested now, because one that is cut off still names a leader for a few seconds.
     """
-    own = local_status.ask_local(host, listing=True).status
-    return own is not None and bool(own.leader) and (own.learner or own.members is not None)
+    own = local_status.retested(host, local_status.health(host))
+    return own is not None and bool(own.leader)
 
 
 def _ask_voters(host: Host, node: Node, own: LocalStatus, what: str) -> Waiting | None:

@@ -83,6 +83,15 @@ CRASHING = Waiting(
     why="etcd.service has failed. Run `journalctl -u etcd` to see the reason",
 )
 
+STALLED = Waiting(
+    what="this node's etcd",
+    waiting_for="the operator",
+    why="it responds, but completes no writes",
+    remedy="check whether the disk of /var/lib/keel-etcd hangs, and read `journalctl -k`. etcd"
+    " continues when the disk does. If `journalctl -u etcd` shows that etcd is receiving a"
+    " snapshot, wait. Otherwise run `keel mesh etcd restart`",
+)
+
 UNGUARDED = Waiting(
     what="this node's etcd",
     waiting_for="the operator",
@@ -150,6 +159,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     clone_check: Waiting | None = None  # why the start guard delays the start
     outgrown: Waiting | None = None  # the start guard has refused the quota
     barred: bool = False  # etcd responds, but rejects keel
+    stalled: bool = False  # etcd responds, but does no work
     stopped_as_corrupt: bool = False
     first_version: str | None = None  # the installed etcd; read only before the first start
     names: Mapping[IPv6Address, str] = field(default_factory=dict)
@@ -186,6 +196,8 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
     formed = view.cluster.stage is Stage.FORMED
     if view.barred:
         return (BARRED,)
+    if view.stalled:
+        return (STALLED,)
     if delay := view.clone_check or view.outgrown:
         return (delay,)
     if view.running is None:

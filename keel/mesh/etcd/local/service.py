@@ -97,6 +97,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         ),
         running=own.status,
         barred=own.barred,
+        stalled=own.stalled,
         stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),
         first_version=host.machine.etcd_version() if is_first_start else None,
         names={member.address: member.display for member in node.view.members},

@@ -7,12 +7,13 @@ from msgspec import Struct
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
-from keel.mesh.etcd.local import data_hash
+from keel.mesh.etcd.local import data_hash, work
 from keel.mesh.etcdstate import files, numbered
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.node import self_record, spec_file, store
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdStatus
+from keel.record_types import replace
 from keel.types import LOCALHOST, EtcdMemberId, parse_version
 from keel.unit_names import ETCD_UNIT
 
@@ -29,11 +30,15 @@ class LocalStatus(Struct, frozen=True, kw_only=True):
     `status` is None if etcd does not respond, or if it rejects keel. `barred` means that etcd
     rejects keel because authentication is enabled. `timed_out` means that etcd neither responded
     nor refused the connection. In both cases etcd may be serving.
+
+    `stalled` means that etcd does no work (keel.mesh.etcd.local.work). Its status then has no
+    leader, whatever etcd claims.
     """
 
     status: EtcdStatus | None = None
     barred: bool = False
     timed_out: bool = False
+    stalled: bool = False
 
 
 def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
@@ -43,11 +48,15 @@ def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
     etcd = host.etcd_at(LOCALHOST)
     try:
         if listing:
-            return LocalStatus(status=etcd.look(timeout_seconds=LIST_SECONDS))
-        return LocalStatus(status=etcd.status(timeout_seconds=STATUS_SECONDS))
+            own = etcd.look(timeout_seconds=LIST_SECONDS)
+        else:
+            own = etcd.status(timeout_seconds=STATUS_SECONDS)
     except EtcdError as error:
         timed_out = error.grpc_code == GrpcCode.DEADLINE
         return LocalStatus(barred=cause_of(error) is Cause.BARRED, timed_out=timed_out)
+    if work.is_stalled(host, own):
+        return LocalStatus(status=replace(own, leader=0, members=None), stalled=True)
+    return LocalStatus(status=own)
 
 
 def ask_patiently(host: Host, *, listing: bool = False) -> LocalStatus:
@@ -86,6 +95,16 @@ def health(host: Host) -> EtcdHealth | None:
     )
 
 
+def retested(host: Host, own: EtcdHealth | None) -> EtcdHealth | None:
+    """Return `own` for a step that will rely on this voter. It names a leader only if etcd does
+    work at this moment."""
+    if own is None or not own.leader or own.learner:
+        return own
+    if work.is_working(host.etcd_at(LOCALHOST), own.applied):
+        return own
+    return replace(own, leader=EtcdMemberId(0))
+
+
 def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
     """Return the IDs of corrupt members. Compare hashes if one of etcd's alarms names no member."""
     named = corrupt_members(local)
@@ -95,7 +114,7 @@ def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
 
 
 def serves(host: Host, *, patiently: bool = False) -> bool:
-    """Whether etcd has a leader and is not corrupt. See `ask_patiently` for the option."""
+    """Whether etcd has a leader, does work, and is not corrupt. See also `ask_patiently`."""
     if patiently and ask_patiently(host).status is None:
         return False
     local = health(host)

@@ -15,6 +15,7 @@ from datetime import datetime, timedelta
 
 from keel.errors import EtcdError, StateCorrupt
 from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd.local import work
 from keel.mesh.etcd.local.quota_policy import NEARLY_FULL_PERCENT, percent
 from keel.mesh.monitoring.alerting import alert_state, notices
 from keel.mesh.monitoring.alerting.alert_records import (
@@ -64,8 +65,9 @@ def allow_tend(host: Host, spec: Spec) -> None:
 
 def wake_tend_if_due(host: Host, node: Node) -> None:
     """Start `keel mesh etcd tend` if an alert is due, so that the alert is not delayed."""
+    local = _ask_etcd(host, renew_evidence=True)
     try:
-        due = _is_alert_due(host, node)
+        due = _is_alert_due(host, node, local)
     except StateCorrupt:
         return  # The next run of `keel mesh etcd tend` reports the damage.
     if due:
@@ -73,11 +75,10 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
         units.kick_tend(host)
 
 
-def _is_alert_due(host: Host, node: Node) -> bool:
+def _is_alert_due(host: Host, node: Node, local: EtcdStatus | None) -> bool:
     """Whether an open alert is due, or a change can be seen without a ping."""
     alerts = load_alerts(host)
     now = host.clock.now()
-    local = _ask_etcd(host)
     _note_leader(host, local)
     if local is not None and local.leader:
         _note_election(host, node, alerts, local)
@@ -210,11 +211,14 @@ def _is_leaderless(local: EtcdStatus | None) -> bool:
     return local is not None and not local.leader
 
 
-def _ask_etcd(host: Host) -> EtcdStatus | None:
+def _ask_etcd(host: Host, *, renew_evidence: bool = False) -> EtcdStatus | None:
+    """An etcd that does no work counts as one without a leader."""
     try:
-        return host.etcd_at(LOCALHOST).status(timeout_seconds=STATUS_SECONDS)
+        local = host.etcd_at(LOCALHOST).status(timeout_seconds=STATUS_SECONDS)
     except EtcdError:  # This includes nodes that run no etcd.
         return None
+    has_failed = renew_evidence and not work.renew_evidence(host, local)
+    return replace(local, leader=0) if has_failed or work.is_stalled(host, local) else local
 
 
 def report_silent_tend(host: Host) -> None:

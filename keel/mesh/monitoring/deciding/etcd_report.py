@@ -52,7 +52,7 @@ class Role(StrEnum):
     STARTING = "starting"
     LEARNER = "learner"
     VOTER = "voter"
-    SILENT = "silent"  # The member is in the cluster, but its etcd is down or has no leader.
+    SILENT = "silent"  # The member is in the cluster, but its etcd does not serve.
 
 
 Roles = Mapping[SigningKey, Role]
@@ -85,6 +85,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     crl_next_update: datetime | None = None
     status: EtcdStatus | None = None  # None if this node's etcd does not respond.
     refuses_keel: bool = False
+    stalled: bool = False  # This node's etcd responds, but does no work.
     starting: bool = False
     obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
     disk_restored: bool = False  # The roster has a higher disk age than this disk.

@@ -169,7 +169,7 @@ def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
     """Whether this node's etcd is not serving, for a reason other than a lost quorum."""
     if etcd.status is None:
         return etcd.roles.get(mesh.node.key) is not Role.STARTING
-    return etcd.status.leader == 0 and etcd.known.leader != 0
+    return etcd.stalled or (etcd.status.leader == 0 and etcd.known.leader != 0)
 
 
 def has_lost_data(etcd: EtcdReport) -> bool:
@@ -177,6 +177,8 @@ def has_lost_data(etcd: EtcdReport) -> bool:
 
 
 def _why_down(etcd: EtcdReport) -> Problem:
+    if etcd.stalled:
+        return warn(Code.ETCD_DOWN, detail=local_plan.STALLED.why, remedy=local_plan.STALLED.remedy)
     if etcd.status is not None:
         detail = "it has no contact with the cluster's leader"
         remedy = f"run `journalctl -u etcd` to see which members are unreachable. {CHECK_FIREWALL}"

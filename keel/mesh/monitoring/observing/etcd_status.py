@@ -175,6 +175,7 @@ def _collect(
         crl_next_update=crl.next_update if crl else None,
         status=local.status,
         refuses_keel=local.barred,
+        stalled=local.stalled,
         starting=stage is Stage.FORMED and unit.comes_up,
         obstacle=obstacle,
         disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
