@@ -28,31 +28,42 @@ IMAGE = "released"
 MEMBERS = 7
 
 A, B, C, D, RECEIVER, F, G = names(7)
-"""The first four are in the mesh. a is its signer, and d has no etcd. e never joins."""
+"""The first four are in the mesh. b is its signer, and d has no etcd. e never joins."""
 EVERYONE = (A, B, C, D, F, G)
 VOTERS = (A, B, C, F, G)
 NAT = {F: Nat.RANDOM, G: Nat.RANDOM}
 WEBHOOK_PORT = 8099
 COPIES = "/srv/copies"
+ETCD_VARIABLES = "cat /proc/$(systemctl show -P MainPID etcd)/environ"
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
     receive_alerts(lab)
     keptstate.PREVIOUS.restore(lab, report)
-    writer = Writer(lab, B)
+    writer = Writer(lab, A)
     upgrade(lab, report, C, F)
-    join_through(lab, report, F, B)
+    join_through(lab, report, F, A)
     join_through(lab, report, G, C)
     Tunnels(lab, EVERYONE).expect_all_pairs(report, (F, G))
     expect_healthy(lab, report)
-    upgrade(lab, report, A)
-    upgrade(lab, report, B, D, G)
+    upgrade(lab, report, B)
+    upgrade(lab, report, A, D, G)
+    apply_settings(lab, report)
     expect_healthy(lab, report)
     for name in VOTERS:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, VOTERS)
     keptstate.PREVIOUS.restore_copy(lab, report, C)
+
+
+def apply_settings(lab: Lab, report: Report) -> None:
+    """Give each voter's etcd the new release's settings, as docs/upkeep.md describes."""
+    for name in VOTERS:
+        applies = partial(succeeds, lab, name, ("keel", "spec", "apply"))
+        lab.wait(applies, PATIENCE_SECONDS, f"{name} to apply its spec")
+        variables = lab.exec(name, ["sh", "-c", ETCD_VARIABLES]).stdout
+        report.expect("CATCHUP_ENTRIES" in variables, f"etcd on {name} runs with the shorter log")
 
 
 def receive_alerts(lab: Lab) -> None:

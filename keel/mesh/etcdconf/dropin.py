@@ -40,6 +40,8 @@ StartLimitIntervalSec=0
 [Service]
 # `systemctl edit etcd` may set another one.
 Environment=ETCD_QUOTA_BACKEND_BYTES={quota_bytes}
+# By default, Go lets garbage double the memory that etcd needs.
+Environment=GOGC=25
 EnvironmentFile=
 EnvironmentFile={LAID_DIR}/{ENV_FILE}
 UnsetEnvironment={" ".join(PROXY_VARIABLES)}

@@ -28,6 +28,12 @@ QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
 """The quota is small, because a new member copies the whole database. Over a bad link, that copy
 runs at 43 KB/s to 0.75 MB/s."""
 
+CATCH_UP_ENTRIES = 3000
+"""etcd keeps at least this many writes in memory. A member that has missed more of them must copy
+the whole database. The number covers a cut of two minutes at 20 writes a second."""
+SNAPSHOT_ENTRIES = 500
+"""etcd drops the older writes from its memory after this many new ones."""
+
 HEARTBEAT_MS = 300
 FIRST_WITH_GATES_ONLY = (3, 7)
 IPV4_LISTENER = f"127.0.0.1:{CLIENT_PORT}"
@@ -100,7 +106,7 @@ def render_env(settings: EtcdSettings) -> bytes:
         **_corruption_checks(settings),
         "ETCD_AUTO_COMPACTION_MODE": "periodic",
         "ETCD_AUTO_COMPACTION_RETENTION": "1h",
-        "ETCD_SNAPSHOT_COUNT": "10000",
+        **_log_in_memory(settings),
         "ETCD_ENABLE_GRPC_GATEWAY": "true",  # keel's client uses the JSON gateway
     }
     # The default quota is set in the drop-in, where `systemctl edit etcd` can override it.
@@ -150,6 +156,15 @@ def _corruption_checks(settings: EtcdSettings) -> dict[str, str]:
     return {
         "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true",
         "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED": "true",
+    }
+
+
+def _log_in_memory(settings: EtcdSettings) -> dict[str, str]:
+    """The series that needs feature gates has no experimental variables (C5)."""
+    prefix = "ETCD" if settings.feature_gates else "ETCD_EXPERIMENTAL"
+    return {
+        "ETCD_SNAPSHOT_COUNT": str(SNAPSHOT_ENTRIES),
+        f"{prefix}_SNAPSHOT_CATCHUP_ENTRIES": str(CATCH_UP_ENTRIES),
     }
 
 
