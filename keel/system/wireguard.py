@@ -151,6 +151,7 @@ class WireGuardTools:
             self._create(interface)
         link, device = self._wait_for(interface, current)
         self._enable_ipv6(interface)
+        self._enable_ipv6("lo")  # etcd listens on ::1, and does not start without that address.
         if device.key is None:  # The interface is new, and nothing is known about its paths.
             self._set_batches(interface, link, allowed=False)
         key = [] if device.key == wg_pair(private).public else ["private-key", STDIN]
@@ -262,7 +263,7 @@ class WireGuardTools:
             self._proc.run(["ip", "link", "delete", "dev", interface])
 
     def _enable_ipv6(self, interface: str) -> None:
-        """Enable IPv6, because the host may disable it on new interfaces by default."""
+        """Enable IPv6, because a hardened host may have disabled it on all interfaces."""
         switch = self._ipv6 / "conf" / interface / "disable_ipv6"
         with disk_errors(switch):
             if switch.read_text().strip() != "0":

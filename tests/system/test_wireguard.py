@@ -68,8 +68,10 @@ class Played:
 
     def __init__(self, root):
         self.switch = root / "proc/sys/net/ipv6/conf/keel0/disable_ipv6"
-        self.switch.parent.mkdir(parents=True)
-        self.switch.write_text("0\n")
+        self.loopback_switch = root / "proc/sys/net/ipv6/conf/lo/disable_ipv6"
+        for switch in (self.switch, self.loopback_switch):
+            switch.parent.mkdir(parents=True)
+            switch.write_text("0\n")
         self.tun = root / "dev/net/tun"
         self.program = root / "usr/bin/wireguard-go"
         for path in (self.tun, self.program):
@@ -376,8 +378,9 @@ def test_dropping_a_wireguard_go_interface_stops_its_unit(played):
 
 def test_ipv6_is_enabled_on_the_interface_if_the_host_disables_it(played):
     played.switch.write_text("1\n")
+    played.loopback_switch.write_text("1\n")
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
-    assert played.switch.read_text() == "0\n"
+    assert played.switch.read_text() == played.loopback_switch.read_text() == "0\n"
 
 
 def test_a_failure_to_enable_ipv6_names_the_sysctl_file(played):
