@@ -55,7 +55,7 @@ _CLAUSES = {
     Case.SIGNER: "the other members show {names} as the signer",
     Case.CLOCK_RIGHT: "this node's clock was right",
     Case.DATA_MISPLACED: "/var/lib/keel-etcd was moved or is not mounted",
-    Case.DATA_DAMAGED: "the log shows damaged data (see etcd-down in docs/trouble.md)",
+    Case.DATA_DAMAGED: "the data is damaged (see etcd-down in docs/trouble.md)",
     Case.DATA_LOST: "the data of {names} is lost",
     Case.MOST_DATA_LOST: "the data of too many voters is permanently lost",
     Case.NO_NEWER_DISK: "there is no newer copy",

@@ -28,7 +28,7 @@ from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle.inviter import TokenEtcdInfo
 from keel.mesh.lifecycle.join_report import JoinOutcome, has_too_few_members
 from keel.mesh.lifecycle.joiner import Joined
-from keel.mesh.monitoring.observing import etcd_status
+from keel.mesh.monitoring.alerting import own_health
 from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import tend
@@ -45,7 +45,7 @@ def handlers() -> Handlers:
         give_etcd_part=bootstrap.admit,
         confirming=enrol.queue_relay,
         joined=bootstrap.confirm_join,
-        own_role=etcd_status.own_role,
+        own_role=own_health.role,
     )
 
 

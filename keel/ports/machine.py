@@ -78,6 +78,9 @@ class Machine(Protocol):
     def memory_bytes(self) -> int:
         """The machine's memory without swap, or the lower limit of its container."""
 
+    def process_memory_bytes(self, pid: int) -> int:
+        """The memory of a process that no file backs, in RAM or swap. 0 if the process is gone."""
+
     def etcd_version(self) -> str | None:
         """The upstream version of the installed etcd, or None without one."""
 

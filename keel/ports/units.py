@@ -26,6 +26,14 @@ class UnitState(Struct, frozen=True, kw_only=True):
     stale: bool = False  # the unit needs a daemon-reload
     runs: UnitRuns = UnitRuns()
     comes_up: bool = False  # a start is queued or running, and is not a retry after a failure
+    restarts: int = 0  # the automatic restarts since the last requested start
+    memory_max_bytes: int | None = None
+
+
+class UnitFailure(Struct, frozen=True, kw_only=True):
+    result: str  # such as exit-code, timeout or oom-kill
+    invocation_id: str
+    seconds_ago: float
 
 
 class Units(Protocol):
@@ -35,6 +43,12 @@ class Units(Protocol):
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
         """The states of several units, from one query."""
+
+    def last_failure(self, unit: str) -> UnitFailure | None:
+        """The unit's last failure in this boot, if the journal has one."""
+
+    def output_of(self, invocation_id: str) -> tuple[str, ...]:
+        """The last lines that the programs and systemd have logged in one run of a unit."""
 
     def woken_by(self) -> str:
         """The timer that started this process, or "" if no timer did."""

@@ -238,6 +238,13 @@ class LinuxMachine:
         except (OSError, ValueError):  # Without a limit, the file is missing or says "max".
             return total
 
+    def process_memory_bytes(self, pid: int) -> int:
+        try:
+            status = (self._root / f"proc/{pid}/status").read_bytes()
+        except OSError:
+            return 0
+        return sum(map(int, re.findall(rb"(?m)^(?:RssAnon|VmSwap):\s+(\d+) kB$", status))) << 10
+
     def etcd_version(self) -> str | None:
         try:
             output = self._proc.run(["etcd", "--version"], timeout_seconds=10.0).stdout

@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 
 from keel.ports import Processes, UnitRuns, UnitState
+from keel.ports.units import UnitFailure
+from keel.system import unit_journal
 
 TIMEOUT_SECONDS = 90.0
 """systemd's default timeout for a start or a stop. A query gets the same time, because systemd does
@@ -12,7 +14,7 @@ not respond during a reload, which can take a minute on a slow machine."""
 
 _PROPERTIES = (
     "--property=ActiveState,SubState,MainPID,InvocationID,UnitFileState,NeedDaemonReload,NRestarts"
-    ",Job,ExecStart,ExecStartPre,User,Environment"
+    ",Job,ExecStart,ExecStartPre,User,Environment,MemoryMax"
 )
 _STARTS = frozenset({"condition", "start-pre", "start", "start-post"})
 """The substates of an activating unit that is starting, not waiting for a restart."""
@@ -31,6 +33,12 @@ class Systemd:
     def states(self, *units: str) -> tuple[UnitState, ...]:
         output = self._systemctl("show", _PROPERTIES, "--", *units)
         return tuple(map(_parse_state, output.split("\n\n")))
+
+    def last_failure(self, unit: str) -> UnitFailure | None:
+        return unit_journal.last_failure(self._proc, unit, now=self._monotonic())
+
+    def output_of(self, invocation_id: str) -> tuple[str, ...]:
+        return unit_journal.output_of(self._proc, invocation_id)
 
     def woken_by(self) -> str:
         """Return the timer that started this process, or "" if no timer did."""
@@ -88,11 +96,11 @@ def _parse_state(text: str) -> UnitState:
         name, equals, value = line.partition("=")
         if equals:  # a list has one line for each item
             properties[name] = f"{properties[name]}\n{value}" if name in properties else value
-    main_pid = properties.get("MainPID", "")
+    numbers = {name: int(value) for name, value in properties.items() if _is_number(value)}
     return UnitState(
         active=properties.get("ActiveState", "inactive"),
         sub=properties.get("SubState", "dead"),
-        main_pid=int(main_pid) if main_pid.isdigit() else 0,
+        main_pid=numbers.get("MainPID", 0),
         invocation_id=properties.get("InvocationID", ""),
         enabled=properties.get("UnitFileState", ""),
         stale=properties.get("NeedDaemonReload") == "yes",
@@ -103,7 +111,13 @@ def _parse_state(text: str) -> UnitState:
             environment=properties.get("Environment", ""),
         ),
         comes_up=_comes_up(properties),
+        restarts=numbers.get("NRestarts", 0),
+        memory_max_bytes=numbers.get("MemoryMax"),
     )
+
+
+def _is_number(value: str) -> bool:
+    return value.isdecimal() and len(value) <= 20  # systemd's numbers have 64 bits
 
 
 def _comes_up(properties: Mapping[str, str]) -> bool:

@@ -13,6 +13,7 @@ from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
 from keel.ports.alerts import News
 from keel.ports.packets import Count, Flow
+from keel.ports.units import UnitFailure
 from keel.system.locks import Flocks
 from keel.types import Endpoint
 from keel.unit_names import FAST_TIMER
@@ -79,6 +80,10 @@ class FakeUnit:
     shown_disabled: bool = False
     """It was enabled while it was loaded, and systemd was not reloaded since."""
     starts: int = 0
+    restarts: int = 0
+    failure: UnitFailure | None = None
+    output: tuple[str, ...] = ()
+    """What the failed run has logged."""
     starting: bool = False
     """ExecStartPre is running."""
     comes_up: bool = False
@@ -128,7 +133,17 @@ class FakeUnits:
             stale=found.stale,
             runs=found.runs,
             comes_up=found.comes_up,
+            restarts=found.restarts,
         )
+
+    def last_failure(self, unit: str) -> UnitFailure | None:
+        return self.unit(unit).failure
+
+    def output_of(self, invocation_id: str) -> tuple[str, ...]:
+        for unit in self.units.values():
+            if unit.failure and unit.failure.invocation_id == invocation_id:
+                return unit.output
+        return ()
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
         return tuple(map(self.state, units))
@@ -252,6 +267,7 @@ class FakeMachine:
     sync: float | None = 0.002
     free: int = 10 << 30
     memory: int = 16 << 30
+    etcd_memory: int = 20 << 20
     etcd: str | None = "3.5.16"
     etcd_version_hangs: bool = False
     revision: str = "4"
@@ -365,6 +381,9 @@ class FakeMachine:
     def free_bytes(self, directory: Path) -> int:
         assert directory.is_dir()
         return self.free
+
+    def process_memory_bytes(self, pid: int) -> int:
+        return self.etcd_memory
 
     def etcd_version(self) -> str | None:
         if self.etcd_version_hangs:

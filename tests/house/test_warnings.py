@@ -35,6 +35,8 @@ CAUSES = {
     "etcd-failed": ("etcd_alerts", "etcd's data is moved away"),
     "etcd-fills": ("monitoring/test_space", "the data takes 91 % of the quota"),
     "etcd-full": ("disk_full", "writes reach the quota"),
+    "etcd-memory-high": ("monitoring/test_memory", "etcd uses 400 of 512 MiB"),
+    "etcd-memory-killed": ("monitoring/test_memory", "the kernel kills etcd"),
     "etcd-no-fault-tolerance": ("monitoring/test_warning_causes", "the third voter leaves"),
     "etcd-no-quorum": ("etcd_form", "a voter is cut off"),
     "etcd-no-updates": ("etcd/cluster/test_upgrade", "apt has only a newer series"),

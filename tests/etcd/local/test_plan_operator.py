@@ -76,11 +76,10 @@ def test_a_mask_from_before_the_first_start_is_keel_s_own():
     assert actions(replace(STARTING, unit=replace(OFF, masked=True))) == [Action.START_ETCD]
 
 
-def test_only_an_etcd_that_has_served_is_reported_as_crashing():
-    failed = replace(OFF, crashing=True)
-    assert decide(replace(SILENT, unit=failed), NOW).waiting == (plan.CRASHING,)
-    (waiting,) = decide(replace(STARTING, unit=failed), NOW).waiting
-    assert waiting.what == plan.A_LEADER
+def test_a_failing_etcd_waits_for_the_operator_also_before_it_has_served():
+    for view in (SILENT, STARTING):
+        (waiting,) = decide(replace(view, unit=replace(OFF, failure="the reason")), NOW).waiting
+        assert (waiting.waiting_for, waiting.why) == ("the operator", "the reason")
 
 
 def test_an_unguarded_etcd_gets_the_drop_in_and_no_restart():

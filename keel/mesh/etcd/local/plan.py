@@ -19,7 +19,7 @@ The steps for the data come first, then the files, then the start. The start gua
 again, because systemd also starts etcd without a plan.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from enum import StrEnum
 from ipaddress import IPv6Address
@@ -77,11 +77,8 @@ MASKED = Waiting(
 )
 """keel never removes an operator's mask (L6)."""
 
-CRASHING = Waiting(
-    what="this node's etcd",
-    waiting_for="the operator",
-    why="etcd.service has failed. Run `journalctl -u etcd` to see the reason",
-)
+FIX_FAILURE = "fix that cause, and etcd starts again. `journalctl -u etcd` has the whole log"
+"""The remedy while etcd.service keeps failing."""
 
 STALLED = Waiting(
     what="this node's etcd",
@@ -130,7 +127,7 @@ class Unit(Struct, frozen=True, kw_only=True):
     enabled: bool
     ours: bool  # keel's files are installed
     masked: bool = False
-    crashing: bool = False
+    failure: str | None = None  # why the unit keeps failing
     guarded: bool = True  # the running process passed the start guard
     foreign: str | None = None  # a harmful change to the unit
 
@@ -200,8 +197,11 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
         return (STALLED,)
     if delay := view.clone_check or view.outgrown:
         return (delay,)
+    if why := view.unit.failure:
+        what = "this node's etcd"
+        return (Waiting(what=what, waiting_for="the operator", why=why, remedy=FIX_FAILURE),)
     if view.running is None:
-        return (CRASHING if view.unit.crashing and formed else _until_quorum(view),)
+        return (_until_quorum(view),)
     if view.running.cluster_id != view.cluster.cluster_id:
         raise Refused(
             "etcd-other-cluster",
@@ -209,6 +209,10 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
             "run `systemctl stop etcd`. Then run `keel mesh status`, and follow its hints",
         )
     return () if formed or view.running.leader else (_until_quorum(view),)
+
+
+def is_failing(waiting: Iterable[Waiting]) -> bool:
+    return any(wait.remedy == FIX_FAILURE for wait in waiting)
 
 
 def _unit_problem(view: MemberView) -> tuple[Waiting, ...]:

@@ -8,6 +8,7 @@ from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcd.local import (
     corruption,
+    failure,
     ipv4_loopback,
     machine_check,
     plan as local_plan,
@@ -66,6 +67,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     data = host.overlay.data_state()
     has_served = data is DataState.PRESENT or cluster.replaced is not None
     is_first_start = cluster.stage is Stage.STARTING and not has_served
+    is_formed = cluster.stage is Stage.FORMED
     drop_in = _drop_in(state, own.status)
     view = MemberView(
         address=node.address,
@@ -90,7 +92,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
             active=unit.active in ("active", "activating", "reloading"),
             enabled=unit.enabled == "enabled",
             ours=is_installed(host),
-            crashing=unit.active == "failed" or unit.sub == "auto-restart",
+            failure=failure.why_failing(host, unit, has_served=is_formed) if is_down else None,
             masked=unit.enabled in ("masked", "masked-runtime"),
             guarded=start_guard.was_guarded(host, unit),
             foreign=None if unit.stale else etcd_overrides.find_unit_override(unit.runs),

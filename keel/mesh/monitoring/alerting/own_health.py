@@ -9,11 +9,24 @@ from keel.errors import StateCorrupt
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.monitoring.alerting.alert_records import shortened
 from keel.mesh.monitoring.alerting.alert_watch import is_shared, load_alerts
+from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.monitoring.deciding.local_warnings import failed_checks
-from keel.mesh.monitoring.observing import checks
+from keel.mesh.monitoring.observing import checks, etcd_status
 from keel.mesh.monitoring.observing.member_health import MAX_PROBLEMS, HealthAnswer, Reported
+from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.reach import reach_exchange
+from keel.ports import Host
+
+
+def role(host: Host) -> Role:
+    """Return the role for a ping. The channel cannot ask systemd whether a start keeps failing."""
+    own = etcd_status.own_role(host)
+    if own is Role.STARTING:
+        with suppress(StateCorrupt):
+            if any(one.code == Code.ETCD_DOWN and one.is_present for one in load_alerts(host).open):
+                return Role.SILENT
+    return own
 
 
 def answer(request: Request) -> HealthAnswer:

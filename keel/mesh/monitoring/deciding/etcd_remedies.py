@@ -217,7 +217,7 @@ def restore_or_recover(seen: Situation) -> Remedy:
 
 
 def recover_if_damaged(_: Situation) -> Remedy:
-    look = "run `journalctl -u etcd` to see the reason"
+    look = "fix that cause, for which `journalctl -u etcd` has the details"
     return Remedy.of(look, when(Case.DATA_DAMAGED, (), run(RECOVER)))
 
 

@@ -1,7 +1,7 @@
 """What this node has observed about the etcd cluster and its certificates. Pure."""
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 from cryptography import x509
@@ -58,6 +58,14 @@ class Role(StrEnum):
 Roles = Mapping[SigningKey, Role]
 
 
+class Memory(Struct, frozen=True, kw_only=True):
+    """The memory of this node's etcd, without the files that the kernel can reclaim."""
+
+    used_bytes: int
+    limit_bytes: int  # of the machine, or of etcd.service
+    killed_before: timedelta | None = None  # the time since the kernel killed etcd
+
+
 class EtcdReport(Struct, frozen=True, kw_only=True):
     phase: ClusterPhase
     roles: Roles
@@ -95,6 +103,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     unusable_quota: tuple[str, str] | None = None  # The reason, and the remedy.
     recent_elections: int = 0  # in the last hour
     disk_stalls: bool = False
+    memory: Memory | None = None
     package: Versions | None = None
     held_back: str | None = None  # The next version of the package, if apt's pin forbids it.
 

@@ -19,7 +19,7 @@ from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.monitoring.deciding import etcd_space, path_warnings
+from keel.mesh.monitoring.deciding import etcd_space, memory_warnings, path_warnings
 from keel.mesh.monitoring.deciding.etcd_report import (
     CLIENT,
     INTERMEDIATE,
@@ -96,6 +96,8 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
     for setting in etcd.ignored_settings:
         yield warn(Code.ETCD_SETTING_IGNORED, detail=setting)
     yield from etcd_space.warnings(etcd, mesh.node.name)
+    if etcd.memory is not None:
+        yield from memory_warnings.warnings(etcd.memory)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
         yield warn(Code.CRL_OLD, detail=codec.format_time(etcd.crl_next_update))
 
@@ -131,7 +133,7 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:
         return [warn(Code.ETCD_REMOVED)]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
-        return warnings
+        return [*warnings, _why_down(etcd)] if local_plan.is_failing(etcd.waiting) else warnings
     if etcd.refuses_keel:
         return [*warnings, warn(Code.ETCD_AUTH)]
     if not warnings and _is_down(mesh, etcd):
@@ -186,8 +188,6 @@ def _why_down(etcd: EtcdReport) -> Problem:
     if local_plan.MASKED in etcd.waiting:
         remedy = "run `systemctl unmask etcd`, then `keel mesh etcd tend`"
         return warn(Code.ETCD_DOWN, detail="etcd.service is masked", remedy=remedy)
-    if local_plan.CRASHING in etcd.waiting:
-        return warn(Code.ETCD_DOWN, detail="it exits after every start")
     if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
         return warn(Code.ETCD_DOWN, detail=wait.why, remedy=wait.remedy, reason=etcd.obstacle)
     if etcd.starting:

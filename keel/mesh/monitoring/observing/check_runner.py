@@ -19,9 +19,10 @@ from functools import partial
 from pathlib import Path
 
 from keel.errors import DeadlinePassed, DiskTrouble, Refused, StateCorrupt
+from keel.foreign_text import as_text
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.monitoring.observing import checks
-from keel.mesh.monitoring.observing.checks import CheckResults, as_text, unknown
+from keel.mesh.monitoring.observing.checks import CheckResults, unknown
 from keel.mesh.node import launcher, store
 from keel.parallel import in_parallel
 from keel.ports import Completed, Host

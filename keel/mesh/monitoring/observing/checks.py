@@ -12,6 +12,7 @@ Invariants:
 import re
 
 from keel.errors import DiskTrouble, ProcFailed
+from keel.foreign_text import as_text
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.node import store
 from keel.outcome import Row
@@ -20,7 +21,6 @@ from keel.record_types import StateRecord
 from keel.unit_names import CHECKS_UNIT
 
 MAX_CHECKS = 32
-MAX_TEXT = 300
 OLD_SECONDS = 300.0  # five periods of the sync, which starts the checks
 _NAME = re.compile(r"\w[\w.-]{0,63}", re.ASCII)
 _LEFTOVER = re.compile(r"^[.#]|~$|\.(dpkg-\w+|ucf-\w+|bak|disabled)$")
@@ -33,13 +33,6 @@ class CheckResults(StateRecord, frozen=True, kw_only=True):
 
 def unknown(name: str, why: str) -> CheckResult:
     return CheckResult(name=name, state=CheckState.UNKNOWN, text=as_text(why))
-
-
-def as_text(foreign: str) -> str:
-    """Return one short, printable line. It has no backticks, because they mark keel's commands."""
-    printable = "".join(char if char.isprintable() else " " for char in foreign[:MAX_TEXT])
-    line = " ".join(printable.replace("`", "'").split())
-    return line if len(foreign) <= MAX_TEXT else f"{line}..."
 
 
 def installed(host: Host) -> tuple[list[str], list[CheckResult]]:

@@ -41,7 +41,14 @@ from keel.mesh.monitoring.deciding.etcd_report import (
     Role,
     Roles,
 )
-from keel.mesh.monitoring.observing import elections, recovery_status, signer_view, slow_disk, space
+from keel.mesh.monitoring.observing import (
+    elections,
+    etcd_memory,
+    recovery_status,
+    signer_view,
+    slow_disk,
+    space,
+)
 from keel.mesh.node import self_record
 from keel.mesh.node.store import Node, others
 from keel.outcome import Waiting
@@ -134,6 +141,8 @@ def _collect(
     # Before a cluster exists, a lost signer does no harm: a new root can be created.
     gone = lost(state) if with_etcd else None
     waiting, obstacle = _local_waits(state, local, unit) if capable else ([], "")
+    if local_plan.is_failing(waiting):
+        roles = {**roles, node.key: Role.SILENT}
     waiting += enrol.pending_requests(state)
     if not (waiting or gone) and (wait := _admission_wait(state, phase, roles, signer_name)):
         waiting = [wait]
@@ -185,6 +194,7 @@ def _collect(
         unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
         recent_elections=elections.in_last_hour(host) if local.status else 0,
         disk_stalls=local.status is not None and slow_disk.stalls(host),
+        memory=etcd_memory.observe(host, unit) if in_cluster else None,
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )

@@ -8,11 +8,11 @@ from functools import partial
 
 from msgspec import Struct
 
+from keel.foreign_text import as_text
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import HEALTH, check_length
-from keel.mesh.monitoring.observing.checks import as_text
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.mesh.reach import path_status

@@ -58,6 +58,8 @@ class Code(StrEnum):
     ETCD_FAILED = "etcd-failed"
     ETCD_FILLS = "etcd-fills"
     ETCD_FULL = "etcd-full"
+    ETCD_MEMORY_HIGH = "etcd-memory-high"
+    ETCD_MEMORY_KILLED = "etcd-memory-killed"
     ETCD_NO_FAULT_TOLERANCE = "etcd-no-fault-tolerance"
     ETCD_NO_QUORUM = "etcd-no-quorum"
     ETCD_NO_UPDATES = "etcd-no-updates"

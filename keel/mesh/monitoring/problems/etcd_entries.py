@@ -16,6 +16,10 @@ _NO_VOTERS: Links = {
     Code.MEMBER_SUSPECT: When.MEMBER_IS_FIRST_MISSING_VOTER,
 }
 """Why this node may lack a quorum, without which etcd does not even finish its start."""
+_MORE_MEMORY = (
+    "add memory to every voter, or let the programs write smaller values, because etcd keeps its"
+    " recent writes in memory. See etcd-memory-high in docs/trouble.md"
+)
 
 ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_DOWN: critical(
@@ -31,6 +35,17 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_DISK_SLOW: warning(
         "etcd's writes wait for the disk of {subject}, where most syncs take more than 0.5 s",
         "run `keel mesh doctor` on {subject} to test the disk",
+    ),
+    Code.ETCD_MEMORY_HIGH: warning(
+        "etcd uses most of this node's memory ({detail}), so the kernel may kill it",
+        _MORE_MEMORY,
+        topic=Topic.MEMORY,
+    ),
+    Code.ETCD_MEMORY_KILLED: warning(
+        "the kernel killed etcd within the last hour, because the memory of {detail} ran out",
+        _MORE_MEMORY,
+        topic=Topic.MEMORY,
+        delay=AT_ONCE,
     ),
     Code.ETCD_STARTING: warning(
         "etcd on this node is starting, and is not serving yet",

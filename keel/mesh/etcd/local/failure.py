@@ -1,0 +1,101 @@
+"""Finds out whether etcd.service keeps failing, and quotes the reason from its journal.
+
+Invariants:
+(F1) A unit that keeps failing never counts as starting, in whichever phase of a retry it is.
+(F2) The quote is only text. It never becomes a command of a hint.
+"""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+
+from keel.foreign_text import as_text
+from keel.ports import Host, UnitState
+from keel.ports.units import UnitFailure
+from keel.unit_names import ETCD_UNIT
+
+USUAL_RETRIES = 2  # A first start may fail until the other members are ready for it.
+SURVIVED_SECONDS = 30.0
+"""An etcd that runs this long after the last failure is waiting for a quorum, or for its data."""
+OUT_OF_MEMORY = "oom-kill"
+KILLED = "the kernel killed it for lack of memory"
+EXITS = "it exits after every start"
+GUARD_ERROR = "keel: error: "
+GUARD_HINT = "keel: hint: "
+DAMAGE = (
+    "Was the raft log corrupted",
+    "failed to open database",
+    "invalid database",
+    "Page expected to be",
+    "failed to get all reachable pages",
+    "failed to recover v3 backend from snapshot",
+    "crc mismatch",
+    "proto:",
+    "cannot use none as id",
+    "found data inconsistency with peers",
+)
+"""What etcd says about a damaged database or log."""
+NO_DAMAGE = ("permission denied", "read-only", "no space left", "quota exceeded", "cannot allocate")
+"""etcd also fails to open an intact database for these reasons."""
+
+
+def last(host: Host, unit: UnitState) -> UnitFailure | None:
+    """Return the last failure since the unit was started by hand, by keel or by the boot."""
+    return host.units.last_failure(ETCD_UNIT) if unit.restarts or _has_failed(unit) else None
+
+
+def why_failing(host: Host, unit: UnitState, *, has_served: bool) -> str | None:
+    """Return the reason if an etcd that does not respond keeps failing."""
+    is_repeated = unit.restarts > USUAL_RETRIES and unit.active in ("activating", "failed")
+    if not (is_repeated or (has_served and _has_failed(unit))):
+        return None
+    failure = last(host, unit)
+    if failure is None:
+        return EXITS if _has_failed(unit) else None
+    has_survived = bool(unit.main_pid) and failure.seconds_ago > SURVIVED_SECONDS
+    # Without a quorum, systemd ends the start after ten minutes, and begins a new one.
+    if not _has_failed(unit) and (has_survived or failure.result == "timeout"):
+        return None
+    if failure.result == OUT_OF_MEMORY:
+        return KILLED
+    return explain(host.units.output_of(failure.invocation_id))
+
+
+def _has_failed(unit: UnitState) -> bool:
+    return unit.active == "failed" or unit.sub.startswith("auto-restart")
+
+
+def explain(lines: Sequence[str]) -> str:
+    """Quote the start guard, or else etcd, or else systemd, from the output of one failed start."""
+    if error := _after(GUARD_ERROR, lines):
+        return f'the start guard reports "{error}", with the hint "{_after(GUARD_HINT, lines)}"'
+    if fatal := next(filter(None, map(_fatal_error, lines)), None):
+        cause = "its data is damaged" if _shows_damage(fatal) else EXITS
+        return f'{cause}, and etcd reports "{as_text(fatal)}"'
+    if of_systemd := _after(f"{ETCD_UNIT}: ", [line for line in lines if _is_failure(line)]):
+        return f'{EXITS}, and systemd reports "{of_systemd}"'
+    return EXITS
+
+
+def _after(prefix: str, lines: Sequence[str]) -> str:
+    found = (line.removeprefix(prefix) for line in lines if line.startswith(prefix))
+    return as_text(next(found, ""))
+
+
+def _is_failure(line: str) -> bool:
+    return any(word in line for word in ("Failed", "exited", "timed out"))
+
+
+def _fatal_error(line: str) -> str | None:
+    """Go reports a crash as text. etcd logs JSON, and only warns of a wrong setting."""
+    if line.startswith(("panic: ", "fatal error: ", "flag provided but not defined")):
+        return line
+    with suppress(ValueError, KeyError, TypeError, RecursionError):
+        entry = json.loads(line)
+        if entry["level"] in ("fatal", "panic") or entry["msg"] == "failed to verify flags":
+            return ": ".join(str(entry[field]) for field in ("msg", "error") if field in entry)
+    return None
+
+
+def _shows_damage(error: str) -> bool:
+    return any(text in error for text in DAMAGE) and not any(text in error for text in NO_DAMAGE)
