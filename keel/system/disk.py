@@ -72,7 +72,9 @@ class Disk:
         return stat.S_IMODE(info.st_mode), owner_name(str(info.st_uid))
 
     def sync_dir(self, path: Path) -> None:
-        with open_descriptor(Path(os.path.realpath(path)), os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+        with open_descriptor(
+            Path(os.path.realpath(path)), os.O_RDONLY | os.O_DIRECTORY
+        ) as descriptor:
             os.fsync(descriptor)
 
 

@@ -7,9 +7,11 @@ import statistics
 import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, hints
@@ -49,13 +51,19 @@ def write_and_sample(lab: Lab, writer: Name, sampled: Name) -> float:
 
 
 @contextlib.contextmanager
-def slow_syncs(lab: Lab, name: Name) -> Iterator[None]:
+def slow_syncs(lab: Lab, name: Name, delay: str = "1500ms") -> Iterator[None]:
     (etcd,) = lab.machine(name).processes_of("etcd.service")
     calls = "fsync,fdatasync"
     argv = ["strace", "--follow-forks", "--quiet=all", "--output=/dev/null", f"--attach={etcd}"]
-    argv += [f"--trace={calls}", f"--inject={calls}:delay_exit=1500ms"]
+    argv += [f"--trace={calls}", f"--inject={calls}:delay_exit={delay}"]
     with subprocess.Popen(argv) as tracer:
         try:
+            lab.wait(lambda: _is_traced(etcd), PATIENCE_SECONDS, "strace to attach")
             yield
         finally:
             tracer.terminate()
+
+
+def _is_traced(pid: int) -> bool:
+    threads = Path(f"/proc/{pid}/task").glob("*/status")
+    return all("TracerPid:\t0\n" not in status.read_text() for status in threads)
