@@ -24,6 +24,7 @@ from netns.benches import (
     alone,
     bare,
     bootstrap,
+    catch_up,
     cuts,
     database,
     database_backup,
@@ -65,6 +66,7 @@ class Part(StrEnum):
     JOIN = "join"
     LEARNER = "learner"
     WEIGHT = "weight"
+    CATCH_UP = "catch-up"
     TRAFFIC = "traffic"
     MEMORY = "memory"
     WRITES = "writes"
@@ -96,6 +98,7 @@ parts:
   join       duration of a join without etcd
   learner    time from a learner's start to its promotion
   weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
+  catch-up   return of a follower that has missed many writes, compared with the same release
   traffic    traffic of an idle voter
   memory     etcd's memory with large values
   writes     latency of writes in a healthy cluster
@@ -233,7 +236,11 @@ def measure(asked: Wanted) -> Iterator[Row]:
     if set(asked.parts) & set(FROM_TWO):
         yield from from_two(asked)
     if Part.WEIGHT in asked.parts:
-        yield from weighed()
+        yield from beside_previous(Part.WEIGHT, weight.measure)
+    if Part.CATCH_UP in asked.parts:
+        yield from beside_previous(
+            Part.CATCH_UP, lambda new, old: [catch_up.measure(new, old, THREE, asked.rounds, out)]
+        )
     if Part.REBOOT in asked.parts:
         yield rebooted(asked)
     if Part.FAILOVER in asked.parts:
@@ -307,12 +314,12 @@ def paired(asked: Wanted) -> list[Row]:
     return found
 
 
-def weighed() -> list[Row]:
+def beside_previous(part: Part, measure: Callable[[Lab, Lab], list[Row]]) -> list[Row]:
     """Compare a mesh of this checkout with a mesh of the previous release."""
     try:
         sources.require_commit(sources.PREVIOUS.commit)
     except sources.NoHistory as error:
-        out(f"weight: left out: the part {error}")
+        out(f"{part}: left out: the part {error}")
         return []
     current = BenchLab(f"{_instance()}-current")
     previous = BenchLab(f"{_instance()}-previous")
@@ -320,7 +327,7 @@ def weighed() -> list[Row]:
         for lab, base in ((current, "appliance"), (previous, sources.PREVIOUS.image)):
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
-        return weight.measure(current, previous)
+        return measure(current, previous)
 
 
 def on_any_network(asked: Wanted) -> Iterator[Row]:

@@ -43,7 +43,8 @@ def unit_setting(lab: Lab, line: str) -> Iterator[None]:
 
 def first_start(lab: Lab, report: Report) -> None:
     with unit_setting(lab, "Environment=ETCD_MAX_WALS=many"):
-        mesh.join_all(lab, EVERYONE)
+        mesh.join_all(lab, (A, B))
+        mesh.join(lab, C, mesh.invite(lab, A))
         expect_reason(lab, report, "ETCD_MAX_WALS")
 
 
