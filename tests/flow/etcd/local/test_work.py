@@ -95,8 +95,8 @@ def test_a_slow_voter_raises_no_alert(world):
 def test_slow_voters_allow_no_reset(world):
     for process in world.etcd.processes.values():
         process.write_seconds = 12
-    _, found = document(world, "a", "mesh etcd reset --dead c --confirm a")
-    assert found["rule"] == "reset-has-leader"
+    _, found = document(world, "a", "mesh etcd reset --dry-run")
+    assert found["refusal"]["rule"] == "reset-has-leader"
 
 
 def test_a_slow_voter_passes_the_test_if_it_applies_other_entries(world):
