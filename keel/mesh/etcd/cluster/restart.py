@@ -257,9 +257,12 @@ def _first_objection(
     peers = [peer for peer in others(node) if peer.address in voters]
     asked = {peer: Ask() for peer in peers}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
-    # A voter that does not respond comes first, because it explains the objections of the others.
-    responding = {peer.address for peer in rpc.bodies(replies)}
-    for address, name in sorted(voters.items(), key=lambda voter: voter[0] in responding):
+    # A voter that does not respond or serve comes first, because it explains the other objections.
+    rank = {
+        peer.address: 1 if body.why == NOT_SERVING else 2
+        for peer, body in rpc.bodies(replies).items()
+    }
+    for address, name in sorted(voters.items(), key=lambda voter: rank.get(voter[0], 0)):
         peer = next((peer for peer in peers if peer.address == address), None)
         if peer is None:
             voter = member_list.name_at(node, address) if address else name
