@@ -151,6 +151,8 @@ class Paths:
         self.tend_lock = self.run / "tend.lock"
         self.snapshot_lock = self.run / "snapshot.lock"
         self.copy_lock = self.run / "copy.lock"
+        self.running_copy = self.run / "copying.json"
+        """The copy of a snapshot that has begun, but has not ended."""
         self.restore_lock = self.run / "restore.lock"
         self.join_lock = self.run / "join.lock"
         self.rekey_lock = self.run / "rekey.lock"

@@ -58,7 +58,7 @@ def _judge_copy(
     if last.problem:
         return finding(
             Code.SNAPSHOT_NOT_COPIED,
-            f"the attempt at {codec.time_text(last.tried)} ended with: {last.problem}",
+            f"the attempt at {codec.time_text(last.tried)} reports: {last.problem}",
             text=f"the last copy of etcd's snapshot to {place} failed",
             remedy=copies.REMEDY,
         )

@@ -11,6 +11,8 @@ Invariants:
      prunes a good copy.
 (C6) The copies of unreadable snapshots are a separate series, so they never replace or prune the
      copy of a readable snapshot. The operator sees the difference in the name.
+(C7) A copy that takes too long counts as failed while it still runs, because a process that waits
+     for a hanging share can report nothing.
 """
 
 import hashlib
@@ -35,6 +37,10 @@ from keel.spec.recipient import format_for
 from keel.types import EtcdClusterId
 
 COPY_SECONDS = 3600.0
+USUAL_SECONDS = 120.0
+SLOWEST_BYTES_PER_SECOND = 250_000
+"""A copy is overdue after USUAL_SECONDS plus the time that the snapshot takes at this rate."""
+OVERDUE = "the copy has not finished, so the destination hangs or is very slow"
 MAX_RESULT_BYTES = 1 << 20
 JOURNAL_TAG = "keel-copy"
 VARIABLE = "KEEL_SNAPSHOT"
@@ -80,6 +86,13 @@ class Copies(StateRecord, frozen=True, kw_only=True):
     places: tuple[Copied, ...] = ()
 
 
+class Running(StateRecord, frozen=True, kw_only=True):
+    """The attempt that has begun, as it is reported from the monotonic time `overdue_at` on."""
+
+    attempt: Copied
+    overdue_at: float
+
+
 class Daily(StateRecord, frozen=True, kw_only=True):
     """The time of this member's last daily snapshot (C3)."""
 
@@ -122,7 +135,7 @@ def copy(host: Host, wanted: Backup, node: Node) -> Outcome:
             remedy = "run `keel mesh etcd backup now` to take a snapshot and copy it"
             raise Refused("snapshot-none", "this node has no snapshot of etcd to copy", remedy)
         taken = snapshots.newest(host) or stored[0].taken
-        current = _up_to_date(wanted, load(host), taken)
+        current = _up_to_date(wanted, load_with_overdue(host), taken)
         done = {last.place for last in current if not last.unencrypted}
         due = [target for target in wanted.copies if _label(target) not in done]
         file = snapshots.path(host, taken)
@@ -162,13 +175,26 @@ def load(host: Host) -> Copies:
     return host.load(Copies, host.paths.snapshot_copies) or Copies()
 
 
+def load_with_overdue(host: Host) -> Copies:
+    """Like `load`, but an overdue attempt replaces the last one at its destination (C7)."""
+    running = store.load_hint(host, Running, host.paths.running_copy)
+    if running is None or host.clock.monotonic() < running.overdue_at:
+        return load(host)
+    return _with_attempt(load(host), running.attempt)
+
+
+def _with_attempt(copied: Copies, attempt: Copied) -> Copies:
+    others = (last for last in copied.places if last.place != attempt.place)
+    return replace(copied, places=(*others, attempt))
+
+
 def last_attempts(host: Host, wanted: Backup) -> dict[str, Copied | None]:
     """Return the last attempt for each destination, or None if there has been no attempt."""
     attempts = {
         last.place: replace(
             last, cluster_id=last.cluster_id or snapshots.cluster_of(host, last.taken)
         )
-        for last in load(host).places
+        for last in load_with_overdue(host).places
     }
     return {place: attempts.get(place) for place in map(_label, wanted.copies)}
 
@@ -215,8 +241,10 @@ def _copy_each(
     suffix = f".{format_for(wanted.recipient)}" if wanted.recipient else copy_names.PLAIN
     by_time = series.name_by_time(taken, suffix)
     is_daily = store.load_hint(host, Daily, _daily_path(host)) == Daily(taken=taken)
+    size = host.snapshots.size(snapshots.path(host, taken))
     file, problem = _prepare(host, wanted, taken)
     for target in due:
+        _note_start(host, target, taken, size)
         if problem:
             result = DirectoryResult(problem=problem)
         elif isinstance(target, DirectoryCopy):
@@ -231,8 +259,15 @@ def _copy_each(
         else:
             name = series.name_by_weekday(taken, suffix) if is_daily else by_time
             result = DirectoryResult(problem=_to_command(host, target, file, name))
+        host.files.remove(host.paths.running_copy)
         _record(host, wanted, target, taken, result)
         yield _label(target), result
+
+
+def _note_start(host: Host, target: SnapshotCopy, taken: datetime, size: int) -> None:
+    attempt = Copied(place=_label(target), taken=taken, tried=host.clock.now(), problem=OVERDUE)
+    overdue_at = host.clock.monotonic() + USUAL_SECONDS + size / SLOWEST_BYTES_PER_SECOND
+    store.save_hint(host, host.paths.running_copy, Running(attempt=attempt, overdue_at=overdue_at))
 
 
 def _series(host: Host, node: Node, taken: datetime) -> Series:
@@ -357,8 +392,7 @@ def _record(
         cluster_id=snapshots.cluster_of(host, taken),
         failing_since=(failing_since or now) if result.problem else None,
     )
-    others = tuple(last for last in kept.places if last.place != place)
-    host.save(host.paths.snapshot_copies, replace(kept, places=(*others, this)))
+    host.save(host.paths.snapshot_copies, _with_attempt(kept, this))
 
 
 def _notes_on_unencrypted(host: Host, wanted: Backup) -> Iterator[str]:

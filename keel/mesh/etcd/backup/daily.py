@@ -62,7 +62,7 @@ def snapshot_daily(state: State) -> StepResult:
     if state.cluster.stage is not Stage.FORMED:
         return nothing("no snapshot is due, because this node has not joined an etcd cluster")
     wanted = copies.settings(state.spec.backup, state.node)
-    copied = copies.load(host)
+    copied = copies.load_with_overdue(host)
     newest = snapshots.newest(host)
     failed = host.load(Failure, host.paths.snapshot_failure)
     may_try = _is_turn(state) if failed is None else failed.may_retry(host.clock.now())

@@ -15,6 +15,8 @@ from keel.cli.etcd import backup as cli_backup
 from keel.entrypoints.command import plan_command
 from keel.errors import BadSignature, BadValue, DeadlinePassed, Exit, Refused
 from keel.mesh.etcd.backup import copies, daily, snapshots
+from keel.mesh.node import tend_steps
+from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.ports import Completed
 from tests.flow.arranged import given
@@ -412,3 +414,22 @@ def test_a_snapshot_that_was_damaged_on_disk_is_not_copied(world, far):
     status, _, said = typed(world, "a", "mesh etcd backup copy")
     assert (status, far.took) == (Exit.INCOMPLETE, {})
     assert f"{file} is damaged" in said[0]
+
+
+def test_a_hanging_copy_is_reported_while_it_still_runs(world, far):
+    wants(world, f"{{copies: [{far.spec}]}}")
+    now(world)
+    seen = []
+
+    def hang(call):
+        for _ in range(2):
+            world.net.clock.sleep(100)
+            tend.Pass(world.host("a")).run(tend_steps.SNAPSHOT)
+            outputs = (document(world, "a", f"mesh {verb}") for verb in ("status", "doctor"))
+            seen.append([copies.OVERDUE in str(output) for output in outputs])
+        return far.run(call)
+
+    world.net.nodes["a"].proc.answers["systemd-run",] = hang
+    now(world)
+    assert seen == [[False, False], [True, True]]
+    assert not warned(world, "a")
