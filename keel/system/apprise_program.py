@@ -67,4 +67,5 @@ def cause_in(log: str) -> str:
 
 
 if __name__ == "__main__":
+    sys.path.sort(key=lambda path: path.startswith("/usr/local/"))  # Debian's libraries come first.
     sys.stdout.write(send(**json.load(sys.stdin)))

@@ -87,6 +87,8 @@ class SnapshotDisk:
     def directory_program(self) -> tuple[str, ...]:
         """The command that runs keel.system.copy_directory with the running interpreter."""
         code = 'from keel.__main__ import guarded; guarded("keel.system.copy_directory")'
+        if sys.flags.no_site:  # The packaged keel has chosen Debian's libraries.
+            return (sys.executable, "-IS", "-c", f"import sys; sys.path = {sys.path!r}; {code}")
         return (sys.executable, "-P", "-c", code)
 
     def size(self, path: Path) -> int:

@@ -112,6 +112,12 @@
     mode: "0640"
   diff: false
 
+# Ansible does not sync a file, so a power cut could leave an empty spec.
+- name: Sync the spec to the disk
+  ansible.builtin.command:
+    cmd: sync /etc/keel/spec.yaml /etc/keel
+  changed_when: false
+
 # Unlike `keel diff`, the dry run also shows a restart of etcd that is still due.
 - name: Compare the host with its spec
   keel.cluster.run:
