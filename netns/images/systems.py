@@ -1,5 +1,7 @@
 """Image layers of other systems, on which the commands of docs/install.md have installed keel.
 
+`past` has the software that an administrator has added to a server (netns.steps.past).
+
 Appliances have no internet access, so the commands run before the first boot.
 """
 
@@ -7,6 +9,8 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+import subprocess
+import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +26,13 @@ echo 'APT::Get::Assume-Yes "true";' > /tmp/apt.conf
 export APT_CONFIG=/tmp/apt.conf
 """
 UNPRIVILEGED = "setpriv --bounding-set=-sys_admin,-net_admin,-mknod"
+OLD_LIBRARIES = ("cryptography==3.4.8", "requests==2.20.0", "urllib3==1.24.3")
+"""keel does not work with these versions."""
+ADD_NEEDRESTART = """\
+apt-get update
+apt-get install --no-install-recommends needrestart
+rm -rf /var/lib/apt/lists/*
+"""
 
 
 def commands(heading: str) -> str:
@@ -70,6 +81,29 @@ def plain_packages() -> Path:
         )
 
     return _made_once("plain", build) / "keel/build"
+
+
+def past() -> Path:
+    """Return a tree with needrestart, and with old libraries from pip in /usr/local."""
+
+    def install(scratch: Path) -> None:
+        what = "installing needrestart and old Python libraries"
+        say(what)
+        root = scratch / "root"
+        root.mkdir(mode=0o755)
+        lower = image.roots("appliance")
+        script = ANSWER_YES + ADD_NEEDRESTART
+        run_in_layers(lower, script, what=what, upper=root, network=True, log=scratch / "log")
+        target = root / f"usr/local/lib/python{wheels.PYTHON}/dist-packages"
+        with tempfile.TemporaryDirectory() as venv:
+            subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+            pip = [f"{venv}/bin/pip", "--quiet", "--disable-pip-version-check", "install"]
+            options = ["--no-deps", "--no-compile", "--only-binary=:all:", f"--target={target}"]
+            subprocess.run([*pip, *options, *OLD_LIBRARIES], check=True)
+
+    facts = f"{OLD_LIBRARIES} {ADD_NEEDRESTART} {image.APPLIANCE.key()}"
+    key = hashlib.sha256(facts.encode()).hexdigest()[:12]
+    return image.made_once(image.cache() / "layers" / f"past-{key}", install) / "root"
 
 
 def _install(base: str, script: str, work: Path, scratch: Path) -> None:

@@ -23,6 +23,7 @@ from netns.network.topology import Mode, Name, Node, spec
 
 SPEC = "etc/keel/spec.yaml"
 PACKAGED_SPEC = "usr/share/keel/spec.yaml"
+LOGIN_SETTINGS = "etc/profile.d/lab.sh"  # If this file exists, it applies to every command.
 WAITS_FOR_OTHERS = "etcd.service"
 PASSES = frozenset(
     f"keel-mesh-{name}.service" for name in ("sync", "etcd", "etcd-fast", "alert")
@@ -283,6 +284,8 @@ class Machine:
             raise NotRunning(self.name)
         enter = ["nsenter", "-t", str(leader), "-m", "-u", "-i", "-n", "-p", "--"]
         bounded = ["setpriv", f"--bounding-set={surplus(leader)}"]
+        if (self.disk / "root" / LOGIN_SETTINGS).exists():
+            argv = ["sh", "-c", f'. /{LOGIN_SETTINGS}; exec "$@"', "login", *argv]
         return [*enter, *bounded, "env", "-i", *ENVIRONMENT, *argv]
 
     def network_command(self, argv: Sequence[str]) -> list[str]:

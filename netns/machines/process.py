@@ -77,4 +77,4 @@ def output(argv: Sequence[str]) -> str:
 def copy(source: Path, target: Path) -> None:
     """Copy a directory with owners, modes, devices and overlayfs's attributes."""
     target.parent.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["cp", "-a", source, target], check=True)
+    subprocess.run(["cp", "-a", "-H", source, target], check=True)
