@@ -317,7 +317,8 @@ class PortTaken(KeelError):
     def __init__(self, port: int) -> None:
         super().__init__(
             f"UDP port {port} is already in use",
-            f"find the program with `ss -lunp 'sport = :{port}'` and stop it, or set"
+            f"find the program with `ss -lunp 'sport = :{port}'`, or the WireGuard interface with"
+            " `wg show all listen-port`, and stop it. Otherwise, set"
             " network.wireguard.port in /etc/keel/spec.yaml to a free port. On a member of a mesh,"
             " a new port also needs `keel spec apply`. Then run the same command again",
         )
@@ -355,18 +356,24 @@ class DiskTrouble(KeelError):
     exit = Exit.INCOMPLETE
     for_others = "a disk operation failed"
 
-    def __init__(self, path: Path, error_number: int) -> None:
-        quoted, directory = shlex.quote(str(path)), shlex.quote(str(path.parent))
+    def __init__(self, path: Path, error_number: int, *, directory: Path | None = None) -> None:
+        """`directory` is on the failing file system. The default is the path's parent."""
+        quoted, place = shlex.quote(str(path)), shlex.quote(str(directory or path.parent))
         match error_number:
-            case errno.ENOSPC | errno.EDQUOT:
+            case errno.ENOSPC:
                 remedy = (
-                    f"free some disk space (see `df -h {directory}`), then run the same command"
-                    " again"
+                    f"free some disk space (see `df -h {place}`) or inodes (see `df -i {place}`),"
+                    " then run the same command again"
+                )
+            case errno.EDQUOT:
+                remedy = (
+                    f"free some disk space (see `df -h {place}`) or raise the disk quota, then run"
+                    " the same command again"
                 )
             case errno.EROFS:
                 remedy = (
-                    f"make the file system writable (see `findmnt -T {directory}`), then run the"
-                    " same command again"
+                    f"make the file system writable (see `findmnt -T {place}`, and `dmesg` for disk"
+                    " errors), then run the same command again"
                 )
             case errno.EACCES | errno.EPERM:
                 remedy = (

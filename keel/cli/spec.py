@@ -108,6 +108,7 @@ def apply(host: Host) -> Report:
     and then this command again.
     """
     old_port = _old_port(apply_flow.differences(host), spec_file.read_strict(host))
+    spec_file.make_durable(host)
     applied = report_applied(host, apply_flow.apply(host))
     return replace(applied, notes=(*applied.notes, *old_port))
 

@@ -28,6 +28,15 @@ class Files(Protocol):
     def require_writable(self, path: Path) -> None:
         """Raise DiskTrouble if the path's directory accepts no new file. This changes nothing."""
 
+    def require_mounted(self, directory: Path) -> None:
+        """Raise Refused for a dangling link, and DiskTrouble if the directory's disk fails."""
+
+    def sync(self, path: Path) -> None:
+        """Make a file durable that another program has written."""
+
+    def set_tree_owner(self, path: Path, owner: str) -> None:
+        """Give a directory, if it exists, and all below it to a user. No link is followed."""
+
     def replace_end(self, path: Path, offset: int, data: bytes) -> None:
         """Write `data` at `offset`, and zeros after it. This is not atomic."""
 

@@ -51,7 +51,10 @@ class LocalEtcd(Protocol):
         """Whether this machine has the software to run etcd for keel."""
 
     def lay(self, files: Mapping[str, Secret]) -> tuple[str, ...]:
-        """Install exactly these files in /etc/etcd/keel. Returns the names that changed."""
+        """Install exactly these files in /etc/etcd/keel. Returns the names that changed.
+
+        Every start of etcd calls this method, so it also corrects the owner of all of etcd's files.
+        """
 
     def laid(self, name: str) -> Secret | None:
         """The content of an installed file."""
@@ -71,7 +74,8 @@ class LocalEtcd(Protocol):
     def address_usable(self, address: IPv6Address) -> bool:
         """Whether etcd could listen on that address now."""
 
-    def data_state(self) -> DataState: ...
+    def data_state(self) -> DataState:
+        """Raises Refused if the directory is a dangling link."""
 
     def data_identity(self) -> DataIdentity | None:
         """None if there is no log, or if the beginning of the log is damaged."""

@@ -75,6 +75,9 @@ class Machine(Protocol):
 
     def free_bytes(self, directory: Path) -> int: ...
 
+    def check_file_system(self, directory: Path) -> None:
+        """Raise DiskTrouble or Refused if the kernel says that no file can be created there."""
+
     def memory_bytes(self) -> int:
         """The machine's memory without swap, or the lower limit of its container."""
 

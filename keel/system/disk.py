@@ -9,7 +9,7 @@ import os
 import pwd
 import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 
@@ -57,6 +57,9 @@ class Disk:
 
     def mkdir(self, path: Path, *, mode: int) -> None:
         os.mkdir(path, mode)
+        if mode & (stat.S_IRWXG | stat.S_IRWXO):  # A strict umask has removed these bits.
+            with open_descriptor(path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
+                os.fchmod(descriptor, mode)
 
     def rmdir(self, path: Path) -> None:
         os.rmdir(path)
@@ -65,6 +68,17 @@ class Disk:
         """Set a directory's mode and owner. If `owner` is None, the owner does not change."""
         with open_descriptor(_follow_own_link(path), os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             _set_access(descriptor, mode, owner)
+
+    def set_tree_owner(self, path: Path, owner: str) -> None:
+        """Walk by descriptors, because the owner could replace a directory with a link."""
+        user = _user(owner)
+        for _, _, files, directory in os.fwalk(path):
+            for name in (".", *files):
+                with suppress(FileNotFoundError):  # The owner has just deleted the file.
+                    if os.lstat(name, dir_fd=directory).st_uid != user.pw_uid:
+                        ids = user.pw_uid, user.pw_gid
+                        os.chown(name, *ids, dir_fd=directory, follow_symlinks=False)
+                        os.fsync(directory)
 
     def access(self, path: Path) -> tuple[int, str]:
         """Return the mode and the owner's name. A symbolic link is followed only to a directory."""
@@ -106,13 +120,17 @@ def owner_name(owner: str) -> str:
         return owner
 
 
+def _user(name: str) -> pwd.struct_passwd:
+    try:
+        return pwd.getpwnam(name)
+    except KeyError as error:
+        raise FileNotFoundError(errno.ENOENT, f"the user {name} does not exist") from error
+
+
 def _set_access(descriptor: int, mode: int, owner: str | None) -> None:
     if owner is not None and owner.isdecimal():  # A container's user needs no account.
         os.fchown(descriptor, int(owner), -1)
     elif owner is not None:
-        try:
-            user = pwd.getpwnam(owner)
-        except KeyError as error:
-            raise FileNotFoundError(errno.ENOENT, f"the user {owner} does not exist") from error
+        user = _user(owner)
         os.fchown(descriptor, user.pw_uid, user.pw_gid)
     os.fchmod(descriptor, mode)

@@ -8,6 +8,7 @@ Invariants:
 (U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker, so
      a crash never leaves the data in place without the marker.
 (U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.
+(U4) Data on a disk that is not mounted, or that fails, is never reported as absent.
 """
 
 import io
@@ -68,7 +69,18 @@ class EtcdUnit:
             if self.laid(name) != data:
                 self._files.write(directory / name, data.reveal(), mode=0o600, owner=OWNER)
                 changed.append(name)
+        self._correct_owners()
         return tuple(sorted(changed))
+
+    def _correct_owners(self) -> None:
+        """After a migration to another system, the user etcd may have another ID."""
+        parent = self._paths.etcd_data.parent
+        if self._files.names(parent):
+            _, owner = self._files.access(parent) or (0, OWNER)
+            if owner != OWNER:
+                self._files.make_dir(parent, mode=0o700, owner=OWNER)
+        for directory in (self._paths.etcd_config, self._paths.etcd_data):
+            self._files.set_tree_owner(directory, OWNER)
 
     def laid(self, name: str) -> Secret | None:
         """Return the content of an installed file, or None if the file does not exist."""
@@ -134,6 +146,7 @@ class EtcdUnit:
             self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
 
     def data_state(self) -> DataState:
+        self._files.require_mounted(self._paths.etcd_data.parent)  # (U4)
         if not self._files.exists(self._paths.etcd_data):
             return DataState.ABSENT
         # etcd uses the same test to recognize an existing member.

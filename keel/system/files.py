@@ -26,7 +26,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Literal
 
-from keel.errors import DiskTrouble, StateCorrupt
+from keel.errors import DiskTrouble, Refused, StateCorrupt
 from keel.system.disk import Disk, owner_name
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")
@@ -149,6 +149,29 @@ class DurableFiles:
     def require_writable(self, path: Path) -> None:
         with disk_errors(path):
             self._disk.try_write(path.parent)
+
+    def require_mounted(self, directory: Path) -> None:
+        with disk_errors(directory):
+            try:
+                directory.stat()
+            except FileNotFoundError as error:
+                if directory.is_symlink():
+                    raise Refused(
+                        "disk-not-mounted",
+                        f"{directory} is a dangling link to {os.path.realpath(directory)}",
+                        "mount the disk that has that directory, then run `keel spec apply`. If the"
+                        " disk is lost, see disk-unusable in docs/trouble.md",
+                    ) from error
+
+    def sync(self, path: Path) -> None:
+        with disk_errors(path):
+            self._disk.sync_file(path)
+            self._disk.sync_dir(path.parent)
+
+    def set_tree_owner(self, path: Path, owner: str) -> None:
+        with disk_errors(path):
+            if path.is_dir():
+                self._disk.set_tree_owner(path, owner)
 
     def make_dir(self, path: Path, *, mode: int = 0o700, owner: str | None = None) -> None:
         """Create the directory and its missing parents with this mode. An existing directory gets

@@ -23,7 +23,7 @@ from keel.errors import BadValue, DeadlinePassed, ProcFailed
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, Processes
 from keel.ports.packets import Count, Flow
-from keel.system import packet_counters
+from keel.system import file_systems, packet_counters
 from keel.system.disk import open_descriptor
 from keel.system.files import disk_errors
 from keel.types import Endpoint
@@ -225,8 +225,10 @@ class LinuxMachine:
         return sorted(took)[len(took) // 2]
 
     def free_bytes(self, directory: Path) -> int:
-        info = os.statvfs(directory)
-        return info.f_bavail * info.f_frsize
+        return file_systems.free_bytes(directory)
+
+    def check_file_system(self, directory: Path) -> None:
+        file_systems.check(directory)
 
     def memory_bytes(self) -> int:
         """The root of the control groups has a limit only in a container."""

@@ -102,12 +102,18 @@ class RecordingDisk(Disk):
         if owner is not None:
             self.owners[self._below(path)] = owner
 
+    def set_tree_owner(self, path: Path, owner: str) -> None:
+        below = f"{self._below(path)}/"
+        self.owners |= {name: owner for name in self.owners if f"{name}/".startswith(below)}
+
     def access(self, path: Path) -> tuple[int, str]:
         mode, _ = super().access(path)
         return mode, owner_name(self.owners.get(self._below(path), "root"))
 
     def sync_dir(self, path: Path) -> None:
         self._happen("sync_dir", path)
+        if path.is_symlink():  # A sync is slow, but a link must pass the real code.
+            super().sync_dir(path)
 
     def _below(self, path: Path) -> str:
         text, root = str(path), f"{self._root}/"

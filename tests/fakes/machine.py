@@ -9,7 +9,7 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
-from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
+from keel.errors import AlertFailed, DeadlinePassed, DiskTrouble, ProcFailed
 from keel.ports import Clock, Completed, Console, UnitRuns, UnitState
 from keel.ports.alerts import News
 from keel.ports.packets import Count, Flow
@@ -288,6 +288,7 @@ class FakeMachine:
     counts: dict[Flow, Count] = field(default_factory=dict)
     listening_on_ipv4: dict[int, str] = field(default_factory=dict)
     listening: dict[int, tuple[IPv6Address, str, int]] = field(default_factory=dict)
+    file_system_errors: dict[Path, int] = field(default_factory=dict)
     proxies: dict[str, dict[str, str]] = field(default_factory=dict)
 
     def hostname(self) -> str:
@@ -384,6 +385,10 @@ class FakeMachine:
 
     def process_memory_bytes(self, pid: int) -> int:
         return self.etcd_memory
+
+    def check_file_system(self, directory: Path) -> None:
+        if number := self.file_system_errors.get(directory):
+            raise DiskTrouble(directory, number, directory=directory)
 
     def etcd_version(self) -> str | None:
         if self.etcd_version_hangs:

@@ -27,6 +27,7 @@ CAUSES = {
     "crl-old": ("monitoring/test_warning_causes", "the signer is off for a month"),
     "disk-low": ("monitoring/test_space", "a disk has 15 MB of free space"),
     "disk-space": ("monitoring/test_status_glance", "the disk has no free space"),
+    "disk-unusable": ("data_disk", "etcd's disk is not mounted, read-only, or out of inodes"),
     "endpoint-twice": ("monitoring/test_warning_causes", "two specs have one endpoint"),
     "etcd-auth": ("warnings_etcd", "etcdctl auth enable"),
     "etcd-corrupt": ("etcd_quorum", "a member's database is changed"),

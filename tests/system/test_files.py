@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DiskTrouble, StateCorrupt
+from keel.errors import DiskTrouble, Refused, StateCorrupt
 from keel.system.files import DurableFiles
 from tests.cases import cases
 from tests.fakes.disk import DiskModel, RecordingDisk, Unsynced, power_cuts
@@ -287,3 +287,35 @@ def test_no_mode_is_set_through_a_link_that_another_user_could_have_made(linked,
     with pytest.raises(DiskTrouble):
         files.make_dir(linked)
     assert linked.stat().st_mode & 0o777 == 0o755
+
+
+def test_a_dangling_link_is_named_and_its_target_is_not_created(linked, files):
+    target = linked.resolve()
+    target.rmdir()
+    files.require_mounted(target)
+    with pytest.raises(Refused, match=f"{linked} is a dangling link to {target}"):
+        files.require_mounted(linked)
+    with pytest.raises(DiskTrouble):
+        files.make_dir(linked / "mesh")
+    assert not target.exists()
+
+
+def test_a_new_owner_gets_a_tree_but_nothing_behind_its_links(tmp_path, files):
+    """Only root can give files away."""
+    owner = "nobody" if os.geteuid() == 0 else tmp_path.owner()
+    tree, other = tmp_path / "tree", tmp_path / "other"
+    for directory in (tree / "below", other):
+        directory.mkdir(parents=True)
+        (directory / "file").touch()
+    (tree / "to-directory").symlink_to(other)
+    (tree / "to-file").symlink_to(other / "file")
+    for path in (tree, tree / "to-directory", tree / "missing"):
+        files.set_tree_owner(path, owner)
+    assert {path.owner() for path in (tree, tree / "below", tree / "below/file")} == {owner}
+    assert {other.owner(), (other / "file").owner()} == {tmp_path.owner()}
+
+
+def test_a_strict_umask_does_not_close_the_parents_of_a_public_directory(tmp_path, files):
+    os.umask(0o077)
+    files.make_dir(tmp_path / "systemd/network", mode=0o755)
+    assert (tmp_path / "systemd").stat().st_mode & 0o777 == 0o755

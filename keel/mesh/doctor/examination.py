@@ -51,6 +51,7 @@ from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.mesh.node import (
     clock_check,
+    data_disk,
     etcd_proxy,
     net_settings,
     self_record,
@@ -315,10 +316,18 @@ class _Examination:
 
     def _disk(self) -> Check:
         host = self.host
+        if self.mesh and self.mesh.local.unusable_disk:
+            return Check(Topic.DISK, SEE_BELOW)
+        data_disk.require_usable(host)
         state = next(path for path in host.paths.mesh.parents if host.files.exists(path))
         etcd = self.etcd_disk if self.runs_etcd else None
         free_bytes = host.machine.free_bytes(state)
-        return machine_checks.disk(state, free_bytes, measure.data_directory(host), etcd)
+        data = measure.data_directory(host)
+        check = machine_checks.disk(state, free_bytes, data, etcd)
+        if not check.findings:  # Only a write reveals a quota, or a read-only bind mount.
+            for directory in {state, data}:
+                host.files.require_writable(directory / "FILE")
+        return check
 
     def _memory(self) -> Check:
         options = self.spec.etcd
@@ -353,7 +362,9 @@ class _Examination:
         prefix = self.node.prefix if self.node else None
         return machine_checks.proxy(self.host.machine.proxy_variables(), prefix)
 
-    def _foreign_etcd(self) -> Check:
+    def _foreign_etcd(self) -> Check | None:
+        if data_disk.fault(self.host, self.host.paths.etcd_data.parent):
+            return None  # The check of the disk reports that.
         own = (LOCALHOST, self.node.address) if self.node else (LOCALHOST,)
         listeners = [
             Listener(address=address, port=port, program=program, pid=pid)

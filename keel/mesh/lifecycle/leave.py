@@ -82,6 +82,7 @@ def leave(
     warn = warn or host.console.say
     with joiner.locked(host):
         node = check_may_leave(host)
+        host.files.require_mounted(host.paths.etcd_data.parent)  # The data must be moved aside.
         _check_relayed_pairs(host, node, typed, consent, warn)
         for warning in _losses(host, node):
             warn(warning)

@@ -107,6 +107,12 @@ def update_cache(host: Host) -> None:
         store.save_hint(host, host.paths.spec_cache, cached)
 
 
+def make_durable(host: Host) -> None:
+    """`sed -i` and Ansible do not sync the spec, so a power cut could leave an empty file."""
+    if host.files.exists(host.paths.spec) and not host.dry_run:
+        host.files.sync(host.paths.spec)
+
+
 def cached_monitor(host: Host) -> Monitor:
     return (_load_cached(host) or Spec()).monitor
 

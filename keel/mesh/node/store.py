@@ -25,6 +25,7 @@ from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.membership.roster import Merged, Roster
 from keel.mesh.membership.trust_store import TrustStore
+from keel.mesh.node import data_disk
 from keel.mesh.node.pending_change import PendingChange
 from keel.mesh.node.snapshot import Identity as Identity, KeyRotation as KeyRotation, Node as Node
 from keel.paths import Paths
@@ -67,6 +68,8 @@ def load(host: Host) -> Node | None:
     missing = "the file is missing, but this node is in a mesh"
     genesis = host.files.read(paths.genesis)
     if genesis is None:
+        for directory in data_disk.directories(host):
+            host.files.require_mounted(directory)  # (keel.mesh.node.data_disk, K1)
         if host.files.names(paths.roster) and not host.files.names(paths.pending_joins):
             raise StateCorrupt(paths.genesis, missing)
         return None

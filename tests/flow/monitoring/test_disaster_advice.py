@@ -71,6 +71,14 @@ def remove(world, at, name, options=""):
 
 
 @scene
+def repair_disk(scratch):
+    world = stop_etcd(three(scratch), "c")
+    node = world.net.nodes["c"]
+    node.machine.file_system_errors[node.paths.etcd_data.parent] = errno.EROFS
+    return world, "c"
+
+
+@scene
 def leave(scratch):
     world, _ = lose(three(scratch), "c", "a")
     remove(world, "a", "c")

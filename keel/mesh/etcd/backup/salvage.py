@@ -36,6 +36,7 @@ SPARE_BYTES = 128 << 20
 
 def inspect_data(host: Host) -> LogAnswer:
     """Report how recent this member's data is. etcd may be running if it has no leader."""
+    host.files.require_mounted(host.paths.etcd_data.parent)
     log, last = _read_log(host, host.paths.etcd_log)
     with (
         snapshots.locked(host, LOCK_SECONDS),

@@ -69,6 +69,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
 def stored(host: Host) -> tuple[Snapshot, ...]:
     """The snapshots on this disk, newest first."""
+    host.files.require_mounted(host.paths.snapshots.parent)
     matches = map(NAME.fullmatch, sorted(host.files.names(host.paths.snapshots), reverse=True))
     times = []
     for match in matches:

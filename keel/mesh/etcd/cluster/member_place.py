@@ -28,7 +28,7 @@ from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, 
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import clock_check, removed, self_record, store
+from keel.mesh.node import clock_check, data_disk, removed, self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Plan, Step, StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
@@ -105,6 +105,7 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
     """Request a replacement, and store the signer's record. The tend then starts etcd."""
     with store.between_passes(host):  # A concurrent tend would repeat the request.
         removed.refuse_removed(host, node)
+        data_disk.require_usable(host)
         if not self_record.is_capable(host, spec) and (unable := non_member.why_unable(host)):
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:

@@ -70,6 +70,7 @@ TABLE = (
     Row({Code.WIREGUARD_KEY_TWICE}, Situation.has_copied_key, members.restore_own_key),
     Row({Code.WIREGUARD_KEY_TWICE}, always, members.join_with_new_keys),
     Row(SILENCE, Situation.has_no_network, members.repair_own_network),
+    Row({*NEED_DATA, Code.ETCD_STARTING}, Situation.has_unusable_disk, members.repair_disk),
     Row(NEED_RECORDS, Situation.may_miss_records, members.sync_first),
     Row({Code.SIGNER_MOVED}, Situation.was_signer, etcd.join_as_new_member),
     # Members that may be running come back first, because every repair needs them (N2).

@@ -20,6 +20,12 @@ class PrivateDirectory(Struct, frozen=True, kw_only=True):
     proper_owner: str
 
 
+class UnusableDisk(Struct, frozen=True, kw_only=True):
+    directory: Path
+    why: str
+    remedy: str
+
+
 class UnfinishedRestore(Struct, frozen=True, kw_only=True):
     record: Path
     text: str
@@ -40,6 +46,7 @@ class LocalReport(Struct, frozen=True, kw_only=True):
 
     time: datetime
     directories: Sequence[PrivateDirectory] = ()
+    unusable_disk: UnusableDisk | None = None
     full_directory: Path | None = None
     low_directory: Path | None = None
     has_unproven_clone: bool = False  # This node has seen a clone that the roster does not show.

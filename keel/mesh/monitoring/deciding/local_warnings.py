@@ -42,8 +42,8 @@ def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
 def exposed_directories(directories: Iterable[PrivateDirectory]) -> Iterator[Problem]:
     """Warn about directories with keys or data that other users can access.
 
-    keel does not fix the permissions. The keys may already have been copied, and the operator must
-    decide what to do about that.
+    keel corrects only what would keep etcd from starting. The keys may already have been copied,
+    and the operator must decide what to do about that.
     """
     for directory in directories:
         path, proper_owner = directory.path, directory.proper_owner
@@ -61,6 +61,9 @@ def exposed_directories(directories: Iterable[PrivateDirectory]) -> Iterator[Pro
 
 
 def _files(local: LocalReport, name: str) -> Iterator[Problem]:
+    if disk := local.unusable_disk:
+        subject = str(disk.directory)
+        yield warn(Code.DISK_UNUSABLE, subject=subject, detail=disk.why, remedy=disk.remedy)
     if local.full_directory:
         yield warn(Code.DISK_SPACE, subject=str(local.full_directory))
     if local.low_directory:

@@ -128,6 +128,10 @@ def fix_earlier_findings(_: Situation) -> Remedy:
     return Remedy.of("fix the findings above first, then run `keel mesh doctor` again")
 
 
+def repair_disk(_: Situation) -> Remedy:
+    return Remedy.of("repair this node's disk first, as `keel mesh status` says for disk-unusable")
+
+
 def check_udp(seen: Situation) -> Remedy:
     return Remedy.of(
         "run `keel mesh status` on another member. If the other members are running, check whether"

@@ -70,6 +70,9 @@ class Situation(Struct, frozen=True, kw_only=True):
         found = {one.code for one in self.problems if one.origin is Origin.FINDING}
         return not found.isdisjoint(entry_of(self.warning.code).explained_by)
 
+    def has_unusable_disk(self) -> bool:
+        return self.mesh.local.unusable_disk is not None
+
     def may_miss_records(self) -> bool:
         """Whether members may have joined or been removed without this node's knowledge."""
         return Code.SYNC_FAILED in self.codes

@@ -11,9 +11,18 @@ from keel.mesh.monitoring.deciding.local_report import (
     PrivateDirectory,
     RecoveryGap,
     UnfinishedRestore,
+    UnusableDisk,
 )
 from keel.mesh.monitoring.observing import heartbeat, space
-from keel.mesh.node import clone_watch, etcd_proxy, hosts_file, last_pass, set_aside, space_sample
+from keel.mesh.node import (
+    clone_watch,
+    data_disk,
+    etcd_proxy,
+    hosts_file,
+    last_pass,
+    set_aside,
+    space_sample,
+)
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import bridge_survey
 from keel.ports import Host
@@ -30,10 +39,12 @@ def collect(
     is_joining = host.files.exists(host.paths.pending_join(node.mesh))
     join = load_pending_join(host, node.mesh) if is_joining else None
     bridges = spec.network.bridges
+    unusable = unusable_disk(host)
     return LocalReport(
         time=host.clock.now(),
-        directories=tuple(private_directories(host)),
-        full_directory=_directory_on_full_disk(host),
+        directories=() if unusable else tuple(private_directories(host)),
+        unusable_disk=unusable,
+        full_directory=None if unusable else _directory_on_full_disk(host),
         low_directory=space.low_directory(host, was_low=space_sample.load(host, node.me).low_disk),
         has_unproven_clone=_has_unproven_clone(host, node),
         damaged_files=tuple(set_aside.list_damaged(host)),
@@ -64,9 +75,17 @@ def private_directories(host: Host) -> Iterator[PrivateDirectory]:
             yield PrivateDirectory(path=path, mode=mode, owner=owner, proper_owner=proper_owner)
 
 
+def unusable_disk(host: Host) -> UnusableDisk | None:
+    """Return only the first fault, because both directories are usually on the same disk."""
+    for directory in data_disk.directories(host):
+        if error := data_disk.fault(host, directory):
+            return UnusableDisk(directory=directory, why=error.summary(), remedy=error.remedy())
+    return None
+
+
 def _directory_on_full_disk(host: Host) -> Path | None:
     """Return only the first such directory, because both are usually on the same disk."""
-    for directory in (host.paths.mesh.parent, host.paths.etcd_data.parent):
+    for directory in data_disk.directories(host):
         if host.files.exists(directory) and host.machine.free_bytes(directory) < FULL_DISK_BYTES:
             return directory
     return None

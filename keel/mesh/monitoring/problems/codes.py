@@ -13,6 +13,7 @@ class Code(StrEnum):
     CLONE = "clone"
     DISK_LOW = "disk-low"
     DISK_SPACE = "disk-space"
+    DISK_UNUSABLE = "disk-unusable"
     ENDPOINT_TWICE = "endpoint-twice"
     FILE_EXPOSED = "file-exposed"
     FIREWALL_SAVED = "firewall-saved"

@@ -29,6 +29,7 @@ ENTRIES: Mapping[Code, Entry] = {
         explained_by={
             Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED,
             **always(*BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
+            Code.DISK_UNUSABLE: When.ALWAYS,
             Code.DISK_SPACE: When.CAUSE_IS_FINDING,
         },
     ),

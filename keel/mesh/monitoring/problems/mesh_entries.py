@@ -240,6 +240,11 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `df -h {subject}` to find the file system, and free some space on it",
         topic=Topic.DISK,
     ),
+    Code.DISK_UNUSABLE: critical(
+        "this node cannot write to its disk: {detail}",
+        "run `findmnt -T {subject}` and `dmesg` to find the cause",
+        topic=Topic.DISK,
+    ),
     Code.STATE_DAMAGED: warning(
         "the state file {subject} was damaged: {detail}",
         "check the disk with `dmesg` and `smartctl -a DEVICE`. keel keeps damaged files in"
