@@ -8,7 +8,7 @@ Invariants:
      signature.
 """
 
-from keel.errors import Refused
+from keel.errors import PeerError, Refused
 from keel.mesh.node.units import kick_sync
 from keel.ports import Host
 
@@ -30,3 +30,8 @@ def refuse_while_behind(host: Host, member: str) -> None:
         f" request from {member} until then",
         "wait a few seconds, then run the same command again",
     )
+
+
+def is_catching_up(reply: object) -> bool:
+    """Whether a member refuses only until it has caught up."""
+    return isinstance(reply, PeerError) and reply.reason == "channel-behind"

@@ -10,6 +10,8 @@ Invariants:
 (P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
 (P5) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
      Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
+(P6) The steps share one wait for a dead member (keel.mesh.channel.silence). Only the alerts wait
+     again, because they need proof that the member is down.
 """
 
 import traceback
@@ -19,6 +21,7 @@ from functools import cached_property
 
 from keel.errors import DeadlinePassed, Internal, KeelError, LockHeld, StateCorrupt
 from keel.mesh import etcdstate
+from keel.mesh.channel import silence
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol, renew, revocation
 from keel.mesh.etcd.cluster import (
@@ -154,7 +157,7 @@ class Pass:
 def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
     """Run one pass. Raises LockHeld if another pass does not end within `wait_seconds`."""
     with host.locks.hold(host.paths.tend_lock, what="the etcd state", wait_seconds=wait_seconds):
-        current = Pass(host)
+        current = Pass(silence.remembering(host))
         node = current.state.node
         results: tuple[StepResult, ...]
         if node.is_removed:
@@ -221,6 +224,9 @@ def _reconcile_etcd(current: Pass) -> StepResult:
         local = current.local_status = local_status.LocalStatus()
     if local.status is None:
         member_removal.refuse_unlisted(host, state.node)
+        # etcd may have started while that check was waiting for a dead member.
+        if not local.timed_out and current.etcd_unit.active == "active":
+            local = current.local_status = local_status.ask_local(host)
     is_repair = False
     if state.cluster.stage is etcdstate.Stage.FORMED:
         plan = local_etcd.plan(state, local, current.etcd_unit)
@@ -238,6 +244,11 @@ def _reconcile_etcd(current: Pass) -> StepResult:
     if is_repair or host.files.changes != writes_before:
         return done("brought etcd's files and unit up to date")
     return nothing(STAGES[after.stage])
+
+
+def _raise_alerts(current: Pass) -> StepResult:
+    silence.forget(current.host)  # No alert may name a member that has returned during the pass.
+    return notify.raise_alerts(current.state, current.failures)
 
 
 def _stop_removed(state: State) -> StepResult:
@@ -324,5 +335,5 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     ),
     tend_steps.RECOVERY: lambda current: signer_copy.maintain(current.state),
     tend_steps.REMOVED: lambda current: _stop_removed(current.state),
-    tend_steps.ALERTS: lambda current: notify.raise_alerts(current.state, current.failures),
+    tend_steps.ALERTS: _raise_alerts,
 }

@@ -140,11 +140,6 @@ def release(host: Host, node: Node, survivors: Iterable[Member]) -> None:
     rpc.poll(host, node, survivors, asked, REPLACEMENT, Agreed, timeout_seconds=rpc.PING_SECONDS)
 
 
-def is_behind(reply: object) -> bool:
-    """Whether a survivor refuses only until its next sync (keel.mesh.channel.catch_up)."""
-    return isinstance(reply, PeerError) and reply.reason == "channel-behind"
-
-
 def objection(error: PeerError) -> Refused:
     """A survivor's refusal or failure, as this node's refusal: nothing has changed yet."""
     if error.reason.startswith("replace-"):

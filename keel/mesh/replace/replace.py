@@ -21,7 +21,7 @@ from msgspec import Struct, structs
 
 from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
-from keel.mesh.channel import broadcast
+from keel.mesh.channel import broadcast, silence
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.cluster import member_removal, reset
@@ -80,6 +80,7 @@ def replace(
 
     If the result has `found.must_wait`, nothing was removed yet (R5). Continue with `wait`.
     """
+    host = silence.remembering(host)
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
         found = replace_survey.begin(host, order)
         if found.is_finished:
@@ -132,6 +133,7 @@ def _agree(
             return found
         host.console.waiting("Waiting until all members are ready")
         host.clock.sleep(replace_survey.PAUSE_SECONDS)
+        silence.forget(host)
         _synchronize(host, spec, begun.node)
 
 
@@ -279,6 +281,7 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     if found.needs_reset:
         with store.between_passes(host, REPAIRING_PASS_SECONDS):
             renew.renew(State(host))  # etcd cannot start with certificates of a replaced root
+        silence.forget(host)  # A member that has just returned may have the newest log.
         reset.reset(host, store.require(host), ())
         host.console.say("etcd is running again, with this node's data.")
     waiting: list[Waiting] = []
@@ -336,6 +339,7 @@ def _catch_up(host: Host) -> None:
             waiting = catch_up.catch_up(State(host)).waiting
         if not waiting:
             return
+        silence.forget(host)
     raise DeadlinePassed("the new signer's catch-up", waiting[0].waiting_for)
 
 

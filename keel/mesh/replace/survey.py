@@ -9,7 +9,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel.errors import PeerError, Refused
-from keel.mesh.channel import broadcast, rpc
+from keel.mesh.channel import broadcast, rpc, silence
+from keel.mesh.channel.catch_up import is_catching_up
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.credentials import commands as credentials
@@ -164,6 +165,7 @@ def with_keys(host: Host, order: Order, found: Survey, earlier: Survey | None) -
 
 
 def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) -> Survey:
+    host = silence.remembering(host)
     found = begin(host, order)
     if found.is_finished:
         return found
@@ -276,6 +278,7 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
     consent.check(host, node, node.key, asked)
     recovery_key.refuse_older_members(host, node, store.others(node), "replace a member")
     for _ in attempts(host.clock, SYNC_SECONDS, pause=PAUSE_SECONDS):
+        silence.forget(host)  # This request decides which members count as survivors.
         replies = rpc.call_all(
             host,
             node,
@@ -284,7 +287,7 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
             consent.Agreed,
             meanwhile=lambda: consent.refuse_living(host, node, asked.dead),
         )
-        behind = [member for member, reply in replies.items() if consent.is_behind(reply)]
+        behind = [member for member, reply in replies.items() if is_catching_up(reply)]
         if not behind:
             break
         host.console.waiting(f"Waiting for {short_list(behind)} to synchronize")
