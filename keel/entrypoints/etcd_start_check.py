@@ -6,11 +6,11 @@ import sys
 from functools import partial
 
 from keel.errors import KeelError
-from keel.mesh.etcd.cluster.disk_age import ask_remembered_age
 from keel.mesh.etcd.local import start_permit
 from keel.mesh.etcd.local.start_guard import PeerChecks, encode_loaded, guard
 from keel.mesh.etcdclient import those_with_leader
 from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.mesh.reconcile.start_query import ask_members
 from keel.ports import Host
 
 LEADER_SECONDS = 6.0
@@ -19,7 +19,7 @@ LEADER_SECONDS = 6.0
 
 def peer_checks(host: Host) -> PeerChecks:
     leaders = partial(those_with_leader, host.etcd_at, timeout_seconds=LEADER_SECONDS)
-    return PeerChecks(leaders=leaders, remembered_age=partial(ask_remembered_age, host))
+    return PeerChecks(leaders=leaders, report=partial(ask_members, host))
 
 
 def check(host: Host) -> None:

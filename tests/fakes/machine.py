@@ -126,7 +126,7 @@ class FakeUnits:
         is_enabled = found.enabled and not found.shown_disabled
         return UnitState(
             active="failed" if found.failed else "active" if found.active else "inactive",
-            sub="running" if found.active else "dead",
+            sub="start-pre" if found.starting else "running" if found.active else "dead",
             main_pid=1000 + found.starts if found.active and not found.starting else 0,
             invocation_id=f"{found.starts:032x}" if found.starts else "",
             enabled=_mask(found) or ("enabled" if is_enabled else "disabled"),

@@ -7,12 +7,13 @@ from datetime import timedelta
 from functools import partial
 from ipaddress import IPv6Address
 from pathlib import Path
+from typing import cast
 
 from keel.entrypoints.command import plan_command
+from keel.entrypoints.etcd_start_check import LEADER_SECONDS
 from keel.errors import EtcdError, KeelError
 from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily
-from keel.mesh.etcd.cluster import disk_age
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.form import form as etcdform
 from keel.mesh.etcd.local import start_guard
@@ -41,7 +42,7 @@ from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node
 from keel.mesh.reach.path_finder import PathFinder
 from keel.mesh.reach.path_policy import CHECK_SECONDS
-from keel.mesh.reconcile import sync, tend
+from keel.mesh.reconcile import start_query, sync, tend
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Done, Incomplete, Plan, StepResult
@@ -63,6 +64,7 @@ from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT as ETCD_UNIT, FakeEtcd
 from tests.fakes.host import FakeNode, Nat
 from tests.fakes.net import FakeNet
+from tests.fakes.wireguard import FakeWireGuard
 from tests.flow.arranged import begun
 
 SPEC = """\
@@ -81,14 +83,20 @@ class Asks:
     host: Host
 
     def leaders(self, members: Sequence[IPv6Address]) -> tuple[IPv6Address, ...]:
-        return tuple(one for one in members if self._saw_leader(one))
+        """The real queries run in parallel, so the unreachable members share one timeout."""
+        wireguard = cast(FakeWireGuard, self.host.wireguard)
+        reachable = list(filter(wireguard.is_connected, members))
+        leaders = tuple(filter(self._saw_leader, reachable))
+        if len(reachable) < len(members):
+            self.host.clock.sleep(LEADER_SECONDS)
+        return leaders
 
-    def remembered_age(self, *, patient: bool) -> int | None:
-        return disk_age.ask_remembered_age(self.host, patient=patient)
+    def report(self, *, patient: bool) -> start_guard.PeerReport | None:
+        return start_query.ask_members(self.host, patient=patient)
 
     def _saw_leader(self, address: IPv6Address) -> bool:
         try:
-            return self.host.etcd_at(address).had_leader(timeout_seconds=6.0)
+            return self.host.etcd_at(address).had_leader(timeout_seconds=LEADER_SECONDS)
         except EtcdError:
             return False
 

@@ -307,14 +307,21 @@ def _finish_join(host: Host, node: Node) -> None:
 
 
 def exchange_rosters(
-    host: Host, spec: Spec, node: Node
+    host: Host,
+    spec: Spec,
+    node: Node,
+    *,
+    only: Collection[Member] | None = None,
+    first_seconds: float = rpc.TIMEOUT_SECONDS,
 ) -> tuple[Node, Counter[str], dict[str, KeelError]]:
-    """Exchange rosters with all members in parallel.
+    """Exchange rosters in parallel with all members, or `only` with the given ones.
 
-    Returns the updated node, and the numbers of new records and the errors by member name.
+    `first_seconds` is the timeout of the first request. Returns the updated node, and the numbers
+    of new records and the errors by member name.
     """
     known = set(node.roster.entries)
-    requests = dict.fromkeys(others(node), exchange.first_request(node.roster))
+    members = others(node) if only is None else only
+    requests = dict.fromkeys(members, exchange.first_request(node.roster))
     learned: Counter[str] = Counter()
     errors: dict[str, KeelError] = {}
     deadline = Deadline.after(host.clock, ROUNDS_SECONDS)
@@ -322,7 +329,10 @@ def exchange_rosters(
         if not requests or deadline.passed(host.clock):
             break
         asked = host.clock.now()
-        answers = rpc.call_all(host, node, requests, exchange.ROSTER, exchange.RosterAnswer)
+        seconds = first_seconds if number == 0 else rpc.TIMEOUT_SECONDS
+        answers = rpc.call_all(
+            host, node, requests, exchange.ROSTER, exchange.RosterAnswer, timeout_seconds=seconds
+        )
         if number == 0:
             device = host.wireguard.show(spec.network.wireguard.interface)
             liveness_file.update(host, device, answers)
@@ -341,7 +351,8 @@ def exchange_rosters(
             if request := exchange.next_request(node.roster, answer.body):
                 requests[member] = request
         # Also send the records that were stored during this pass. systemd starts no second sync.
-        if not requests and not known.issuperset(host.files.names(host.paths.roster)):
+        is_complete = only is None and not requests
+        if is_complete and not known.issuperset(host.files.names(host.paths.roster)):
             node = store.require(host)
             if not known.issuperset(node.roster.entries):
                 known.update(node.roster.entries)

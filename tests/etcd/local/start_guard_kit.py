@@ -6,6 +6,7 @@ from ipaddress import IPv6Address, IPv6Network
 
 from keel import codec
 from keel.mesh.etcd.ids import peer_url
+from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdstate import Marker
 from keel.types import Secret
 from tests.etcdpki import make as pki
@@ -29,9 +30,9 @@ class Answers:
         self.asked.append(tuple(members))
         return self.led
 
-    def remembered_age(self, *, patient):
+    def report(self, *, patient):
         self.asked.append("lived")
-        return self.lived
+        return None if self.lived is None else PeerReport(remembered_age=self.lived)
 
 
 def install(node, *, cluster=None, record=None):

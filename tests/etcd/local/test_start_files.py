@@ -112,10 +112,10 @@ def test_a_refused_start_writes_nothing(node):
     assert not node.paths.etcd_loaded.exists()
 
 
-def test_a_learner_s_first_start_waits_for_no_peer(node):
+def test_a_learner_s_first_start_queries_all_peers_at_once(node):
     peers = Answers()
     start(install(node, record=LEARNER_RECORD), peers)
-    assert peers.asked == []
+    assert peers.asked == [tuple(map(make.address, "abd"))]
 
 
 def running(node):

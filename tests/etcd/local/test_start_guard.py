@@ -159,13 +159,14 @@ def test_a_learner_that_served_and_has_no_data_never_starts(node, lost):
     """Before the learner's first start, the guard does not ask whether it has served."""
     node.etcd_at = lambda _: cast(EtcdApi, Listed(OURS, listed("abcd", started="abcd")))
     record = make.record(epoch=2, state=RecordState.EXISTING, names="abcd")
-    run(install(node, record=record))
+    peers = Answers(led=(make.address("a"),))
+    run(install(node, record=record), peers)
     if lost != "the data":
         node.paths.etcd_marker.unlink()
     if lost == "what this boot knows as well":
         node.paths.etcd_loaded.unlink()
-        run(node)  # etcd panics once
-    assert rule_of(node) == "start-data-missing"
+        run(node, peers)  # etcd panics once
+    assert rule_of(node, peers) == "start-data-missing"
 
 
 def test_a_start_with_existing_data_compares_the_disk_age(node):

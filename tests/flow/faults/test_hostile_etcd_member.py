@@ -10,7 +10,6 @@ from keel.mesh import etcd
 from keel.mesh.etcd.ca import enrol, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED
-from keel.mesh.etcd.cluster import disk_age
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
@@ -22,6 +21,7 @@ from keel.mesh.handlers import dispatch
 from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
 from keel.mesh.node import store
+from keel.mesh.reconcile.start_query import ask_members
 from keel.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
 from tests.flow.etcd.ca.revoke_kit import revoke
@@ -130,11 +130,11 @@ def _crl_number(world):
 
 def test_only_a_record_that_the_node_signed_proves_its_disk_age(world):
     record = says(world, "b", lived=10**9)
-    before = disk_age.ask_remembered_age(world.host("a"))
+    before = ask_members(world.host("a")).remembered_age
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=record))
-    assert disk_age.ask_remembered_age(world.host("a")) == before
+    assert ask_members(world.host("a")).remembered_age == before
     lies(world, "b", probe=lambda reply: replace(reply, newest_of_you=b"{}"))
-    assert disk_age.ask_remembered_age(world.host("a")) == before
+    assert ask_members(world.host("a")).remembered_age == before
     world.net.nodes["a"].power_off()
     world.boot("a")
     world.timers(rounds=2)

@@ -5,42 +5,30 @@ other members remember each member's count, so a restored or copied disk shows a
 they do. The start guard makes that comparison. The state and the messages call the count `lived`.
 
 Invariants:
-(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A6). While this
+(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A5). While this
      node has a clone, a disk that is not behind also counts each pass.
-(A2) Except for (A6), the count rises only while etcd is running, so the guard has already compared
+(A2) Except for (A5), the count rises only while etcd is running, so the guard has already compared
      it. etcd must also have a leader, unless this node has a clone that must fall behind.
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
      with a higher count, and the disk would look restored.
 (A4) A remembered count is accepted only from a self record that this node has signed.
-(A5) The guard's query also refuses the start if a reset has replaced this node's cluster. If no
-     member responds in time, neither check is made.
-(A6) A restored disk adopts the remembered count only when it abandons its member ID, in a
+(A5) A restored disk adopts the remembered count only when it abandons its member ID, in a
      replacement or a reset.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterable
-
-from keel.errors import KeelError, Refused
-from keel.mesh.channel import rpc
-from keel.mesh.etcd.cluster import reset_record
 from keel.mesh.etcd.local import in_use, machine_check, status as local_status
-from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import clone_watch, self_record, store
-from keel.mesh.node.store import Node, others
+from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
-from keel.ports import Deadline, Host
+from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.record_types import replace
-from keel.unit_names import SYNC_UNIT
 
 COUNT_SECONDS = 3600.0
-ASK_SECONDS = 60.0
-PAUSE_SECONDS = 2.0
 
 
 def count_disk_age(state: State) -> StepResult:
@@ -84,7 +72,7 @@ def is_behind(host: Host, node: Node) -> bool:
 
 
 def adopt(host: Host, node: Node, remembered: int = 0) -> None:
-    """Adopt the count that other members remember, or the guard would reject this disk (A6).
+    """Adopt the count that other members remember, or the guard would reject this disk (A5).
 
     The caller holds the lock.
     """
@@ -102,45 +90,6 @@ def _note_member_id(host: Host, status: EtcdStatus) -> None:
     is_own = cluster.stage is Stage.FORMED and status.cluster_id == cluster.cluster_id
     if is_own and cluster.member_id is None:
         host.save(host.paths.etcd_cluster, replace(cluster, member_id=status.member_id))
-
-
-def ask_remembered_age(host: Host, *, patient: bool = True) -> int | None:
-    """Return the highest disk age that other members remember of this node (A4, A5).
-
-    Return None if no member responds. This is the start guard's `PeerChecks.remembered_age`.
-    """
-    node = store.require(host)
-    peers = others(node)
-    deadline = Deadline.after(host.clock, ASK_SECONDS)
-    while peers and not deadline.passed(host.clock):
-        probe = Probe(of_me=True)
-        seconds = min(PROBE_SECONDS, deadline.remaining(host.clock))
-        answers = rpc.poll(host, node, peers, probe, PROBE, ProbeAnswer, timeout_seconds=seconds)
-        if answers:
-            if host.files.exists(host.paths.catching_up):  # Any member may know of a reset.
-                with contextlib.suppress(KeelError):
-                    host.units.start(SYNC_UNIT)
-            _refuse_ended(State(host), answers.values())
-            return max(self_record.disk_age_in(node, got.newest_of_you) for got in answers.values())
-        if not patient:
-            break
-        host.clock.sleep(PAUSE_SECONDS)
-    return None
-
-
-def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
-    own = state.cluster
-    peer_has_newer_cluster = any(
-        peer.stage is Stage.FORMED and peer.formation != own.formation and peer.epoch > own.epoch
-        for peer in answers
-    )
-    if reset_record.has_ended(state) or peer_has_newer_cluster:
-        raise Refused(
-            "start-cluster-ended",
-            "cannot start etcd: this node's etcd belongs to an old cluster, which a reset has"
-            " replaced",
-            "wait a few minutes. keel adds this node to the new cluster automatically",
-        )
 
 
 def _is_published(host: Host, node: Node) -> bool:

@@ -245,7 +245,9 @@ def refuse_unlisted(host: Host, node: Node) -> None:
             and host.overlay.data_state() is not DataState.PRESENT
             and start_guard.started_before(host, cluster)
             and not savereceived.wants_replacement(host, node.key)
-            and start_guard.served_before(host.etcd_at, record, node.address)
+            and start_guard.served_before(
+                host.etcd_at, record, node.address, endpoints(probe_capable(state))
+            )
         ):
             raise Refused("etcd-data-missing", local_plan.DATA_MISSING, local_plan.DATA_LOST)
     elif cluster.stage is Stage.FORMED:

@@ -12,7 +12,7 @@ from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.spec.model import DEFAULT_ELECTION_MS
 
-ASK_SECONDS = 3.0  # Short, because a dead member delays a start of etcd by this time.
+ASK_SECONDS = 3.0  # Short, because an etcd that hangs delays a start by this time.
 
 
 class Loaded(StateRecord, frozen=True, kw_only=True):

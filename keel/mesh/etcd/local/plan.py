@@ -128,6 +128,7 @@ class Unit(Struct, frozen=True, kw_only=True):
     ours: bool  # keel's files are installed
     masked: bool = False
     failure: str | None = None  # why the unit keeps failing
+    checking: bool = False  # the start guard is running
     guarded: bool = True  # the running process passed the start guard
     foreign: str | None = None  # a harmful change to the unit
 
@@ -346,6 +347,9 @@ def _until_quorum(view: MemberView) -> Waiting:
     if members == (view.address,):
         why = "keel first checks for up to a minute whether a reset has replaced this cluster"
         return Waiting(what=A_LEADER, waiting_for="the other members of the mesh", why=why)
+    if view.unit.checking:
+        why = "keel is checking whether etcd may start. `journalctl -u etcd` shows the result"
+        return Waiting(what=A_LEADER, waiting_for="the start guard", why=why)
     why = "etcd serves requests once a majority of its members are connected"
     return Waiting(what=A_LEADER, waiting_for=names, why=why)
 

@@ -93,6 +93,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
             enabled=unit.enabled == "enabled",
             ours=is_installed(host),
             failure=failure.why_failing(host, unit, has_served=is_formed) if is_down else None,
+            checking=unit.sub == "start-pre",
             masked=unit.enabled in ("masked", "masked-runtime"),
             guarded=start_guard.was_guarded(host, unit),
             foreign=None if unit.stale else etcd_overrides.find_unit_override(unit.runs),

@@ -10,11 +10,12 @@ Invariants:
      record is lost, the guard keeps the installed settings, and installs only the TLS files.
 (S4) etcd-loaded.json is written last, and only for a real start of the unit. So the file shows
      whether the running etcd passed the guard, and which settings it loaded.
-(S5) The guard never reads the spec. It keeps the options that the installed etcd.env has, except
-     for 127.0.0.1 while another program has that port.
+(S5) The guard takes no option from the spec. It keeps those that the installed etcd.env has,
+     except for 127.0.0.1 while another program has that port.
 (S6) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
      program that reads it, and the installation of a package makes no restart due.
 (S7) etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
+(S8) Only the first query goes to all members. So silent members cost a start one timeout together.
 """
 
 import hashlib
@@ -48,14 +49,20 @@ from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
 
+class PeerReport(Struct, frozen=True, kw_only=True):
+    """What the members that responded know about a start with data."""
+
+    remembered_age: int  # the highest age of this node's disk
+    may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
+
+
 class PeerChecks(Struct, frozen=True, kw_only=True):
     """The queries that the guard sends to the other members."""
 
     leaders: Callable[[Sequence[IPv6Address]], tuple[IPv6Address, ...]]
     """Returns those of the given members whose etcd ever had a leader."""
-    remembered_age: Callable[..., int | None]
-    """Returns the highest age of this node's disk that another member remembers, or None if no
-    member responds. With `patient=True`, the query is retried for a minute."""
+    report: Callable[..., PeerReport | None]
+    """Returns None if no member answers. With `patient=True`, the query is retried for a minute."""
 
 
 def guard(
@@ -88,7 +95,7 @@ def guard(
     view = _ask_peers(host, view, peers)
     allowed = judge_start(view, host.clock.now())
     given = f"{quota.VARIABLE}={(environment or {}).get(quota.VARIABLE)}"
-    quota.refuse_start(host, _next_quota(host, given), _may_serve(view))  # (S7)
+    quota.refuse_start(host, _next_quota(host, given), view.may_serve)  # (S7)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
@@ -115,14 +122,6 @@ def _next_quota(host: Host, variables: str) -> int | None:
 
 def _other_members(view: StartView) -> list[IPv6Address]:
     return [one for one in (view.record.members if view.record else ()) if one != view.address]
-
-
-def _may_serve(view: StartView) -> list[IPv6Address]:
-    """Return the members to ask for the size of the data. A bootstrap or a boot must not wait."""
-    if view.data is DataState.PRESENT:
-        return [] if view.remembered_age is None else _other_members(view)
-    joins = view.record is not None and view.record.state is RecordState.EXISTING
-    return _other_members(view) if joins else []
 
 
 def installed_options(host: Host) -> Etcd:
@@ -194,9 +193,15 @@ def started_before(host: Host, cluster: Cluster) -> bool:
     return matches(marker, cluster) or host.files.exists(host.paths.etcd_loaded)
 
 
-def served_before(at: EtcdAt, record: ClusterRecord, me: IPv6Address) -> bool:
-    """Whether the record's cluster lists `me` as a member that has started."""
-    listed = _read_members(at, [member for member in record.members if member != me], record)
+def served_before(
+    at: EtcdAt, record: ClusterRecord, me: IPv6Address, asked: Iterable[IPv6Address] | None = None
+) -> bool:
+    """Whether the record's cluster lists `me` as a member that has started.
+
+    `asked` are the members to query, by default all members of the record.
+    """
+    members = record.members if asked is None else asked
+    listed = _read_members(at, [member for member in members if member != me], record)
     return any(member.address == me and member.client_urls for member in listed)
 
 
@@ -235,34 +240,47 @@ def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
 
 def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
     """Complete the view. Send only the queries on which this start depends."""
+    if view.data is DataState.PRESENT:
+        return _ask_about_data(host, view, peers)
     record = view.record
-    is_starting = view.cluster.stage is Stage.STARTING
-    if view.data is DataState.PRESENT:  # the data may be an old copy, or from before a reset
-        node = store.load(host)
-        if node is not None and node.is_removed:
-            return replace(view, removed=True)
-        # A copy that must wait sends no query: each packet takes the tunnel from the original.
-        if node is not None and (
-            wait := machine_check.wait_before_start(host, node, is_cut_off=True)
-        ):
-            return replace(view, clone_check=wait)
-        # After a reset the data is valid at any disk age, and the other members may be lost.
-        alone = is_starting and record is not None and record.members == (view.address,)
-        age = peers.remembered_age(patient=not alone)
-        wait = machine_check.wait_before_start(host, node, is_cut_off=age is None) if node else None
-        return replace(view, remembered_age=None if alone else age, clone_check=wait)
-    if record is None or not is_starting:
+    if record is None or view.cluster.stage is not Stage.STARTING:
         return view
+    leaders = peers.leaders(_other_members(view))
     if record.state is RecordState.NEW:
-        leaders = peers.leaders([member for member in record.members if member != view.address])
         awaited = is_awaited(host.etcd_at, leaders, record, view.address)
         # Only a refusal needs the names, and loading the roster would delay a bootstrap.
         names = _member_names(host) if leaders and not awaited else {}
         return replace(view, leaders=leaders, awaited=awaited, names=names)
     # etcd would panic at every start on a member that has served and has lost its data.
-    if started_before(host, view.cluster):
-        return replace(view, served=served_before(host.etcd_at, record, view.address))
-    return view
+    has_started = started_before(host, view.cluster)
+    served = has_started and served_before(host.etcd_at, record, view.address, leaders)
+    return replace(view, served=served, may_serve=leaders)
+
+
+def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView:
+    """The data may be an old copy, or from before a reset."""
+    # A copy that must wait sends no query: each packet takes the tunnel from the original.
+    view = _with_roster(host, view, is_cut_off=True)
+    if view.removed or view.clone_check:
+        return view
+    # After a reset the data is valid at any disk age, and the other members may be lost.
+    is_only_member = view.record is not None and view.record.members == (view.address,)
+    alone = is_only_member and view.cluster.stage is Stage.STARTING
+    report = peers.report(patient=not alone)
+    view = _with_roster(host, view, is_cut_off=report is None)  # Records may have arrived.
+    if report is None or alone:
+        return view
+    may_serve = tuple(one for one in report.may_serve if one in _other_members(view))
+    return replace(view, remembered_age=report.remembered_age, may_serve=may_serve)
+
+
+def _with_roster(host: Host, view: StartView, *, is_cut_off: bool) -> StartView:
+    """Add whether this node was removed, and whether it may be a copy."""
+    node = store.load(host)
+    if node is None:
+        return view
+    wait = machine_check.wait_before_start(host, node, is_cut_off=is_cut_off)
+    return replace(view, removed=node.is_removed, clone_check=wait)
 
 
 def _member_names(host: Host) -> dict[IPv6Address, str]:

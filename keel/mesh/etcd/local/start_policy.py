@@ -63,6 +63,7 @@ class StartView(Struct, frozen=True, kw_only=True):
     foreign: str | None = None  # a harmful change to etcd's unit or environment
     disk_age: int = 0
     remembered_age: int | None = None  # the highest disk age that another member remembers
+    may_serve: tuple[IPv6Address, ...] = ()  # the members to ask for the size of the data
     removed: bool = False  # this node was removed from the mesh
     names: Mapping[IPv6Address, str] = field(default_factory=dict)  # the names of `leaders`
 

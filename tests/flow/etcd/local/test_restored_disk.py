@@ -2,10 +2,10 @@
 
 from keel.mesh.channel import catch_up
 from keel.mesh.etcd.cluster import disk_age
-from keel.mesh.etcd.cluster.disk_age import ask_remembered_age
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import self_record
+from keel.mesh.reconcile.start_query import ask_members
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.monitoring.status_kit import formed
@@ -24,17 +24,17 @@ pair = given(two_members)
 
 
 def test_another_member_remembers_the_highest_published_disk_age(pair):
-    assert ask_remembered_age(pair.host("b")) == 0
+    assert ask_members(pair.host("b")).remembered_age == 0
     self_record.refresh(pair.host("b"), pair.spec("b"), pair.loaded("b"), lived=7)
     pair.sync("b")
     pair.settle()
-    assert ask_remembered_age(pair.host("b")) == 7
+    assert ask_members(pair.host("b")).remembered_age == 7
 
 
 def test_unreachable_members_are_asked_for_a_minute(pair):
     pair.net.cut("a", "b")
     before = pair.net.clock.monotonic()
-    assert ask_remembered_age(pair.host("b")) is None
+    assert ask_members(pair.host("b")) is None
     assert 60 <= pair.net.clock.monotonic() - before < 65
 
 
@@ -79,13 +79,13 @@ def test_the_disk_age_is_published_once_the_node_has_caught_up(world):
     world.net.clock.sleep(20)
     assert {step.name for step in world.tend("b") if step.open} == {"lived"}
     mine = files.load_disk_age(world.host("b")).counter
-    assert ask_remembered_age(world.host("b")) == mine - 1
+    assert ask_members(world.host("b")).remembered_age == mine - 1
     world.sync("b")
     world.tend("b")
     world.sync("b")
     world.settle()
     host = world.host("b")
-    assert ask_remembered_age(host) == mine == files.load_disk_age(host).counter
+    assert ask_members(host).remembered_age == mine == files.load_disk_age(host).counter
 
 
 def test_each_hour_raises_the_disk_age_once(world):

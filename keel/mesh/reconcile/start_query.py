@@ -1,0 +1,147 @@
+"""Asks the other members what the start guard must know before etcd starts with data.
+
+The cluster may need this start for its quorum, so a dead member must not delay it for long.
+
+Invariants:
+(Q1) The first request goes to all members at once, and each has PROBE_SECONDS to respond. A fast
+     answer never ends that wait, because only a slow member may know a reason for a refusal.
+(Q2) Further requests go only to the members that did not let that time pass. So silent members cost
+     one timeout together. Only a node that gets no answer at all tries again, for ASK_SECONDS.
+(Q3) After a boot or an outage, the node first exchanges rosters, because any member may have the
+     record of a reset. If that fails on this node, the other checks are still made.
+(Q4) The start is refused if the roster or an answer shows that a reset has replaced this node's
+     cluster. If no member answers in time, the disk age is not checked.
+"""
+
+import contextlib
+from collections.abc import Collection, Iterable, Mapping
+
+from keel.errors import KeelError, PeerError, Refused
+from keel.mesh.channel import broadcast, catch_up, rpc, silence
+from keel.mesh.channel.messages import Answered
+from keel.mesh.etcd.cluster import reset_record
+from keel.mesh.etcd.local.start_guard import PeerReport
+from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
+from keel.mesh.etcdstate import Stage
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
+from keel.mesh.node import net_settings, self_record, spec_file, store, units
+from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.ports import Deadline, Host
+
+ASK_SECONDS = 60.0
+PAUSE_SECONDS = 2.0
+BEHIND_SECONDS = 15.0
+"""A member that has booted too answers after its own exchange of rosters, which waits 10 s."""
+BEHIND_PAUSE_SECONDS = 0.5  # The channel accepts two probes a second.
+
+Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
+
+
+def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
+    """Return None if no member answers. This is the start guard's `PeerChecks.report`."""
+    was_away = host.files.exists(host.paths.catching_up)
+    replies = _ask_until_answered(host, was_away=was_away, patient=patient)
+    if was_away and not host.files.exists(host.paths.catching_up):
+        with contextlib.suppress(KeelError):  # The timers run both passes too.
+            units.kick_sync(host)  # The sync announces this boot, which reveals a clone.
+            units.kick_tend(host)
+    answers = rpc.bodies(replies)
+    state = State(host)
+    _refuse_ended(state, answers.values())
+    if not answers:
+        return None
+    ages = [self_record.disk_age_in(state.node, one.newest_of_you) for one in answers.values()]
+    with_leader = [member for member, answer in answers.items() if answer.sees_leader]
+    running = [member for member, answer in answers.items() if answer.etcd is not None]
+    unknown = [one for one in replies if one not in answers and not _timed_out(replies[one])]
+    return PeerReport(
+        # A member that is catching up answers no probe, but has sent its records.
+        remembered_age=max(state.node.published_age, *ages),
+        may_serve=tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running))),
+    )
+
+
+def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies:
+    deadline = Deadline.after(host.clock, ASK_SECONDS)
+    while (members := store.others(store.require(host))) and not deadline.passed(host.clock):
+        replies = _sync_and_probe(host, members) if was_away else _probe(host, members)
+        if not patient:
+            return replies
+        replies = _wait_for_catch_up(host, replies, deadline)
+        if rpc.bodies(replies):
+            return replies
+        host.clock.sleep(PAUSE_SECONDS)
+    return {}
+
+
+def _sync_and_probe(host: Host, members: Collection[Member]) -> Replies:
+    host = silence.remembering(host)  # An exchange that fails on this node returns no errors.
+    errors = _exchange_rosters(host, members)
+    present = {member.key for member in members if not _timed_out(errors.get(member.display))}
+    # The new records may have removed a member.
+    replies = _probe(host, [one for one in store.others(store.require(host)) if one.key in present])
+    # A member may have refused the first connection, for example during its own boot.
+    if late := [member for member in broadcast.answered(replies) if member.display in errors]:
+        _exchange_rosters(host, late)
+    return replies
+
+
+def _exchange_rosters(host: Host, members: Collection[Member]) -> Mapping[str, KeelError]:
+    """Return the errors by member name (Q3)."""
+    from keel.mesh.reconcile import sync  # Slow to import, and only needed after a boot.
+
+    def exchange() -> Mapping[str, KeelError]:
+        spec = net_settings.in_force(host, spec_file.read_or_recover(host))
+        _, learned, errors = sync.exchange_rosters(
+            host, spec, store.require(host), only=members, first_seconds=PROBE_SECONDS
+        )
+        if learned.keys() - errors.keys():
+            host.files.remove(host.paths.catching_up)
+        return errors
+
+    try:
+        return run_with_repair(host, exchange)
+    except KeelError as error:
+        host.console.say(f"Failed to synchronize with the other members: {error.summary()}")
+        return {}
+
+
+def _probe(host: Host, members: Iterable[Member]) -> Replies:
+    probes = dict.fromkeys(members, Probe(of_me=True))
+    node = store.require(host)
+    return rpc.call_all(host, node, probes, PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS)
+
+
+def _wait_for_catch_up(host: Host, replies: Replies, deadline: Deadline) -> Replies:
+    """While no member has answered, repeat the probes of the members that are catching up."""
+    limit = Deadline.after(host.clock, min(BEHIND_SECONDS, deadline.remaining(host.clock)))
+    while not rpc.bodies(replies) and not limit.passed(host.clock):
+        behind = [member for member, reply in replies.items() if catch_up.is_catching_up(reply)]
+        if not behind:
+            break
+        host.clock.sleep(BEHIND_PAUSE_SECONDS)
+        replies = {**replies, **_probe(host, behind)}
+    return replies
+
+
+def _timed_out(reply: object) -> bool:
+    """A refused connection has an error number, and costs no time."""
+    if not isinstance(reply, PeerError):
+        return False
+    return reply.reason in ("timeout", "unreachable") and not reply.error_number
+
+
+def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:
+    own = state.cluster
+    peer_has_newer_cluster = any(
+        peer.stage is Stage.FORMED and peer.formation != own.formation and peer.epoch > own.epoch
+        for peer in answers
+    )
+    if reset_record.has_ended(state) or peer_has_newer_cluster:
+        raise Refused(
+            "start-cluster-ended",
+            "cannot start etcd: this node's etcd belongs to an old cluster, which a reset has"
+            " replaced",
+            "wait a few minutes. keel adds this node to the new cluster automatically",
+        )
