@@ -2,6 +2,8 @@
 
 A client on each of the other members starts 20 writes per second (netns/inside/steady_writes.py).
 The pause is the longest time between two acknowledgments that any client saw.
+
+A second row measures how long the cluster waits for a voter that boots while another is off.
 """
 
 from __future__ import annotations
@@ -59,6 +61,44 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
         beside=f"one round trip {round_trip:.3f}",
         goal=rows.at_most(trips, GOAL_ROUND_TRIPS, " round trips"),
     )
+
+
+def measure_beside_dead(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
+    """Switch one of three voters off, and reboot another once in each round."""
+    survivor, rebooted, dead = names
+    lab.kill(dead)
+    waits, guards = [], []
+    for _ in range(rounds):
+        time.sleep(SETTLE_SECONDS)
+        waits.append(restore_quorum(lab, rebooted, survivor))
+        guards.append(guard_seconds(lab, rebooted))
+        out(f"{rebooted} rebooted while {dead} is off: the first write after {waits[-1]:.1f} s")
+    return Row(
+        what="one of three voters is off, and another reboots: from the boot to a write (s)",
+        keel=f"{rows.listed(waits, 1)}, of which {rows.listed(guards, 1)} in the start guard",
+    )
+
+
+def guard_seconds(lab: Lab, name: Name) -> float:
+    """Return how long the last start of etcd.service took until systemd started etcd itself."""
+    show = ["systemctl", "show", "etcd", "--value", "--property"]
+    begun = int(lab.exec(name, [*show, "InactiveExitTimestampMonotonic"]).stdout)
+    ended = int(lab.exec(name, [*show, "ExecMainStartTimestampMonotonic"]).stdout)
+    return (ended - begun) / 1e6
+
+
+def restore_quorum(lab: Lab, rebooted: Name, survivor: Name) -> float:
+    """Reboot a voter that the quorum needs. Return the time from its boot to the first write."""
+    client = start_client(lab, survivor)
+    lab.exec(rebooted, ["systemctl", "reboot"], check=False)
+    lab.wait(lambda: not lab.running(rebooted), BOOT_SECONDS, f"{rebooted} to shut down")
+    now = lab.exec(survivor, ["python3", "-c", "import time; print(time.monotonic())"])
+    booted = float(now.stdout)  # by the client's clock
+    lab.start(rebooted)
+    etcdcluster.wait_for_write(lab, survivor, "rebooted", rebooted, PATIENCE_SECONDS)
+    time.sleep(MARGIN_SECONDS)
+    seen = json.loads(client.communicate(timeout=PATIENCE_SECONDS)[0])
+    return min(float(at) for at in seen["acknowledged"] if at > booted) - booted
 
 
 def reboot(lab: Lab, leader: Name, others: Sequence[Name]) -> Pause:

@@ -104,7 +104,7 @@ parts:
   writes     latency of writes in a healthy cluster
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
-  reboot     pause in writes while the leader reboots
+  reboot     pause in writes while the leader reboots, and a voter's boot while another is off
   failover   pause in writes after the leader's death, and idle elections, at a short timeout
   postgresql
              pause in commits, lost commits and demotions when a site of the database dies
@@ -242,7 +242,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
             Part.CATCH_UP, lambda new, old: [catch_up.measure(new, old, THREE, asked.rounds, out)]
         )
     if Part.REBOOT in asked.parts:
-        yield rebooted(asked)
+        yield from rebooted(asked)
     if Part.FAILOVER in asked.parts:
         yield from failed_over(asked)
     yield from databases(asked)
@@ -362,15 +362,16 @@ def idling() -> list[Row]:
         return [idle.measure(current, earlier)]
 
 
-def rebooted(asked: Wanted) -> Row:
-    """Reboot the leader of three members, over the standard link."""
+def rebooted(asked: Wanted) -> Iterator[Row]:
+    """Reboot the leader of three, and then a voter while another is off, over the standard link."""
     with BenchLab(f"{_instance()}-reboot") as lab:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         for name in THREE:
             lab.set_link(name, STANDARD)
         describe(lab)
-        return reboot.measure(lab, THREE, asked.rounds, out)
+        yield reboot.measure(lab, THREE, asked.rounds, out)
+        yield reboot.measure_beside_dead(lab, THREE, asked.rounds, out)
 
 
 def failed_over(asked: Wanted) -> list[Row]:

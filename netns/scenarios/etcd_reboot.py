@@ -1,7 +1,8 @@
 """Enables disabled units, and reboots the leader.
 
 `keel spec apply` enables the units, and status shows that at once. In the reboot, etcd transfers
-the leadership before the tunnel stops. The member then returns to the cluster.
+the leadership before the tunnel stops. The member then returns to the cluster. Finally, a voter
+starts while one and then both of the other voters are off.
 """
 
 from netns.benches import reboot
@@ -28,6 +29,7 @@ TUNNEL = "keel-wireguard@keel0.service"
 def run(lab: Lab, report: Report) -> None:
     enable_units(lab, report)
     reboot_leader(lab, report)
+    start_beside_dead(lab, report)
 
 
 def enable_units(lab: Lab, report: Report) -> None:
@@ -59,6 +61,21 @@ def reboot_leader(lab: Lab, report: Report) -> None:
         report.expect(in_order, "systemd stopped the tunnel after etcd had stopped")
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the reboot")
+
+
+def start_beside_dead(lab: Lab, report: Report) -> None:
+    survivor, name, dead = EVERYONE
+    lab.kill(dead)
+    seconds = reboot.restore_quorum(lab, name, survivor)
+    report.note(f"with {dead} off, the first write came {seconds:.1f} s after the boot of {name}")
+    journal = lab.journal(name, "-u", "etcd", "-o", "cat")
+    report.expect("Failed to synchronize" not in journal, "the start guard exchanged rosters")
+    lab.exec(name, ["systemctl", "stop", "etcd"])
+    lab.kill(survivor)  # The guard now asks for a minute.
+    lab.exec(name, ["systemctl", "start", "--no-block", "etcd"])
+    output = lab.exec(name, ["keel", "mesh", "etcd", "status"], check=False).stdout
+    is_named = "keel is checking whether etcd may start" in " ".join(output.split())
+    report.expect(is_named, "the status says that the start guard is running")
 
 
 def finished_transfers(lab: Lab, name: Name) -> int:
