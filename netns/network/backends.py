@@ -11,7 +11,7 @@ from pathlib import Path
 from netns.machines import state
 from netns.machines.appliance import within
 from netns.machines.probe import Backend
-from netns.machines.process import SHORT_PATIENCE_SECONDS, output
+from netns.machines.process import SHORT_PATIENCE_SECONDS
 from netns.machines.state import State
 from netns.network.link import Link
 from netns.network.netem import NetemLink
@@ -48,7 +48,8 @@ def create(instance: str, current: State) -> None:
 
 
 def _netem(current: State) -> NetemLink:
-    def run(argv: Sequence[str]) -> str:
-        return output(within(current.anchor_pid, argv))
+    def run(argv: Sequence[str], text: str) -> str:
+        command = within(current.anchor_pid, argv)
+        return subprocess.check_output(command, input=text, text=True)
 
     return NetemLink(run, current.seed)

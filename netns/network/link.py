@@ -49,7 +49,10 @@ class Link(Protocol):
         ...
 
     def shape(self, qualities: Mapping[Pair, Quality]) -> None:
-        """Set the quality of these directions. Other directions do not change."""
+        """Set the quality of these directions. Other directions do not change.
+
+        An appliance may be detached. After `attach`, set its directions again.
+        """
         ...
 
     def counters(self) -> dict[Pair, Counters]:

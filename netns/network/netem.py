@@ -1,10 +1,18 @@
 """The link backend for kernels with netem.
 
-Each appliance has a veth pair to a bridge, and netem runs on each port of the bridge.
+Each appliance has a veth pair to a hub, which routes between them.
 
-hub namespace:   br0 -- port-a   port-b   port-c     port-a's queue towards a: `prio`, one band
-                          |        |        |        per sender, chosen by the sender's MAC
-appliances:             wan0(a)  wan0(b)  wan0(c)
+hub namespace:   port-a   port-b   port-c     port-a's queue towards a: `prio`, with netem in one
+                   |        |        |        band per sender; nftables chooses the band
+appliances:      wan0(a)  wan0(b)  wan0(c)
+
+Like the backend in user space, this link stands for the internet, and not for an Ethernet.
+
+Invariants:
+(E1) A packet goes to the current owner of its destination address, or is dropped silently. There is
+     no ARP and no neighbor discovery, which would delay first packets and remember old addresses.
+(E2) Delay, loss and the MTU apply to each single packet, and to one direction.
+(E3) After `attach`, nothing reaches an appliance until `shape` has set that direction.
 """
 
 from __future__ import annotations
@@ -17,11 +25,44 @@ from netns.network.link import BUFFER_SECONDS, Counters, Pair
 from netns.network.topology import INTERFACE, Name, Node, Quality, node
 
 HUB = "hub"
-Run = Callable[[Sequence[str]], str]
+Run = Callable[[Sequence[str], str], str]
+
+# A NAT router may keep sending from its old address, so the hub does not check source addresses.
+_CREATE = f"""
+ip netns add {HUB}
+ip netns exec {HUB} sh -ec '
+    cd /proc/sys/net
+    echo 1 | tee ipv4/conf/all/forwarding ipv4/conf/default/forwarding ipv6/conf/all/forwarding
+    echo 0 | tee ipv4/conf/all/rp_filter ipv4/conf/default/rp_filter
+    ip link set lo up
+    ip -4 route add blackhole default
+    ip -6 route add blackhole default
+'
+"""
+
+_RECEIVER = """
+add table inet to-{target}
+delete table inet to-{target}
+table inet to-{target} {{
+  map senders {{ type ifname : verdict; }}
+  chain forward {{
+    type filter hook forward priority filter;
+    oifname "port-{target}" iifname vmap @senders
+    oifname "port-{target}" drop
+  }}
+}}
+"""
+
+_DIRECTION = """
+add chain inet to-{target} from-{source}
+flush chain inet to-{target} from-{source}
+add rule inet to-{target} from-{source} meta length <= {mtu} meta priority set {band} accept
+add element inet to-{target} senders {{ "port-{source}" : jump from-{source} }}
+"""
 
 
 class NetemLink:
-    """`run` runs a command in the lab's namespaces, returns its output, and raises on failure."""
+    """`run` runs a command with an input in the lab's namespaces, and returns its output."""
 
     name = "netem"
 
@@ -31,95 +72,84 @@ class NetemLink:
 
     def create(self) -> None:
         """Create the hub. Call this once per lab."""
-        for command in hub_commands():
-            self._run(command)
+        self._run(["sh", "-e"], _CREATE)
 
     def attach(self, member: Node) -> None:
         self.detach(member)
-        for command in attach_commands(member):
-            self._run(command)
+        self._load_rules(_RECEIVER.format(target=member.name))
+        self._run(["sh", "-e"], _wiring(member))
 
     def detach(self, member: Node) -> None:
-        ports = json.loads(self._run(["ip", "-n", HUB, "-json", "link", "show"]))
-        if any(port["ifname"] == f"port-{member.name}" for port in ports):
-            self._run(["ip", "-n", HUB, "link", "delete", f"port-{member.name}"])
+        if member.name in self._attached():
+            self._run(["ip", "-n", HUB, "link", "delete", f"port-{member.name}"], "")
 
     def shape(self, qualities: Mapping[Pair, Quality]) -> None:
-        for pair, quality in qualities.items():
-            for command in shape_commands(pair, quality, self._seed):
-                self._run(command)
+        attached = self._attached()
+        queues, rules = "", ""
+        for (source, target), quality in qualities.items():
+            if target in attached:
+                queues += _queue(node(source), node(target), quality, self._seed)
+                rules += _DIRECTION.format(
+                    source=source, target=target, mtu=quality.mtu, band=_band(node(source))
+                )
+        self._run(["tc", "-n", HUB, "-batch", "-"], queues)
+        self._load_rules(rules)
 
     def counters(self) -> dict[Pair, Counters]:
         found: dict[Pair, Counters] = {}
-        for port in json.loads(self._run(["ip", "-n", HUB, "-json", "link", "show"])):
-            if port["ifname"].startswith("port-"):
-                text = self._run(
-                    ["tc", "-n", HUB, "-s", "-j", "qdisc", "show", "dev", port["ifname"]]
-                )
-                found |= parse_counters(port["ifname"].removeprefix("port-"), text)
+        for name in self._attached():
+            show = ["tc", "-n", HUB, "-s", "-j", "qdisc", "show", "dev", f"port-{name}"]
+            found |= parse_counters(name, self._run(show, ""))
         return found
 
+    def _attached(self) -> list[Name]:
+        links = json.loads(self._run(["ip", "-n", HUB, "-json", "link", "show"], ""))
+        ports = [link["ifname"] for link in links if link["ifname"].startswith("port-")]
+        return [Name(port.removeprefix("port-")) for port in ports]
 
-def hub_commands() -> list[list[str]]:
-    """Create the namespace and the bridge. Multicast snooping would block neighbor discovery."""
-    return [
-        ["ip", "netns", "add", HUB],
-        ["ip", "-n", HUB, "link", "add", "br0", "type", "bridge", "mcast_snooping", "0"],
-        ["ip", "-n", HUB, "link", "set", "br0", "up"],
-    ]
+    def _load_rules(self, rules: str) -> None:
+        self._run(["ip", "netns", "exec", HUB, "nft", "-f", "-"], rules)
 
 
-def attach_commands(member: Node) -> list[list[str]]:
-    """Create the veth pair, the addresses and the qdisc. Its bands start without delay or loss."""
-    name = member.namespace
+def _wiring(member: Node) -> str:
+    """Return a script that creates the veth pair, its queue, the addresses and the routes.
+
+    Without ARP, an interface sends to its own MAC address, so both ends have the same one (E1).
+    With gso_max_segs, the sender splits its batches before they enter the link (E2).
+    """
     port = f"port-{member.name}"
-    inside, hub = ["ip", "-n", name], ["ip", "-n", HUB]
-    pair = [INTERFACE, "netns", name, "address", member.mac, "type", "veth", "peer", "name", port]
-    prio = ["prio", "bands", "16", "priomap", *["0"] * 16]
-    commands = [
-        ["ip", "link", "add", *pair, "netns", HUB],
-        [*hub, "link", "set", port, "master", "br0", "up"],
-        ["tc", "-n", HUB, "qdisc", "add", "dev", port, "root", "handle", "1:", *prio],
+    inside, hub = f"ip -n {member.namespace}", f"ip -n {HUB}"
+    lines = [
+        f"{inside} link add {INTERFACE} address {member.mac} gso_max_segs 1"
+        f" type veth peer name {port} address {member.mac} netns {HUB}",
+        f"tc -n {HUB} qdisc add dev {port} root handle 1: prio bands 16 priomap{' 0' * 16}",
+        f"{hub} link set {port} arp off multicast off up",
+        f"{inside} link set {INTERFACE} arp off up",
+        f"{inside} link set lo up",
     ]
-    for address in member.addresses:
-        extra = ["nodad"] if ":" in address else []
-        commands.append([*inside, "address", "add", address, "dev", INTERFACE, *extra])
-    return [
-        *commands,
-        [*inside, "link", "set", INTERFACE, "up"],
-        [*inside, "link", "set", "lo", "up"],
-    ]
+    for address, host in zip(member.addresses, member.hosts, strict=True):
+        flags = "nodad" if ":" in address else ""
+        lines.append(f"{inside} address add {address} dev {INTERFACE} {flags}")
+        lines.append(f"{hub} route add {host} dev {port}")
+    return "\n".join(lines)
 
 
-def shape_commands(pair: Pair, quality: Quality, seed: int) -> list[list[str]]:
-    """Set one direction, which is the sender's band on the receiver's port."""
-    source, target = node(pair[0]), node(pair[1])
-    band = f"1:{source.index + 1:x}"
-    port = ["dev", f"port-{target.name}"]
+def _band(source: Node) -> str:
+    return f"1:{source.index + 1:x}"
+
+
+def _queue(source: Node, target: Node, quality: Quality, seed: int) -> str:
+    """Return tc's line for one direction, which is the sender's band on the receiver's port."""
     loss = 100.0 if quality.cut else quality.loss_percent
     # The limit also counts the packets that only wait for their delay.
     held_bytes = quality.rate * (BUFFER_SECONDS + quality.delay_ms / 1000)
     limit = math.ceil(held_bytes / quality.mtu) if quality.rate else 100_000
-    netem = [
-        "handle",
-        f"{source.index + 16:x}:",
-        "netem",
-        "limit",
-        str(limit),
-        "delay",
-        f"{quality.delay_ms:g}ms",
-    ]
-    netem += [f"{quality.jitter_ms:g}ms"] if quality.jitter_ms else []
-    netem += ["loss", f"{loss:g}%"]
-    netem += ["rate", f"{8 * quality.rate}bit"]  # Without it, netem would keep an earlier rate.
-    netem += ["seed", str(seed * 256 + source.index * 16 + target.index)]
-    match = ["protocol", "all", "prio", str(source.index), "handle", "1"]
-    match += ["flower", "src_mac", source.mac, "classid", band]
-    return [
-        ["tc", "-n", HUB, "qdisc", "replace", *port, "parent", band, *netem],
-        ["tc", "-n", HUB, "filter", "replace", *port, "parent", "1:", *match],
-        ["ip", "-n", HUB, "link", "set", f"port-{target.name}", "mtu", str(quality.mtu)],
-    ]
+    return (
+        f"qdisc replace dev port-{target.name} parent {_band(source)} handle {source.index + 16:x}:"
+        f" netem limit {limit} delay {quality.delay_ms:g}ms {quality.jitter_ms:g}ms loss {loss:g}%"
+        f" rate {8 * quality.rate}bit"  # Without it, netem would keep an earlier rate.
+        f" seed {seed * 256 + source.index * 16 + target.index}\n"
+    )
 
 
 def parse_counters(target: str, text: str) -> dict[Pair, Counters]:

@@ -3,7 +3,7 @@
 import statistics
 
 from netns.machines.lab import Lab
-from netns.network.topology import Quality, names, node
+from netns.network.topology import INTERFACE, Name, Quality, names, node
 from netns.scenario import STANDARD, Report, is_void, measure_link, ping
 
 NAME = "lab_itself"
@@ -11,6 +11,7 @@ LINK = "125ms,12.5ms,1%"
 
 A, B, C = names(3)
 TO_B = node(B).hosts
+PING_HEADERS = 28
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -21,7 +22,11 @@ def run(lab: Lab, report: Report) -> None:
         report.expect(verdict == "running", f"{name} is {verdict}")
     cuts(lab, report)
     qualities(lab, report)
+    first_packets(lab, report)
+    narrow_direction(lab, report)
+    old_address(lab, report)
     power(lab, report)
+    set_while_off(lab, report)
     second_lab(lab, report)
 
 
@@ -57,6 +62,52 @@ def qualities(lab: Lab, report: Report) -> None:
     if is_void(pings):  # the machine may have been busy for a moment
         pings = measure_link(lab, (A, B, C))
     report.expect(not is_void(pings), f"the standard link is restored: {pings}")
+
+
+def first_packets(lab: Lab, report: Report) -> None:
+    """With ARP or neighbor discovery, the first round trip would take twice as long."""
+    lab.set_link(B, Quality(delay_ms=400))
+    lab.move(B, 78)
+    for address in node(B, host=78).hosts:
+        pings = ping(lab, A, address, 1)
+        is_prompt = any(795 <= time < 1600 for time in pings.times_ms)
+        report.expect(is_prompt, f"the first packet to {address} takes one round trip: {pings}")
+    lab.move(B, 0)
+
+
+def narrow_direction(lab: Lab, report: Report) -> None:
+    lab.set_link(B, Quality())
+    lab.set_direction(A, B, Quality(mtu=1280))
+
+    def arrives(source: Name, size: int) -> bool:
+        argv = ["ping", "-c", "1", "-W", "2", "-s", str(size - PING_HEADERS), TO_B[0]]
+        return lab.exec(source, argv, check=False).returncode == 0
+
+    report.expect(arrives(A, 1280) and not arrives(A, 1281), "the MTU from a to b is 1280")
+    report.expect(arrives(C, 1500), "the MTU from c to b is still 1500")
+
+
+def old_address(lab: Lab, report: Report) -> None:
+    """A machine may still use the address that it has lost, as a sticky NAT router does."""
+    lab.set_link(B, Quality())
+    report.expect(bool(ping(lab, A, TO_B[0], 1).times_ms), "a has just reached b")
+    lab.move(B, 79)
+    lab.exec(B, ["ip", "address", "add", TO_B[0], "dev", INTERFACE])
+    report.expect(not ping(lab, A, TO_B[0], 3).times_ms, "b gets nothing for its old address")
+    lab.move(B, 0)
+    lab.set_link(B, STANDARD)
+
+
+def set_while_off(lab: Lab, report: Report) -> None:
+    lab.kill(B, C)
+    lab.set_link(C, Quality(delay_ms=300))
+    lab.cut(B)
+    for name in (C, B):
+        lab.start(name)
+    pings = ping(lab, A, lab.address(C), 3)
+    report.expect(min(pings.times_ms, default=0) >= 595, f"a delay set while off holds: {pings}")
+    report.expect(not ping(lab, A, TO_B[0], 5).times_ms, "a cut made while off holds")
+    lab.heal(B)
 
 
 def power(lab: Lab, report: Report) -> None:
