@@ -136,11 +136,16 @@ def _handle(
 def _hello(
     host: Host, spec: Spec, handlers: Handlers, sender: SigningKey, body: Hello
 ) -> HelloAnswer:
-    """A new node's first hello confirms its join. A member's hello may carry a self record."""
-    if inviter.confirm(host, spec, sender, body.record, handlers):
+    """A new node's first hello confirms its join. A member's hello may carry a self record.
+
+    An ordinary ping takes no lock, because a pass that waits for a hanging disk holds the lock.
+    """
+    claims = claimed_members(load_invites(host), host.clock.now()).values()
+    is_joining = any(claim.ed25519 == sender for claim in claims)
+    if is_joining and inviter.confirm(host, spec, sender, body.record, handlers):
         handlers.joined(host, sender)
         units.kick_sync(host)
-    elif body.record is not None:
+    elif body.record is not None and body.record not in store.require(host).roster.raws.values():
         merge_records(host, spec, (body.record,), sender)
     capable = self_record.is_capable(host, spec)
     return HelloAnswer(

@@ -5,6 +5,7 @@ import pytest
 from keel.errors import Exit
 from keel.mesh.etcd.local import work
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
+from keel.mesh.node import store
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import the_cluster, three_in_a_cluster
@@ -111,3 +112,11 @@ def test_a_slow_voter_passes_the_test_if_it_applies_other_entries(world):
 def test_old_evidence_alone_is_no_fault(world):
     world.net.clock.sleep(3 * work.RECENT_SECONDS)
     assert {row["etcd"] for row in status_json(world.host("a"))["overview"]} == {"serving"}
+
+
+def test_a_member_reports_its_etcd_while_a_hanging_pass_holds_its_lock(world):
+    world.etcd.hang("b")
+    world.net.clock.sleep(work.RECENT_SECONDS)
+    with store.locked(world.host("b")):
+        (seen,) = warned(world, "c")
+    assert "etcd on b is not serving" in seen["text"]
