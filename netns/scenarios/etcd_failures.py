@@ -17,7 +17,7 @@ LINK = "5ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)
 DROP_IN = "/etc/systemd/system/etcd.service.d/99-local.conf"
-RESTART = ("systemctl", "restart", "--no-block", "etcd")
+RESET_COUNT = "systemctl reset-failed etcd"
 SAMPLES = 8
 DAMAGE = """\
 db=/var/lib/keel-etcd/data/member/snap/db
@@ -50,19 +50,18 @@ def first_start(lab: Lab, report: Report) -> None:
 
 def refused_by_guard(lab: Lab, report: Report) -> None:
     with unit_setting(lab, "UnsetEnvironment=ETCD_PRE_VOTE"):
-        lab.exec(C, RESTART)
+        etcdcluster.restart_around(lab, C, RESET_COUNT)
         expect_reason(lab, report, "no value for ETCD_PRE_VOTE")
 
 
 def refused_by_systemd(lab: Lab, report: Report) -> None:
     with unit_setting(lab, "WorkingDirectory=/srv/missing"):
-        lab.exec(C, RESTART)
+        etcdcluster.restart_around(lab, C, RESET_COUNT)
         expect_reason(lab, report, "CHDIR")
 
 
 def damaged_database(lab: Lab, report: Report) -> None:
-    lab.exec(C, etcdcluster.TEND)
-    etcdcluster.restart_around(lab, C, DAMAGE)
+    etcdcluster.restart_around(lab, C, f"{RESET_COUNT}; {DAMAGE}")
     expect_reason(lab, report, "its data is damaged")
     hints.expect_raised(lab, report, C, "etcd-down").type("keel mesh etcd recover", answer=C)
 
