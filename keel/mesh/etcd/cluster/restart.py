@@ -22,6 +22,7 @@ Invariants:
 """
 
 from collections.abc import Callable, Sequence
+from ipaddress import IPv6Address
 
 from msgspec import Struct
 
@@ -258,7 +259,7 @@ def _first_objection(
     asked = {peer: Ask() for peer in peers}
     replies = rpc.call_all(host, node, asked, RESTART, RestartAnswer, timeout_seconds=PROBE_SECONDS)
     # A voter that does not respond or serve comes first, because it explains the other objections.
-    rank = {
+    rank: dict[IPv6Address | None, int] = {
         peer.address: 1 if body.why == NOT_SERVING else 2
         for peer, body in rpc.bodies(replies).items()
     }
