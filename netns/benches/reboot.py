@@ -66,6 +66,7 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
 def measure_beside_dead(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> Row:
     """Switch one of three voters off, and reboot another once in each round."""
     survivor, rebooted, dead = names
+    write_past_snapshot(lab, survivor)
     lab.kill(dead)
     waits, guards = [], []
     for _ in range(rounds):
@@ -77,6 +78,17 @@ def measure_beside_dead(lab: Lab, names: Sequence[Name], rounds: int, out: Say) 
         what="one of three voters is off, and another reboots: from the boot to a write (s)",
         keel=f"{rows.listed(waits, 1)}, of which {rows.listed(guards, 1)} in the start guard",
     )
+
+
+def write_past_snapshot(lab: Lab, name: Name) -> None:
+    """After its first snapshot, etcd contacts every member at its start."""
+    client = start_client(lab, name)
+
+    def has_snapshot() -> bool:
+        return "saved snapshot" in lab.journal(name, "-u", "etcd", "-o", "cat")
+
+    lab.wait(has_snapshot, PATIENCE_SECONDS, "etcd's first snapshot")
+    client.communicate(timeout=PATIENCE_SECONDS)
 
 
 def guard_seconds(lab: Lab, name: Name) -> float:

@@ -65,11 +65,15 @@ def reboot_leader(lab: Lab, report: Report) -> None:
 
 def start_beside_dead(lab: Lab, report: Report) -> None:
     survivor, name, dead = EVERYONE
+    reboot.write_past_snapshot(lab, survivor)
     lab.kill(dead)
     seconds = reboot.restore_quorum(lab, name, survivor)
     report.note(f"with {dead} off, the first write came {seconds:.1f} s after the boot of {name}")
     journal = lab.journal(name, "-u", "etcd", "-o", "cat")
     report.expect("Failed to synchronize" not in journal, "the start guard exchanged rosters")
+    failed = [line for line in journal.splitlines() if "failed hash kv request" in line]
+    is_refused = any("connection refused" in line for line in failed)
+    report.expect(is_refused, f"etcd's own check did not wait for {dead}")
     lab.exec(name, ["systemctl", "stop", "etcd"])
     lab.kill(survivor)  # The guard now asks for a minute.
     lab.exec(name, ["systemctl", "start", "--no-block", "etcd"])

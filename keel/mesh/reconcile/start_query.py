@@ -19,6 +19,7 @@ from collections.abc import Collection, Iterable, Mapping
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, catch_up, rpc, silence
 from keel.mesh.channel.messages import Answered
+from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import reset_record
 from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
@@ -27,6 +28,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import net_settings, self_record, spec_file, store, units
 from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.mesh.wireguard import silent_peers
 from keel.ports import Deadline, Host
 
 ASK_SECONDS = 60.0
@@ -49,6 +51,9 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     answers = rpc.bodies(replies)
     state = State(host)
     _refuse_ended(state, answers.values())
+    present = {member.key for member, reply in replies.items() if not _timed_out(reply)}
+    silent = [one.address for one in capable_others(state.node) if one.key not in present]
+    silent_peers.refuse_connections(host, silent)
     if not answers:
         return None
     ages = [self_record.disk_age_in(state.node, one.newest_of_you) for one in answers.values()]

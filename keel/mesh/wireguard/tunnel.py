@@ -41,7 +41,7 @@ from keel.mesh.node import etcd_proxy, net_settings, pending_change, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.reach import relay_addresses, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
-from keel.mesh.wireguard import access_rules, firewall, wgconf
+from keel.mesh.wireguard import access_rules, firewall, silent_peers, wgconf
 from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.record_types import replace
@@ -158,6 +158,7 @@ def _note_cannot_relay(host: Host, cause: str) -> None:
 def remove_firewall(host: Host) -> None:
     spare_port.delete_table(host)
     # This fails on a kernel that does not support the relay's table.
+    silent_peers.delete_table(host)
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_RELAY_TABLE.encode(), check=False)
     host.proc.run(("nft", "-f", "-"), stdin=firewall.DELETE_TABLE.encode())
 

@@ -11,6 +11,7 @@ from keel.mesh.etcd.local import start_guard
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import RESET
 from keel.mesh.node import self_record, store
+from keel.mesh.wireguard import silent_peers
 from keel.types import LOCALHOST
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
@@ -88,6 +89,15 @@ def test_a_member_that_hangs_shares_the_timeout(five, boots):
     five.net.lose("reply", target="d", count=99)
     halt(five, "b", boots=boots)
     assert guard(five, "b") == TIMEOUT
+
+
+@after_boot_or_stop
+def test_etcd_is_kept_from_waiting_only_for_the_dead_members(five, boots):
+    die(five, "e")
+    halt(five, "b", boots=boots)
+    guard(five, "b")
+    loaded = [call.stdin.decode() for call in five.net.nodes["b"].proc.calls]
+    assert silent_peers.rules([five.loaded("e").address]) in loaded
 
 
 def test_a_boot_restores_the_quorum_after_one_timeout(three):
