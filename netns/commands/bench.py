@@ -235,12 +235,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
         yield from alone.simulation()
     if set(asked.parts) & set(FROM_TWO):
         yield from from_two(asked)
-    if Part.WEIGHT in asked.parts:
-        yield from beside_previous(Part.WEIGHT, weight.measure)
-    if Part.CATCH_UP in asked.parts:
-        yield from beside_previous(
-            Part.CATCH_UP, lambda new, old: [catch_up.measure(new, old, THREE, asked.rounds, out)]
-        )
+    yield from two_releases(asked)
     if Part.REBOOT in asked.parts:
         yield from rebooted(asked)
     if Part.FAILOVER in asked.parts:
@@ -312,6 +307,15 @@ def paired(asked: Wanted) -> list[Row]:
     finally:
         forget_snapshot(snapshot)
     return found
+
+
+def two_releases(asked: Wanted) -> Iterator[Row]:
+    if Part.WEIGHT in asked.parts:
+        yield from beside_previous(Part.WEIGHT, weight.measure)
+    if Part.CATCH_UP in asked.parts:
+        yield from beside_previous(
+            Part.CATCH_UP, lambda new, old: [catch_up.measure(new, old, THREE, asked.rounds, out)]
+        )
 
 
 def beside_previous(part: Part, measure: Callable[[Lab, Lab], list[Row]]) -> list[Row]:
