@@ -265,9 +265,9 @@ def listeners(lab: Lab, report: Report, name: Name) -> None:
     own = mesh.status(lab, name)["self"]["address"]
     sockets = []
     for line in lab.exec(name, ["ss", "-Htulnp"]).stdout.splitlines():
-        kind, _, _, _, local, _, users = line.split(maxsplit=6)
+        kind, _, _, _, local, *_ = line.split()
         address, _, port = local.rpartition(":")
-        process = re.search(r'\(\("([^"]+)"', users)
+        process = re.search(r'\(\("([^"]+)"', line)  # The kernel's WireGuard has no process.
         sockets.append((kind, address.strip("[]"), port, process[1] if process else "?"))
     etcd = {(address, port) for _, address, port, process in sockets if process == "etcd"}
     wanted = {(own, "2379"), ("::1", "2379"), (own, "2380"), ("::1", "2381")}

@@ -22,6 +22,7 @@ A, B, C = EVERYONE = names(3)
 
 NAME = "traffic_relayed"
 LINK = "5ms,0ms,0%"
+LAYERS = ("ufw",)
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
@@ -57,10 +58,12 @@ def run(lab: Lab, report: Report) -> None:
     add_key_and_copies(lab, report, A)
     expect_healthy(lab, report, *EVERYONE)
     report.note(f"b# keel mesh doctor\n{lab.exec(B, DOCTOR).stdout}")
+    if lab.backends()["wireguard"] == "wireguard-go":  # The kernel's WireGuard sends no batches.
+        hints.run_steps(lab, report, small_mtu_appears)
     hints.run_steps(
         lab,
         report,
-        *(small_mtu_appears, known_mtu),
+        known_mtu,
         *(port_on_one_interface, port_for_one_address, named_set, no_replies),
         *(nftables_restarts, ufw_without_ipv6),
     )
