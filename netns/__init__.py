@@ -7,6 +7,7 @@ The lab itself:
     images/      what appliances boot from
     machines/    the running appliances; clock.py shifts the time on one of them
     network/     the links and NAT routers between the appliances
+    uml/         a guest with the kernel's WireGuard and netem, for machines that lack them
     commands/    the code of the scripts in this directory
     tests/       the tests of the lab on this machine's kernel
 

@@ -53,6 +53,12 @@ scenarios: lab-deps ## run the scenarios of `make check-all` (`netns/check NAME`
 scenarios-long: lab-deps ## run the scenarios that `make check-all` leaves out
 	netns/check --long
 
+.PHONY: scenarios-kernel
+scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGuard and netem
+	nice netns/check --kernel --images
+	$(PY) -m pytest netns/uml
+	KEEL_SCENARIOS_AT_ONCE=$${KEEL_SCENARIOS_AT_ONCE:-2} netns/check --kernel
+
 .PHONY: images-quick images-rest
 images-quick images-rest: images-%: lab-deps
 	netns/check --$* --images
@@ -65,11 +71,12 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 	netns/check --quick
 
 # The other checks run one after the other beside the scenarios. More of them at once would prolong
-# the scenarios, whose appliances use CPU time for as long as they run.
+# the scenarios, whose appliances use CPU time for as long as they run. The guests of
+# scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
 .PHONY: check-rest scenarios-rest beside-scenarios
 check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
 	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
-	$(MAKE) --jobs=2 scenarios-rest beside-scenarios
+	$(MAKE) --jobs=3 scenarios-rest beside-scenarios scenarios-kernel
 
 scenarios-rest:
 	netns/check --rest
@@ -88,7 +95,7 @@ release-check: lab-deps ## run every check of a release on this commit; continue
 	netns/releasecheck
 
 .PHONY: vm
-vm: ## run the lab on Debian 13's kernel in QEMU (not part of `make check-all`)
+vm: ## test keel on Debian 13's binary kernel in QEMU (not part of `make check-all`)
 	@netns/deps qemu-system-x86
 	netns/vm
 

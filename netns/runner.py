@@ -11,6 +11,7 @@ Invariants:
 (N4) If the sources lack an earlier release, a scenario that needs that release is left out, and
      its result says why.
 (N5) A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
+(N6) In guests, each scenario has a guest and a processor of its own, and shares no snapshot.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ import time
 import traceback
 from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from netns.images import image, sources
+from netns.images import image, sources, systems
 from netns.machines.lab import Lab, forget_snapshot, has_snapshot, layers_of
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Quality, names
@@ -44,6 +45,7 @@ from netns.scenario import (
     measure_link,
 )
 from netns.steps import memory, mesh, releases
+from netns.uml import guest
 
 DEFAULT_SEED = 1
 AT_ONCE = 5  # Each scenario uses about 0.4 cores. KEEL_SCENARIOS_AT_ONCE overrides this.
@@ -135,6 +137,18 @@ def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
     )
 
 
+def run_in_guest(scenario: Scenario, run: int, first_seed: int) -> Result:
+    """Like run_scenario, but in a guest (N6). The result has the host's seconds and CPU time."""
+    build_images([scenario])  # The checkout may have changed, and a guest cannot build.
+    begun = time.monotonic()
+    try:
+        result = guest.call(partial(run_scenario, scenario, run, first_seed))
+    except guest.GuestFailed as error:
+        Report(scenario.name).note(f"-- failed: {error}")
+        result = Result(name=scenario.name, seconds=0, verdict="crashed", why=str(error))
+    return replace(result, seconds=time.monotonic() - begun, cpu=sum(os.times()[:4]))
+
+
 def reason(error: Exception) -> str:
     """Return the exception and the line of the scenario that raised it, truncated."""
     frames = traceback.extract_tb(error.__traceback__)
@@ -156,19 +170,26 @@ def end_like_ctrl_c() -> None:
             signal.signal(ending, signal.default_int_handler)
 
 
-def scenarios_at_once() -> int:
-    return max(1, int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
+def scenarios_at_once(*, in_guests: bool = False) -> int:
+    wanted = max(1, int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
+    return min(wanted, len(guest.processors())) if in_guests else wanted
 
 
 def run_selected(
-    chosen: Sequence[Scenario], *, seed: int = DEFAULT_SEED, ended: Ended = lambda _: None
+    chosen: Sequence[Scenario],
+    *,
+    seed: int = DEFAULT_SEED,
+    ended: Ended = lambda _: None,
+    in_guests: bool = False,
 ) -> list[Result]:
     """Build the images, and run the scenarios that these sources can run (N4)."""
     runnable, left_out = split_by_history(chosen)
     for result in left_out:
         ended(result)
-    build_images(runnable)
-    return [*run_all(runnable, at_once=scenarios_at_once(), seed=seed, ended=ended), *left_out]
+    build_images(runnable, in_guests=in_guests)
+    at_once = scenarios_at_once(in_guests=in_guests)
+    work = partial(_run_named, seed=seed, in_guest=in_guests)
+    return [*run_all(runnable, at_once=at_once, work=work, ended=ended), *left_out]
 
 
 def split_by_history(chosen: Sequence[Scenario]) -> tuple[list[Scenario], list[Result]]:
@@ -182,14 +203,12 @@ def run_all(
     scenarios: Sequence[Scenario],
     *,
     at_once: int,
-    seed: int = DEFAULT_SEED,
-    work: Work | None = None,
+    work: Work,
     clean: Callable[[Scenario, int], None] | None = None,
     ended: Ended = lambda _: None,
 ) -> list[Result]:
     """Run each scenario in its own process and lab, `at_once` in parallel (N2, N3)."""
     run = os.getpid()
-    work = work or partial(_run_named, seed=seed)
     each = partial(_run_apart, run=run, work=work, clean=clean or _take_down)
     try:
         return in_turns(each, scenarios, at_once, ended)
@@ -268,11 +287,12 @@ def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Resul
         process.kill()
 
 
-def _run_named(name: str, run: int, sender: Connection, *, seed: int) -> None:
+def _run_named(name: str, run: int, sender: Connection, *, seed: int, in_guest: bool) -> None:
     end_like_ctrl_c()
     (scenario,) = (one for one in discover() if one.name == name)
+    perform = run_in_guest if in_guest else run_scenario
     with contextlib.suppress(KeyboardInterrupt):
-        sender.send(run_scenario(scenario, run, seed))
+        sender.send(perform(scenario, run, seed))
 
 
 def _take_down(scenario: Scenario, run: int) -> None:
@@ -351,8 +371,15 @@ def _boot(lab: Lab, scenario: Scenario, seed: int) -> None:
     )
 
 
-def build_images(scenarios: Iterable[Scenario]) -> None:
+def build_images(scenarios: Collection[Scenario], *, in_guests: bool = False) -> None:
     """Build the images in advance, so that no scenario's time includes a build."""
     bases = sorted({"appliance", *(scenario.image for scenario in scenarios)}, reverse=True)
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(layers_of, bases))
+        list(pool.map(_build_layer, {layer for one in scenarios for layer in one.layers}))
+    if in_guests:
+        guest.build()
+
+
+def _build_layer(name: str) -> Path:
+    return systems.past() if name == "past" else image.layer(name)

@@ -6,6 +6,7 @@ A scenario is a module in `netns/scenarios/` that defines:
     LINK = "125ms,12.5ms,1%"       the delay, jitter and loss in each direction
     HEAVY = False                  optional; True if the scenario keeps a whole core busy
     MEMBERS = 3                    optional, like MODE, FAMILY and IMAGE (see Lab.up)
+    LAYERS = ("ufw",)              optional; other image layers, or "past", that `run` uses
     NAT = {B: Nat.MASQUERADE}      optional; the appliances that are behind routers
     PACKAGED_SPEC = False          optional; if True or with NAT, no spec names an endpoint
     JOINED = False                 optional; if True, the appliances already form a mesh
@@ -88,6 +89,7 @@ class Scenario:
     run: Callable[[Lab, Report], None]
     saved: Callable[[Lab, Report], None] | None = None
     nat: Mapping[Name, Nat] = field(default_factory=dict)
+    layers: tuple[str, ...] = ()
     packaged_spec: bool = False
     is_heavy: bool = False
     upgraded: tuple[Name, ...] = ()
@@ -134,6 +136,7 @@ def load(module: str) -> list[Scenario]:
         run=found.run,
         saved=getattr(found, "SAVED", None),
         nat=getattr(found, "NAT", {}),
+        layers=getattr(found, "LAYERS", ()),
         packaged_spec=getattr(found, "PACKAGED_SPEC", False),
         is_heavy=getattr(found, "HEAVY", False),
     )

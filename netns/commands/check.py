@@ -12,11 +12,13 @@ from __future__ import annotations
 import argparse
 import contextlib
 import os
+import platform
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
 
 from netns import suites
+from netns.machines import probe
 from netns.runner import (
     AT_ONCE,
     DEFAULT_SEED,
@@ -29,8 +31,10 @@ from netns.runner import (
     split_by_history,
 )
 from netns.scenario import discover
+from netns.uml import limits
 
 TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
+LINK_TEST = "lab_itself"
 HEADERS = ("SCENARIO", "SECONDS", "CPU", "RESULT", "LINK", "WIREGUARD", "SEED")
 
 
@@ -99,6 +103,12 @@ def arguments(
         "--shard", type=int, choices=list(suites.shards(listed)), help="run only this shard"
     )
     parser.add_argument(
+        "--kernel",
+        action="store_true",
+        help="use the kernel's WireGuard and netem, in a User-Mode Linux guest if this machine"
+        f" lacks them (default scenarios: those of `make check`, and {LINK_TEST})",
+    )
+    parser.add_argument(
         "--seed",
         type=int,
         default=DEFAULT_SEED,
@@ -130,6 +140,8 @@ def selection(asked: argparse.Namespace, listed: suites.Suites, shard: int) -> l
         chosen = [suite for suite in listed if suite not in chosen]
     elif asked.shard:
         chosen = [shards[asked.shard]]
+    elif asked.kernel:
+        return [*suites.longest_first(listed, [suites.QUICK]), LINK_TEST]
     return suites.longest_first(listed, chosen)
 
 
@@ -143,13 +155,17 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 77
     wanted = selection(asked, listed, suites.selected_shard())
     chosen = [scenarios[name] for name in wanted if name in scenarios]
+    in_guests = asked.kernel and limits.needs_guest(probe.observe())
+    if in_guests and (refusal := limits.refusal(wanted, platform.machine())):
+        sys.stderr.write(f"netns/check: error: {refusal}\n")
+        return 3
     if asked.images:
         runnable, _ = split_by_history(chosen)
-        build_images(runnable)
+        build_images(runnable, in_guests=in_guests)
         return 0
-    at_once = scenarios_at_once()
+    at_once = scenarios_at_once(in_guests=in_guests)
     begun = time.monotonic()
-    results = run_selected(chosen, seed=asked.seed)
+    results = run_selected(chosen, seed=asked.seed, in_guests=in_guests)
     if not asked.names:
         results += mismatches(set(scenarios), set().union(*listed.values()))
     with contextlib.suppress(BrokenPipeError):

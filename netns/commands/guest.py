@@ -1,4 +1,7 @@
-"""The steps that `make vm` runs in its virtual machine, on the kernel's WireGuard and netem.
+"""The steps that `make vm` runs in its virtual machine, on Debian's binary kernel.
+
+They show that this kernel has the modules for keel's interface and rules, and that it enforces the
+units' sandbox. `netns/check --kernel` tests keel's flows on the kernel's WireGuard.
 
 Emulation is slow, so one mesh serves all steps. The first step that fails ends the run.
 """
@@ -16,14 +19,12 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from netns.benches.cuts import leader_of
 from netns.machines.anchor import CONTROL_GROUPS
 from netns.machines.appliance import group_of
 from netns.machines.lab import ExecFailed, Lab
 from netns.machines.process import PATIENCE_SECONDS, output
 from netns.network.topology import Name, names
 from netns.scenario import RTT_MS, STANDARD, Report, measure_link
-from netns.scenarios.etcd_reboot import finished_transfers
 from netns.steps import address_filters, bridges, etcdcluster, memory, mesh
 from netns.steps.address_filters import IN_UNIT
 from netns.steps.tunnels import DIRECT, Tunnels
@@ -36,7 +37,6 @@ A, B, C = EVERYONE = names(3)
 PAUSE_SECONDS = 3.0
 ATTEMPTS = 3
 INCOMPLETE = 4  # keel's exit status
-CUT_SECONDS = 60.0
 CHANNEL = "keel-channel.service"
 SO_TIMESTAMP = 29  # Python's socket module lacks this name.
 
@@ -149,33 +149,6 @@ def containers(lab: Lab, report: Report) -> None:
     bridges.expect_writes(lab, report, second, f"[{etcdcluster.address(lab, C)}]")
 
 
-def cut_and_heal(lab: Lab, report: Report) -> None:
-    """a and b serve while c is cut off, and c catches up afterwards."""
-    etcdcluster.wait_for_write(lab, C, "connected", "by c", PATIENCE_SECONDS)
-    lab.cut(C)
-    time.sleep(CUT_SECONDS)
-    report.expect(not etcdcluster.put(lab, C, "alone", "by c"), "c is cut off, and cannot write")
-    etcdcluster.wait_for_write(lab, A, "cut", "by a", PATIENCE_SECONDS)
-    lab.heal(C)
-    healed = time.monotonic()
-    read = etcdcluster.get(lab, C, "cut")
-    seconds = time.monotonic() - healed
-    report.expect(read == "by a", f"c reads the key that it missed, {seconds:.0f} s after the heal")
-    expect_all_up(lab, report, A)
-
-
-def reboot_of_the_leader(lab: Lab, report: Report) -> None:
-    """The leader's appliance reboots. It loses its interfaces and rules, but keeps the kernel."""
-    leader = leader_of(lab, EVERYONE)
-    transfers = finished_transfers(lab, leader)
-    lab.reboot(leader)
-    transferred = finished_transfers(lab, leader) > transfers
-    report.expect(transferred, f"{leader} transferred the leadership, and has rebooted")
-    etcdcluster.wait_for_voters(lab, EVERYONE)
-    others = [name for name in EVERYONE if name != leader]
-    etcdcluster.expect_one_cluster(lab, report, [*others, leader], "rebooted")
-
-
 def address_filter(lab: Lab, report: Report) -> None:
     address_filters.expect_only_the_mesh(lab, report, A, CHANNEL, target=B)
 
@@ -195,22 +168,6 @@ def memory_limit(lab: Lab, report: Report) -> None:
     expect_all_up(lab, report, B)
 
 
-def removal(lab: Lab, report: Report) -> None:
-    """a removes c from the mesh and from etcd."""
-    key = Tunnels(lab, [C]).keys[C]
-    keel_mesh(lab, report, A, "remove", C)
-
-    def is_removed() -> bool:
-        peers = (lab.exec(name, ["wg", "show", "keel0", "peers"]).stdout for name in (A, B))
-        return (
-            all(key not in one for one in peers) and len(etcdcluster.cluster(lab, A).members) == 2
-        )
-
-    lab.wait(is_removed, PATIENCE_SECONDS, "c to be removed from WireGuard and from etcd")
-    report.note("a and b have no WireGuard peer for c")
-    etcdcluster.expect_one_cluster(lab, report, (A, B), "removed")
-
-
 def no_timeouts(lab: Lab, report: Report) -> None:
     """keel was slow, but systemd has killed no unit after a timeout."""
     for name in EVERYONE:
@@ -228,11 +185,8 @@ STEPS = (
     interfaces,
     three_voters,
     relayed_pair,
-    cut_and_heal,
-    reboot_of_the_leader,
     address_filter,
     memory_limit,
-    removal,
     no_timeouts,
 )
 

@@ -42,8 +42,8 @@ FIRST = (
 """These targets are short, so a failure shows early."""
 BESIDE_SCENARIOS = ("image-coverage", "image-test", "sequences", "simulate")
 """These targets only compute. They use the CPU time that the scenarios leave."""
-LAST = ("vm",)
-"""The emulated guest needs idle processors."""
+LAST = ("scenarios-kernel", "vm")
+"""Their guests have time limits, which the load of all shards could exhaust."""
 PASSED = "passed"
 SELECTING = ("MAKE", "GNUMAKE", "MFLAGS", "PYTEST_ADDOPTS", "SEEDS", "KEEL_")
 """Variables that begin like this could skip a part of the work, as `SEEDS=1` does."""

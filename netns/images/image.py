@@ -28,6 +28,7 @@ Each layer is named by a hash of its recipe.
     nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
     venv        on appliance: python3-venv (netns.images.wheels)
     guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (`make vm`)
+    uml         on appliance: the tools that run a lab in User-Mode Linux (netns.uml)
     newer       on appliance: no packages; its `repo/` has the newest etcd 3.5 of the next Debian
     next        on appliance: no packages; its `repo/` has a full upgrade to the next Debian
     older       on appliance: no packages; its `repo/` has etcd 3.4 of Debian 12
@@ -199,6 +200,9 @@ GUEST = Recipe(
         ln "/boot/vmlinuz-$version" /boot/vmlinuz
     """,
 )
+UML = Recipe(
+    name="uml", parent=APPLIANCE, packages=("systemd-container", "git", "strace", "e2fsprogs")
+)
 NEWER = Recipe(
     name="newer",
     parent=APPLIANCE,
@@ -258,7 +262,7 @@ _ALL = (
     *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE, NEXT),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
-    CLIENTS,
+    *(CLIENTS, UML),
 )
 RECIPES = {one.name: one for one in _ALL}
 

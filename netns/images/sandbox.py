@@ -1,7 +1,7 @@
 """Runs a shell script as root in an overlay of image layers.
 
 The script runs in a new session, and in new mount and PID namespaces. No mount and no process
-remains after the script exits or is killed.
+remains after the script exits, or after the script or its caller is killed.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ class SandboxFailed(Exception):
 
     def __init__(self, what: str, returncode: int) -> None:
         super().__init__(f"{what} failed with exit status {returncode}")
+        self.returncode = returncode
 
 
 def run_in_layers(
@@ -76,7 +77,8 @@ def run_in_layers(
     pairs = [text for here, inside in (binds or {}).items() for text in (str(here), inside)]
     parent = upper.parent if upper else None
     with tempfile.TemporaryDirectory(prefix="sandbox.", dir=parent) as scratch, _output(log) as out:
-        argv = ["unshare", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child"]
+        argv = ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", "--propagation", "private"]
+        argv += ["--pid", "--fork", "--kill-child"]
         argv += [] if network else ["--net"]
         argv += ["setsid", "sh", "-c", ENTER, "sandbox", ":".join(map(str, layers)), scratch]
         argv += [str(upper or ""), script, *pairs]

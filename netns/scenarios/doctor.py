@@ -29,6 +29,7 @@ from netns.steps.diagnosis import (
 
 NAME = "doctor"
 LINK = "5ms,0ms,0%"
+LAYERS = ("ufw",)
 
 A, B, C = EVERYONE = names(3)
 SPEC = "/etc/keel/spec.yaml"

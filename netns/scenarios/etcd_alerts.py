@@ -23,6 +23,7 @@ from netns.steps import etcdcluster
 
 NAME = "etcd_alerts"
 LINK = "5ms,0ms,0%"
+LAYERS = ("mail",)
 JOINED = True
 
 A, B, C = EVERYONE = names(3)

@@ -16,6 +16,7 @@ from netns.steps import etcdcluster, mesh, repository
 
 NAME = "etcd_series"
 LINK = "5ms,0ms,0%"
+LAYERS = ("older",)
 MEMBERS = 4
 
 EVERYONE = names(4)

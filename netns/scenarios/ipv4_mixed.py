@@ -17,6 +17,7 @@ A, B, C, D = names(4)
 NAME = "ipv4_mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
+LAYERS = ("ufw",)
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM, D: Nat.RANDOM}

@@ -18,6 +18,7 @@ from netns.steps import mesh, underlay
 
 NAME = "mesh_access"
 LINK = "5ms,0ms,0%"
+LAYERS = ("ufw",)
 MODE = Mode.CLOUD
 
 A, B, C = names(3)

@@ -19,6 +19,7 @@ from netns.steps.writer import Writer
 
 NAME = "next_debian"
 LINK = "5ms,0ms,0%"
+LAYERS = ("next",)
 JOINED = True
 
 EVERYONE = names(3)
@@ -38,7 +39,6 @@ STANZA = "Package: {}\nVersion: {}\nArchitecture: all\nFilename: ./none.deb\nSiz
 
 
 def run(lab: Lab, report: Report) -> None:
-    image.layer("next")
     before = etcdcluster.cluster(lab, EVERYONE[0])
     for name, other in zip(EVERYONE, (*EVERYONE[1:], EVERYONE[0]), strict=True):
         upgrade_under_writer(lab, report, name, Writer(lab, other))

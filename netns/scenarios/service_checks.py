@@ -24,6 +24,7 @@ from netns.steps.alerts import SPEC
 
 NAME = "service_checks"
 LINK = "5ms,0ms,0%"
+LAYERS = ("monitoring",)
 MEMBERS = 2
 MODE = Mode.CLOUD
 

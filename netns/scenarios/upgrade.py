@@ -16,6 +16,7 @@ from netns.steps import etcdcluster
 
 NAME = "upgrade"
 LINK = "5ms,0ms,0%"
+LAYERS = ("newer",)
 JOINED = True
 
 A, B, C = names(3)

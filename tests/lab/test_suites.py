@@ -70,6 +70,8 @@ def test_no_shard_has_more_heavy_work_than_fits_into_ci():
         "quick": ("--quick", "join"),
         "rest": ("--rest", "storm restore sites reset kills"),
         "long": ("--long", "clone vault"),
+        "kernel": ("--kernel", "join lab_itself"),
+        "kernel and a name": ("--kernel unlisted", "unlisted"),
         "one shard": ("--shard 1", "clone"),
         "names": ("unlisted join unlisted", "unlisted join"),
     },
