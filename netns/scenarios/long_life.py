@@ -1,8 +1,9 @@
 """One mesh goes through every operation while a client writes, so each operation meets a past.
 
 The previous release creates the mesh, with a recovery key and encrypted copies. The first step
-upgrades keel. The lab's seed chooses the order of the other steps, and the members that they
-concern: `netns/check long_life --seed N`.
+upgrades keel. From the second step on, every member is a server with a past (netns.steps.past). The
+lab's seed chooses the order of the other steps, and the members that they concern:
+`netns/check long_life --seed N`.
 
 After each step, no member has a warning, the program on each member writes with its credentials, no
 acknowledged write is lost, and a new encrypted copy restores on another member.
@@ -22,13 +23,15 @@ from netns.images import image
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh, rekeying, releases, replacing
+from netns.steps import etcdcluster, mesh, past, rekeying, releases, replacing
 from netns.steps.repository import APT_SECONDS
 from netns.steps.writer import Writer
 
 NAME = "long_life"
 LINK = "1ms,0ms,0%"
+FAMILY = "ipv4"
 IMAGE = "released"
+LAYERS = ("newer",)
 MEMBERS = 8  # Three founders, one that joins, one replacement, and up to three more replacements.
 
 FOUNDERS = names(3)
@@ -81,7 +84,7 @@ class Life:
 def run(lab: Lab, report: Report) -> None:
     seed = lab.state().seed
     chance = random.Random(seed)
-    steps = [upgrade_keel, *chance.sample(SHUFFLED, len(SHUFFLED))]
+    steps = [upgrade_keel, administer, *chance.sample(SHUFFLED, len(SHUFFLED))]
     report.note(f"seed {seed}: {', '.join(step.__name__ for step in steps)}")
     life = found_mesh(lab, report, chance)
     check(life)
@@ -123,6 +126,15 @@ def found_mesh(lab: Lab, report: Report, chance: random.Random) -> Life:
 def upgrade_keel(life: Life) -> None:
     for name in life.chance.sample(life.appliances, len(life.appliances)):
         releases.upgrade(life.lab, life.report, name)
+
+
+def administer(life: Life) -> None:
+    """This step follows the upgrade, because the previous release does not run on such a server."""
+    life.writer.judge(life.report, life.appliances)  # The writer's machine reboots too.
+    for name in life.appliances:
+        past.give(life.lab, name)
+    life.lab.start(*life.appliances)
+    life.writer = start_writer(life.lab, life.home)
 
 
 def join(life: Life) -> None:
@@ -267,6 +279,8 @@ def add_machines(life: Life, tokens: Mapping[Name, str]) -> None:
     """Join a spare appliance with each token, which is given by the new member's name."""
     lab = life.lab
     added = {member: life.spares.pop(0) for member in tokens}
+    for name in added.values():
+        past.give(lab, name)
     lab.start(*added.values())
     for member, name in added.items():
         releases.install(lab, name)

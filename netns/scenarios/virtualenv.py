@@ -4,6 +4,7 @@ and an etcd cluster, which survives a reboot. `keel mesh leave` removes all that
 import itertools
 
 from netns.images import wheels
+from netns.machines.appliance import LOGIN_SETTINGS
 from netns.machines.lab import Lab
 from netns.network.topology import names
 from netns.scenario import Report
@@ -14,11 +15,9 @@ LINK = "0ms,0ms,0%"
 IMAGE = "venv"
 
 A, B, C = names(3)
-MOVE = """\
-systemctl stop 'keel-*' etcd
-mkdir /srv/disk
+LINK_TO_DISK = """\
 for state in keel keel-etcd; do
-    mv /var/lib/$state /srv/disk/
+    mkdir -p /srv/disk/$state
     ln -s /srv/disk/$state /var/lib/$state
 done
 """
@@ -30,12 +29,13 @@ def run(lab: Lab, report: Report) -> None:
     for name, place in zip(everyone, itertools.cycle(wheels.PLACES), strict=False):
         lab.exec(name, ["ln", "-s", f"{place}/bin/keel", "/usr/local/bin/keel"])
     lab.exec(A, ["sysctl", "-q", "net.ipv6.conf.default.disable_ipv6=1"])
+    lab.exec(B, ["sh", "-euc", LINK_TO_DISK])
+    lab.put(B, LOGIN_SETTINGS, "umask 077\n")
     mesh.join_all(lab, everyone)
     etcdcluster.expect_one_cluster(lab, report, everyone, "from")
     for name in everyone:
         failed = lab.exec(name, ["systemctl", "--failed", "--plain", "--no-legend"]).stdout
         report.expect(failed == "", f"{name}: no unit failed {failed}")
-    lab.exec(B, ["sh", "-euc", MOVE])
     lab.reboot(B)
     etcdcluster.wait_for_voters(lab, (B,))
     mesh.wait_until_whole(lab, everyone)
