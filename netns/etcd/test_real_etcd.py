@@ -65,11 +65,12 @@ def cause(act: Callable[[], object]) -> Cause:
 
 
 def test_etcd_knows_every_variable_that_keel_sets() -> None:
-    known = run(str(binary()), "--help")
+    """`--help` leaves out some flags, but etcd refuses a flag that it does not know."""
     settings = EtcdSettings(address=ABC[0], members=tuple(ABC), state=RecordState.NEW, token=TOKEN)
     for line in render_env(settings).decode().splitlines()[1:]:
-        name = line.partition("=")[0].removeprefix("ETCD_").lower().replace("_", "-")
-        assert f"--{name} " in known or f"--{name}\n" in known, name
+        name, _, value = line.removeprefix("ETCD_").partition("=")
+        flag = f"--{name.lower().replace('_', '-')}={value}"
+        assert "etcd Version" in run(str(binary()), flag, "--version")
 
 
 def test_a_bootstrap_has_the_ids_that_keel_computed(cluster: Network) -> None:

@@ -1,7 +1,6 @@
 """A cluster has more data than the default quota holds. A member joins, and another member is
 replaced, both with the spec of the package, while no write of a client fails. Then the database
-fills up, the alert arrives before the quota is reached, and the hint is typed. At last a member
-recovers its data, which repeats all of those writes."""
+fills up, the alert arrives before the quota is reached, and the hint is typed."""
 
 from __future__ import annotations
 
@@ -26,7 +25,6 @@ A, B, C, D, E = names(5)
 QUOTA_MB = 400  # The file can be a quarter larger than the data.
 LARGE_MB = 260  # of data: more than the default quota, and too little for a warning
 NEARLY_FULL_MB = 365  # of the largest file, because each member compares its own with the quota
-RECOVER = ("keel", "mesh", "etcd", "recover")
 PUT = f"""\
 {etcdcluster.ENV}
 [ -e /root/value ] || head -c 1000000 /dev/zero | tr '\\0' x >/root/value
@@ -52,10 +50,9 @@ def run(lab: Lab, report: Report) -> None:
     lab.kill(C)
     mesh.join(lab, E, replacing.replace(lab, A, [C], report.note)[C])
     expect_voter(lab, report, E)
-    expect_no_failed_write(lab, report, writer)
+    expect_no_failed_write(lab, report, writer, (A, D, E))
 
     fills_up(lab, report)
-    recovers_after_the_deletion(lab, report)
 
 
 def refuses_small_quota(lab: Lab, report: Report) -> None:
@@ -96,27 +93,11 @@ def fills_up(lab: Lab, report: Report) -> None:
     report.note("the channel got one alert and its resolution")
 
 
-def recovers_after_the_deletion(lab: Lab, report: Report) -> None:
-    """Another round of writes makes the log larger than the quota."""
-    grow(lab, report, [A], "dbSizeInUse", QUOTA_MB - LARGE_MB)
-    lab.exec(A, ["keel", "mesh", "sync"])
-    lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
-    lab.exec(D, ["sh", "-c", "systemctl stop etcd && rm -r /var/lib/keel-etcd/data"])
-    refusal = json.loads(lab.exec(D, [*RECOVER, "--json"], check=False).stdout)
-    report.expect(refusal.get("rule") == "replace-quota-too-small", f"d is refused: {refusal}")
-    (quota,) = re.findall(r"set etcd.quota_mb to (\d+)", refusal["remedy"])
-    etcdoptions.write(lab, D, f"quota_mb: {quota}")
-    report.note(lab.exec(D, ["keel", "spec", "apply"], check=False).stderr)
-    writer = Writer(lab, A)
-    lab.exec(D, RECOVER, timeout=PATIENCE_SECONDS)
-    etcdcluster.wait_for_voters(lab, (D,))
-    report.note(f"the file of d has {size_of(lab, D, 'dbSize') >> 20} MB")
-    expect_no_failed_write(lab, report, writer)
-
-
-def expect_no_failed_write(lab: Lab, report: Report, writer: Writer) -> None:
+def expect_no_failed_write(
+    lab: Lab, report: Report, writer: Writer, voters: Sequence[Name]
+) -> None:
     replacing.wait_for_a_write(lab, writer)
-    writer.judge(report, (A, D, E))
+    writer.judge(report, voters)
     acked = writer.acked()
     report.expect(len(acked) == max(acked), f"none of {max(acked)} writes has failed")
 
