@@ -691,8 +691,11 @@ class FakeGateway:
 
     def commit_noop(self, *, timeout_seconds: float = 20.0) -> None:
         """The index stays, because this fake also uses it as the revision."""
-        if self._led(timeout_seconds).write_seconds > timeout_seconds:
+        seconds = self._led(timeout_seconds).write_seconds
+        if seconds > timeout_seconds:
             self._fail(GrpcCode.DEADLINE, "context deadline exceeded", timeout_seconds)
+        if seconds:
+            self._world.net.clock.sleep(seconds)
 
     def add_learner(self, peer_url: str) -> EtcdMember:
         with self._change("add_learner", peer_url) as process:

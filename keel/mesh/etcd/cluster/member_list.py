@@ -196,7 +196,7 @@ def endpoints(answers: Answers) -> tuple[IPv6Address, ...]:
 def with_leader(host: Host, node: Node, answers: Answers) -> list[Member]:
     """Return the members whose etcd has a leader, including this node.
 
-    One slow write does not exclude a member, because the result can allow a reset.
+    Recent evidence of work is enough here, because the result can allow a reset.
     """
     addresses = set(endpoints(answers))
     if local_status.serves(host):

@@ -145,7 +145,8 @@ def answer(request: Request) -> RestartAnswer:
     asking = store.load_hint(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why=BUSY)
-    return RestartAnswer(why=_why_no_quorum(request) if _serves(host) else NOT_SERVING)
+    own = local_status.retested(host, local_status.health(host))
+    return RestartAnswer(why=_why_no_quorum(request) if own and own.leader else NOT_SERVING)
 
 
 def _why_no_quorum(request: Request) -> str | None:
@@ -213,20 +214,20 @@ def _until_served(host: Host, act: Callable[[], None]) -> Waiting | None:
 
 def wait_until_served(host: Host) -> Waiting | None:
     for _ in attempts(host.clock, SERVES_SECONDS + ALONE_SECONDS, pause=POLL_SECONDS):
-        if _serves(host):
+        if _has_caught_up(host):
             host.files.remove(host.paths.restart)
             return None
         host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
     return NOT_SERVING_YET
 
 
-def _serves(host: Host) -> bool:
-    """Whether this node's etcd serves.
+def _has_caught_up(host: Host) -> bool:
+    """Whether this node's etcd serves, and has all committed writes.
 
-    A voter is tested now, because one that is cut off still names a leader for a few seconds.
+    A voter must pass a linearizable read, because a voter that lags or is cut off names a leader.
     """
-    own = local_status.retested(host, local_status.health(host))
-    return own is not None and bool(own.leader)
+    own = local_status.ask_local(host, listing=True).status
+    return own is not None and bool(own.leader) and (own.learner or own.members is not None)
 
 
 def _ask_voters(host: Host, node: Node, own: LocalStatus, what: str) -> Waiting | None:

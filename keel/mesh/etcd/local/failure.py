@@ -32,9 +32,8 @@ DAMAGE = (
     "crc mismatch",
     "proto:",
     "cannot use none as id",
-    "found data inconsistency with peers",
 )
-"""What etcd says about a damaged database or log."""
+"""What etcd says about damaged data. A difference to a peer may be the peer's fault."""
 NO_DAMAGE = ("permission denied", "read-only", "no space left", "quota exceeded", "cannot allocate")
 """etcd also fails to open an intact database for these reasons."""
 

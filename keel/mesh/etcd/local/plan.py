@@ -77,7 +77,7 @@ MASKED = Waiting(
 )
 """keel never removes an operator's mask (L6)."""
 
-FIX_FAILURE = "fix that cause, and etcd starts again. `journalctl -u etcd` has the whole log"
+FIX_FAILURE = "fix the cause that `journalctl -u etcd` shows. etcd then starts automatically"
 """The remedy while etcd.service keeps failing."""
 
 STALLED = Waiting(
@@ -86,7 +86,7 @@ STALLED = Waiting(
     why="it responds, but completes no writes",
     remedy="check whether the disk of /var/lib/keel-etcd hangs, and read `journalctl -k`. etcd"
     " continues when the disk does. If `journalctl -u etcd` shows that etcd is receiving a"
-    " snapshot, wait. Otherwise run `keel mesh etcd restart`",
+    " snapshot, wait. If neither applies, run `keel mesh etcd restart`",
 )
 
 UNGUARDED = Waiting(

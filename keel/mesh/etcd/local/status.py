@@ -41,7 +41,9 @@ class LocalStatus(Struct, frozen=True, kw_only=True):
     stalled: bool = False
 
 
-def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
+def ask_local(
+    host: Host, *, listing: bool = False, test_seconds: float = work.TEST_SECONDS
+) -> LocalStatus:
     """Query this node's etcd. With `listing`, also read the member list through the leader."""
     if not numbered.newest_complete(host, "leaf"):
         return LocalStatus()
@@ -54,7 +56,7 @@ def ask_local(host: Host, *, listing: bool = False) -> LocalStatus:
     except EtcdError as error:
         timed_out = error.grpc_code == GrpcCode.DEADLINE
         return LocalStatus(barred=cause_of(error) is Cause.BARRED, timed_out=timed_out)
-    if work.is_stalled(host, own):
+    if work.is_stalled(host, own, test_seconds):
         return LocalStatus(status=replace(own, leader=0, members=None), stalled=True)
     return LocalStatus(status=own)
 
@@ -67,7 +69,7 @@ def ask_patiently(host: Host, *, listing: bool = False) -> LocalStatus:
     has timed out.
     """
     for _ in attempts(host.clock, SILENCE_SECONDS, pause=1.0):
-        local = ask_local(host, listing=listing)
+        local = ask_local(host, listing=listing, test_seconds=work.PATIENT_SECONDS)
         if local.status is not None or local.barred:
             break
         if host.units.state(ETCD_UNIT).active != "active":
@@ -100,6 +102,8 @@ def retested(host: Host, own: EtcdHealth | None) -> EtcdHealth | None:
     work at this moment."""
     if own is None or not own.leader or own.learner:
         return own
+    if not work.has_worked_recently(host):  # `health` has just made the test.
+        return own
     if work.is_working(host.etcd_at(LOCALHOST), own.applied):
         return own
     return replace(own, leader=EtcdMemberId(0))
@@ -115,10 +119,10 @@ def corrupt_ids(host: Host, local: EtcdStatus) -> frozenset[int]:
 
 def serves(host: Host, *, patiently: bool = False) -> bool:
     """Whether etcd has a leader, does work, and is not corrupt. See also `ask_patiently`."""
-    if patiently and ask_patiently(host).status is None:
+    local = ask_patiently(host).status if patiently else status(host)
+    if local is None or not local.leader:
         return False
-    local = health(host)
-    return local is not None and bool(local.leader)
+    return local.member_id not in corrupt_ids(host, local)
 
 
 def sees_leader(host: Host, *, patiently: bool = False) -> bool:

@@ -49,11 +49,11 @@ def renew_evidence(host: Host, own: EtcdStatus) -> bool:
     return True
 
 
-def is_stalled(host: Host, own: EtcdStatus) -> bool:
+def is_stalled(host: Host, own: EtcdStatus, seconds: float = TEST_SECONDS) -> bool:
     """Whether this node's etcd names a leader, but does no work."""
-    if not _claims_to_vote(own) or _has_worked_recently(host):
+    if not _claims_to_vote(own) or has_worked_recently(host):
         return False
-    return not is_working(host.etcd_at(LOCALHOST), own.applied_index)  # (W3)
+    return not is_working(host.etcd_at(LOCALHOST), own.applied_index, seconds)  # (W3)
 
 
 def _claims_to_vote(own: EtcdStatus) -> bool:
@@ -61,7 +61,7 @@ def _claims_to_vote(own: EtcdStatus) -> bool:
     return bool(own.leader) and not own.learner
 
 
-def _has_worked_recently(host: Host) -> bool:
+def has_worked_recently(host: Host) -> bool:
     if last_pass.age(host, host.paths.etcd_worked) < RECENT_SECONDS:
         return True
     # After a start, etcd responds only when it has applied an entry of its own.

@@ -217,7 +217,7 @@ def restore_or_recover(seen: Situation) -> Remedy:
 
 
 def recover_if_damaged(_: Situation) -> Remedy:
-    look = "fix that cause, for which `journalctl -u etcd` has the details"
+    look = "fix the cause that `journalctl -u etcd` shows"
     return Remedy.of(look, when(Case.DATA_DAMAGED, (), run(RECOVER)))
 
 

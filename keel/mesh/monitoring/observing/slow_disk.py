@@ -15,7 +15,7 @@ from keel.types import LOCALHOST
 LEAST_SYNCS = 5
 ASK_SECONDS = 2.0
 
-# A verdict expires, because an idle etcd writes nothing, and so cannot show that its disk has
+# A verdict expires, because an etcd that has stopped writing cannot show that its disk has
 # recovered. A first verdict expires before an alert is raised, because one busy boot can cause it.
 FIRST_VERDICT_SECONDS = 150.0
 REPEATED_VERDICT_SECONDS = 3600.0

@@ -43,7 +43,7 @@ ENTRIES: Mapping[Code, Entry] = {
         topic=Topic.MEMORY,
     ),
     Code.ETCD_MEMORY_KILLED: warning(
-        "the kernel killed etcd within the last hour, because the memory of {detail} ran out",
+        "the kernel killed etcd for lack of memory within the last hour (the limit is {detail})",
         _MORE_MEMORY,
         topic=Topic.MEMORY,
         delay=AT_ONCE,

@@ -3,7 +3,7 @@
 import pytest
 
 from keel.errors import Exit
-from keel.mesh.etcd.local import work
+from keel.mesh.etcd.local import status as local_status, work
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.mesh.node import store
 from tests.flow.arranged import given
@@ -107,6 +107,24 @@ def test_a_slow_voter_passes_the_test_if_it_applies_other_entries(world):
     assert not work.is_working(etcd, applied)
     the_cluster(world).index += 1
     assert work.is_working(etcd, applied)
+
+
+@pytest.mark.parametrize("command", ["reset --only-snapshot", "recover --confirm b"])
+def test_a_slow_voter_with_old_evidence_is_not_stopped(world, command):
+    process = world.etcd.processes["b"]
+    process.write_seconds = 12
+    world.net.clock.sleep(work.RECENT_SECONDS)
+    assert typed(world, "b", f"mesh etcd {command}")[0] == Exit.REFUSED
+    assert world.etcd.processes["b"] is process
+
+
+def test_a_gate_tests_a_voter_only_once(world):
+    host = world.host("b")
+    world.etcd.processes["b"].write_seconds = 4
+    world.net.clock.sleep(work.RECENT_SECONDS)
+    before = host.clock.monotonic()
+    assert local_status.retested(host, local_status.health(host)).leader
+    assert host.clock.monotonic() - before == 4
 
 
 def test_old_evidence_alone_is_no_fault(world):
