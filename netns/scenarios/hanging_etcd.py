@@ -26,7 +26,7 @@ def run(lab: Lab, report: Report) -> None:
         hanging_voter.expect_no_restart(lab, report, other)
         down = hints.expect_raised(lab, report, leader, "etcd-down")
         report.expect("disk" in down.hint, "the hint names the disk")
-        hanging_voter.expect_reported(lab, report, other)
+        hanging_voter.expect_reported(lab, report, other, "etcd-voter-silent")
         hanging_voter.expect_no_restart(lab, report, other)
         hanging_voter.expect_alert(lab, report, leader, "etcd-down")
     hanging_voter.expect_recovered(lab, report, EVERYONE)

@@ -9,7 +9,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.scenario import Report
-from netns.steps import alerts, etcdcluster, hints, mesh
+from netns.steps import alerts, etcdcluster, mesh
 
 ALERT_SECONDS = 600 + PATIENCE_SECONDS
 """The etcd timer finds the fault within five minutes, and the alert waits for five more."""
@@ -21,19 +21,23 @@ def expect_no_restart(lab: Lab, report: Report, name: Name) -> None:
     report.expect(document.get("rule") == "restart-not-now", f"{name} may not restart: {document}")
 
 
-def expect_reported(lab: Lab, report: Report, name: Name) -> None:
-    hints.expect_raised(lab, report, name, "etcd-voter-silent")
+def expect_reported(lab: Lab, report: Report, name: Name, *codes: str) -> None:
+    def is_reported() -> bool:
+        warnings = mesh.status(lab, name)["warnings"]
+        return any(one["code"] in codes and "no fault tolerance" in one["text"] for one in warnings)
+
+    lab.wait(is_reported, PATIENCE_SECONDS, f"{name} to stop counting the voter")
     done = lab.exec(name, ["keel", "mesh", "status", "--wait", "5s"], check=False)
     report.expect(done.returncode != 0, f"`status --wait` fails:\n{done.stdout}{done.stderr}")
     etcdcluster.wait_for_write(lab, name, "written", "without one voter", PATIENCE_SECONDS)
 
 
-def expect_alert(lab: Lab, report: Report, name: Name, code: str) -> None:
+def expect_alert(lab: Lab, report: Report, name: Name, *codes: str) -> None:
     def texts() -> list[str]:
-        return [alert.text for alert in alerts.delivered(lab, name) if alert.code == code]
+        return [alert.text for alert in alerts.delivered(lab, name) if alert.code in codes]
 
-    lab.wait(lambda: bool(texts()), ALERT_SECONDS, f"{name} to send {code}")
-    report.note(f"{name} has sent {code}: {texts()[0]}")
+    lab.wait(lambda: bool(texts()), ALERT_SECONDS, f"{name} to send one of {codes}")
+    report.note(f"{name} has sent an alert: {texts()[0]}")
 
 
 def expect_recovered(lab: Lab, report: Report, voters: Sequence[Name]) -> None:
