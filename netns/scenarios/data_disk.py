@@ -187,4 +187,4 @@ def last_survivor(lab: Lab, report: Report, key: str) -> None:
 
 def purge(lab: Lab, report: Report) -> None:
     output = "".join(uninstall.follow_manual(lab, A))
-    report.expect(f"also delete {past.DISK}/keel-etcd" in output, "the purge names the targets")
+    report.expect(f"files in {past.DISK}/keel-etcd" in output, "the purge names the targets")
