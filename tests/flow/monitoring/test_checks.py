@@ -9,8 +9,9 @@ import pytest
 
 from keel.cli.status import collect_status
 from keel.errors import Exit
+from keel.foreign_text import MAX_TEXT
 from keel.mesh.monitoring.observing.check_runner import MAX_SCRIPT_BYTES
-from keel.mesh.monitoring.observing.checks import MAX_CHECKS, MAX_TEXT, OLD_SECONDS
+from keel.mesh.monitoring.observing.checks import MAX_CHECKS, OLD_SECONDS
 from keel.ports import Completed
 from keel.unit_names import CHECKS_UNIT
 from tests.flow.arranged import given

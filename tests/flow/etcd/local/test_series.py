@@ -14,13 +14,19 @@ world = given(three_in_a_cluster)
 VARIABLES = [
     "ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=true",
     "ETCD_EXPERIMENTAL_COMPACT_HASH_CHECK_ENABLED=true",
+    "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=3000",
 ]
-GATES = ["ETCD_FEATURE_GATES=InitialCorruptCheck=true,CompactHashCheck=true"]
+GATES = [
+    "ETCD_FEATURE_GATES=InitialCorruptCheck=true,CompactHashCheck=true",
+    "ETCD_SNAPSHOT_CATCHUP_ENTRIES=3000",
+]
 
 
 def checks(world):
     lines = (world.host("b").paths.etcd_config / "etcd.env").read_text().splitlines()
-    return [line for line in lines if "EXPERIMENTAL" in line or "GATES" in line]
+    return [
+        line for line in lines if any(part in line for part in ("EXPERIMENTAL", "GATES", "CATCHUP"))
+    ]
 
 
 def start(world, version):

@@ -97,7 +97,7 @@ def test_slow_voters_allow_no_reset(world):
     for process in world.etcd.processes.values():
         process.write_seconds = 12
     _, found = document(world, "a", "mesh etcd reset --dry-run")
-    assert found["refusal"]["rule"] == "reset-has-leader"
+    assert found["refused"]["rule"] == "reset-has-leader"
 
 
 def test_a_slow_voter_passes_the_test_if_it_applies_other_entries(world):
@@ -109,7 +109,7 @@ def test_a_slow_voter_passes_the_test_if_it_applies_other_entries(world):
     assert work.is_working(etcd, applied)
 
 
-@pytest.mark.parametrize("command", ["reset --only-snapshot", "recover --confirm b"])
+@pytest.mark.parametrize("command", ["reset --only-snapshot", "recover"])
 def test_a_slow_voter_with_old_evidence_is_not_stopped(world, command):
     process = world.etcd.processes["b"]
     process.write_seconds = 12
