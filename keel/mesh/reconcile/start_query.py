@@ -55,6 +55,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     silent = [one.address for one in capable_others(state.node) if one.key not in present]
     silent_peers.refuse_connections(host, silent)
     if not answers:
+        host.console.say("No member has answered, so keel cannot check for a restored disk.")
         return None
     ages = [self_record.disk_age_in(state.node, one.newest_of_you) for one in answers.values()]
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
@@ -76,6 +77,7 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
         replies = _wait_for_catch_up(host, replies, deadline)
         if rpc.bodies(replies):
             return replies
+        host.console.waiting("Waiting up to a minute for any other member to answer")
         host.clock.sleep(PAUSE_SECONDS)
     return {}
 
