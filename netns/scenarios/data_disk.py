@@ -20,6 +20,7 @@ from netns.steps import etcdcluster, hints, mesh, past, releases, replacing, uni
 
 NAME = "data_disk"
 LINK = "5ms,0ms,0%"
+LAYERS = ("past",)
 FAMILY = "ipv4"
 
 EVERYONE = A, B, C = names(3)

@@ -31,7 +31,7 @@ NAME = "long_life"
 LINK = "1ms,0ms,0%"
 FAMILY = "ipv4"
 IMAGE = "released"
-LAYERS = ("newer",)
+LAYERS = ("newer", "past")
 MEMBERS = 8  # Three founders, one that joins, one replacement, and up to three more replacements.
 
 FOUNDERS = names(3)
