@@ -134,6 +134,9 @@ def likely_voters(seen: Situation) -> str:
     look = (
         f"run `keel mesh status` on {', '.join(seen.not_serving())} to see why etcd is not serving"
     )
+    if seen.etcd.starting:
+        wait = "wait a minute, because the other voters may only need this node's starting etcd"
+        return str(Remedy.of(wait, f"if the problem remains, {look}", CHECK_FIREWALL))
     return str(Remedy.of(look, CHECK_FIREWALL))
 
 

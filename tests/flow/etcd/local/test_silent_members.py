@@ -21,6 +21,7 @@ from tests.flow.etcd.cluster.reset_kit import reset
 from tests.flow.etcd.quota_kit import MB
 from tests.flow.faults.full_disk import GROWS
 from tests.flow.growing import five_voters, three_voters
+from tests.flow.monitoring.warning_causes_kit import hint_of
 from tests.flow.replace.replace_kit import die
 from tests.flow.world import Asks
 from tests.raises import raises
@@ -279,6 +280,14 @@ def test_the_tend_says_that_the_guard_is_running(three):
     (output,) = outputs
     assert "waiting for the start guard: keel is checking whether etcd may start" in output
     assert "majority" not in output
+
+
+def test_the_status_does_not_first_blame_the_voter_that_waits_for_this_start(three):
+    die(three, "c")
+    halt(three, "b", boots=False)
+    unit = three.net.nodes["b"].units.unit(UNIT)
+    unit.active = unit.comes_up = True
+    assert hint_of(three, "b", "etcd-no-quorum").startswith("wait a minute")
 
 
 def test_the_tend_sees_an_etcd_that_has_started_during_its_wait(three):
