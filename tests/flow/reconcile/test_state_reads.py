@@ -56,6 +56,7 @@ TEND = {
     "both the node and the spec depend on it": "window.json",
     "both the clock check and the pruning of the CRL use it": "clock.json",
     "etcd may have started between two steps": "etcd-loaded.json",
+    "each query of etcd judges the evidence of its work": "etcd-worked.json " * 2,
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
     "the cluster record must carry the envelope of the signer's statement": "holder",
     "the newest snapshot's note has its cluster, and whether it is readable": "snapshot-note",
@@ -69,6 +70,7 @@ STATUS = {
     "before the ping, to give a silent member a short timeout": "liveness.json paths.json",
 }
 LOCAL_ETCD = {
+    "the status queries etcd again": "etcd-worked.json",
     "status observes etcd after the steps": "marker.json 50-keel.conf etcd-loaded.json lived",
     "the step and the status both need the running quota": "space-sample.json",
     "the step and the status both choose the next quota": "etcd-outgrown.json",
