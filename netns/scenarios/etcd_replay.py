@@ -19,7 +19,8 @@ LINK = "1ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)
 QUOTA_MB = 64
-ROUND_MB = 35  # Two rounds make the log larger than the quota.
+ROUND_MB = 35
+ROUNDS = 3  # The log is then larger than the quota.
 RECOVER = ("keel", "mesh", "etcd", "recover")
 
 
@@ -28,10 +29,10 @@ def run(lab: Lab, report: Report) -> None:
         etcdoptions.write(lab, name, f"quota_mb: {QUOTA_MB}")
     mesh.join_all(lab, EVERYONE)
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
-    grow(lab, report, [A], "dbSizeInUse", ROUND_MB)
-    etcdcluster.query(lab, A, "del", "--prefix", "large/")
-    lab.exec(A, ["keel", "mesh", "etcd", "defrag"])
-    grow(lab, report, [A], "dbSizeInUse", ROUND_MB)
+    for _ in range(ROUNDS):
+        grow(lab, report, [A], "dbSizeInUse", ROUND_MB)
+        etcdcluster.query(lab, A, "del", "--prefix", "large/")
+        lab.exec(A, ["keel", "mesh", "etcd", "defrag"])
     lab.exec(A, ["keel", "mesh", "sync"])
     recover(lab, report)
 
