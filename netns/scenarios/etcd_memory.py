@@ -25,6 +25,7 @@ START_CLIENT = f'{etcdcluster.ENV}exec python3 -c "$1" "$ETCDCTL_CACERT" "$ETCDC
 
 def run(lab: Lab, report: Report) -> None:
     keep_one_voter(lab)
+    lab.use_real_disk(A, "ext4", megabytes=1024)  # The default does not fit into a guest.
     boot_with(lab, megabytes=512)
     for step in (survive, warn, kill):
         step(lab, report)
