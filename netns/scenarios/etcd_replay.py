@@ -31,7 +31,8 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(A, ["keel", "mesh", "etcd", "leader", A])
     for _ in range(ROUNDS):
         grow(lab, report, [A], "dbSizeInUse", ROUND_MB)
-        etcdcluster.query(lab, A, "del", "--prefix", "large/")
+        revision = etcdcluster.query(lab, A, "del", "--prefix", "large/")["header"]["revision"]
+        etcdcluster.etcdctl(lab, A, "compaction", "--physical", str(revision))
         lab.exec(A, ["keel", "mesh", "etcd", "defrag"])
     lab.exec(A, ["keel", "mesh", "sync"])
     recover(lab, report)
