@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
+from keel.argument_types import checked_methods
 from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
@@ -34,6 +35,7 @@ MAX_LAID_BYTES = 1 << 20
 LOG_HEAD_BYTES = 16 << 10  # more than the whole log that `etcdutl snapshot restore` writes
 
 
+@checked_methods
 class EtcdUnit:
     def __init__(
         self,

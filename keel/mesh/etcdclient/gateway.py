@@ -25,6 +25,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from keel.argument_types import checked_methods
 from keel.errors import EtcdError, Internal
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
@@ -86,6 +87,7 @@ class Ports:
     peer: int = PEER_PORT
 
 
+@checked_methods
 class GatewayClient:
     """A client for the etcd at `address`. ::1 is this node's etcd. A failure raises EtcdError."""
 

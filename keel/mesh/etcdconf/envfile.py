@@ -16,6 +16,7 @@ Invariants:
 import re
 from ipaddress import IPv6Address
 
+from keel.argument_types import checked
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, client_url, member_name, peer_url
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
@@ -79,6 +80,7 @@ class EtcdSettings:
     feature_gates: bool = False
 
 
+@checked
 def render_env(settings: EtcdSettings) -> bytes:
     """Return the content of etcd.env for a member with these settings."""
     address = settings.address

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from ipaddress import IPv6Address
 
+from keel.argument_types import checked
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdpki.certs import Authority, fingerprint, sign_with_root
 from keel.mesh.etcdpki.crls import Reason
@@ -161,6 +162,7 @@ class GivenUp:
     nonce: Nonce
 
 
+@checked
 def new_record(
     formation: BootstrapAttempt,
     *,
@@ -198,6 +200,7 @@ def new_record(
     )
 
 
+@checked
 def seal_by_root(
     kind: str, body: object, root: Authority, *, member: SigningPair | None = None
 ) -> bytes:

@@ -13,6 +13,7 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from keel.argument_types import checked
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs, profile
@@ -61,6 +62,7 @@ class Credential:
     key: Secret
 
 
+@checked
 def new_root(
     mesh: MeshId, generation: Generation, *, key: Secret, serial: bytes, now: datetime
 ) -> x509.Certificate:
@@ -78,6 +80,7 @@ def new_root(
     return root
 
 
+@checked
 def new_request(key: Secret, address: IPv6Address) -> bytes:
     """Create a certificate request for the member at `address`, and return the request as DER."""
     request = (
@@ -88,6 +91,7 @@ def new_request(key: Secret, address: IPv6Address) -> bytes:
     return request.public_bytes(serialization.Encoding.DER)
 
 
+@checked
 def check_request(raw: bytes) -> Request:
     """Parse a DER certificate request, and verify its signature.
 
@@ -110,6 +114,7 @@ def check_request(raw: bytes) -> Request:
     return Request(der=raw, key=certs.public_key_hash(request), public=public)
 
 
+@checked
 def sign_intermediate(
     root: Authority,
     request: bytes,
@@ -130,6 +135,7 @@ def sign_intermediate(
     return _issue(CertificateKind.INTERMEDIATE, public, root, address, serial, now, str(number))
 
 
+@checked
 def sign_leaf(
     root: Authority,
     kind: CertificateKind,
@@ -151,6 +157,7 @@ def sign_leaf(
     return _issue(kind, public, root, address, serial, now, name, life, in_domain=in_domain)
 
 
+@checked
 def member_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
@@ -164,6 +171,7 @@ def member_leaf(
     return _issue(CertificateKind.MEMBER, public, intermediate, address, serial, now)
 
 
+@checked
 def client_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:

@@ -20,6 +20,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
 
+from keel.argument_types import checked
 from keel.errors import Refused
 from keel.record_types import public_record, replace
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
@@ -118,6 +119,7 @@ class Lived:
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
+@checked
 def start(
     cluster: Cluster,
     *,
@@ -157,11 +159,13 @@ def start(
     )
 
 
+@checked
 def mark_formed(cluster: Cluster) -> Cluster:
     """Return the state after this node's etcd has reported a leader."""
     return replace(cluster, stage=Stage.FORMED)
 
 
+@checked
 def give_up(cluster: Cluster, formation: FormationId) -> Cluster:
     """Return the state in which this node has abandoned `formation`, and will never start it.
 
@@ -179,6 +183,7 @@ def give_up(cluster: Cluster, formation: FormationId) -> Cluster:
     )
 
 
+@checked
 def marker_for(cluster: Cluster) -> Marker | None:
     """Return the marker for the data of the current attempt, or None without a formation."""
     if cluster.formation is None:
@@ -186,12 +191,14 @@ def marker_for(cluster: Cluster) -> Marker | None:
     return Marker(formation=cluster.formation, attempt=cluster.attempt)
 
 
+@checked
 def matches(marker: Marker | None, cluster: Cluster) -> bool:
     """Whether the marker exists, and names the current formation and attempt."""
     expected = cluster.formation, cluster.attempt
     return marker is not None and (marker.formation, marker.attempt) == expected
 
 
+@checked
 def is_behind(cluster: Cluster, marker: Marker | None) -> bool:
     """Whether the marker shows a later start than `cluster`, so cluster.json is an old copy."""
     if marker is None or marker.formation in cluster.given_up:

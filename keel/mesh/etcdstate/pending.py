@@ -5,6 +5,7 @@ from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
+from keel.argument_types import checked
 from keel.record_types import StateRecord, public_record, replace
 from keel.types import SigningKey
 
@@ -138,6 +139,7 @@ class Reset(StateRecord, frozen=True, kw_only=True):
     keys: int | None = None
 
 
+@checked
 def enqueue(queue: Queue, entry: Queued) -> Queue:
     """Return the queue with `entry` appended.
 
@@ -151,17 +153,20 @@ def enqueue(queue: Queue, entry: Queued) -> Queue:
     return _update(queue, kept)
 
 
+@checked
 def tried(queue: Queue, entry: Queued, now: datetime, why: str) -> Queue:
     """Return the queue after an attempt for `entry` has failed at `now`, for the reason `why`."""
     return _update(queue, replace(entry, attempts=entry.attempts + 1, last_try=now, why=why))
 
 
+@checked
 def dequeue(queue: Queue, what: Wanted, subject: SigningKey) -> Queue:
     """Return the queue without the request of this kind for this member."""
     kept = tuple(e for e in queue.entries if (e.what, e.subject) != (what, subject))
     return replace(queue, entries=kept)
 
 
+@checked
 def fail(
     failures: Failures, *, code: str, subject: str, text: str, remedy: str, now: datetime
 ) -> Failures:
@@ -172,12 +177,14 @@ def fail(
     return replace(failures, entries=(*others, new))
 
 
+@checked
 def mend(failures: Failures, *, code: str, subject: str) -> Failures:
     """Return the list without the failure that has this code and subject."""
     kept = tuple(f for f in failures.entries if (f.code, f.subject) != (code, subject))
     return replace(failures, entries=kept)
 
 
+@checked
 def give_reasons(queue: Queue, what: Wanted, reasons: Mapping[SigningKey, str]) -> Queue:
     """Return the queue with a new `why` for requests of this kind. `reasons` has it by member."""
     for entry in queue.entries:
@@ -186,6 +193,7 @@ def give_reasons(queue: Queue, what: Wanted, reasons: Mapping[SigningKey, str]) 
     return queue
 
 
+@checked
 def entry_of(queue: Queue, what: Wanted, subject: SigningKey) -> Queued | None:
     """Return the queued request of this kind for this member, or None."""
     return next((e for e in queue.entries if (e.what, e.subject) == (what, subject)), None)

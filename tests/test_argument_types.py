@@ -1,0 +1,40 @@
+"""A public function refuses an argument that it would misread, before it has any effect."""
+
+from ipaddress import IPv6Address, IPv6Network
+
+import pytest
+
+from keel.api import KeelError
+from keel.mesh import etcdconf, etcdpki, etcdstate
+from keel.mesh.etcdclient import GatewayClient, KeyValue
+from keel.system.etcd import EtcdUnit
+
+ADDRESS, PREFIX = IPv6Address("fd00::1"), IPv6Network("fd00::/64")
+CLIENT = GatewayClient(ADDRESS, files=None, clock=None)
+SETTINGS = {"address": ADDRESS, "members": (ADDRESS,), "state": etcdstate.RecordState.NEW}
+CALLS = {
+    "key: expected bytes, not str": lambda: CLIENT.put("greeting", b"true"),
+    "value: expected bytes, not str": lambda: CLIENT.put(b"greeting", value="true"),
+    "start: expected bytes, not str": lambda: CLIENT.read_keys("abcd", limit=1, revision=0),
+    "deletes: expected a list, not bytes": lambda: CLIENT.write_keys((), b"key"),
+    "an item of deletes: expected bytes, not str": lambda: CLIENT.write_keys((), ["abcd"]),
+    "an item of puts.key: expected bytes, not str": lambda: CLIENT.create_keys([KeyValue(key="a")]),
+    "member_id: expected int, not str": lambda: CLIENT.remove("1234"),
+    "ipv4_loopback: expected bool, not str": lambda: etcdconf.render_drop_in(
+        PREFIX, ipv4_loopback="off"
+    ),
+    "settings.token: expected str, not bytes": lambda: etcdconf.render_env(
+        etcdconf.EtcdSettings(token=b"token", **SETTINGS)
+    ),
+    "what: expected Wanted, not str": lambda: etcdstate.dequeue(etcdstate.Queue(), "relay", "k"),
+    "address: expected IPv6Address, not str": lambda: etcdpki.new_request(None, "fd00::1"),
+    "others: expected a list, not str": lambda: EtcdUnit.end_connections(None, "fd00::1"),
+}
+
+
+@pytest.mark.parametrize("text", CALLS)
+def test_a_wrong_type_is_refused(text):
+    with pytest.raises(KeelError) as refusal:
+        CALLS[text]()
+    assert isinstance(refusal.value, TypeError)
+    assert refusal.value.summary() == text
