@@ -45,6 +45,17 @@ ExecStart=python3 -m http.server --bind {address} --directory /srv 9100
 [Install]
 WantedBy=multi-user.target
 """
+ORDINARY_UNIT = """
+[Unit]
+Before={before}
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=true
+[Install]
+WantedBy={before}
+"""
+AFTER_NETWORK = "[Unit]\nWants=network-online.target\nAfter=network-online.target\n"
 HANGING_KEEL = """#!/bin/sh
 until [ -e /run/logged-in ]; do sleep 1; done
 exec /usr/bin/keel.real "$@"
@@ -60,6 +71,7 @@ def run(lab: Lab, report: Report) -> None:
     set_up(lab)
     reboot(lab, report)
     no_network(lab, report)
+    ordinary_unit_first(lab, report)
     hanging_keel(lab, report)
     damaged_state(lab, report)
 
@@ -100,6 +112,23 @@ def no_network(lab: Lab, report: Report) -> None:
     lab.reboot(A)
     expect_services(lab, report, "without a network")
     lab.exec(A, ["systemctl", "disable", "unplug"])
+
+
+def ordinary_unit_first(lab: Lab, report: Report) -> None:
+    """The first unit stands for one that unlocks a disk, and the second for NetworkManager's."""
+    drop_in = f"{UNITS}/keel-mesh.service.d/online.conf"
+    for before, ordering in (("keel-mesh.service", ""), ("network-online.target", AFTER_NETWORK)):
+        lab.put(A, f"{UNITS}/first.service", ORDINARY_UNIT.format(before=before))
+        lab.put(A, drop_in, ordering)
+        lab.exec(A, ["systemctl", "enable", "first"])
+        lab.reboot(A)
+        skipped = show(lab, "keel-mesh-wait", "ActiveState") == "inactive"
+        said = lab.exec(A, ["journalctl", "--boot", "--unit=keel-mesh-wait"]).stdout
+        report.expect(skipped, f"with an ordinary unit before {before}, the boot does not wait")
+        report.expect("after an ordinary service" in said, "the journal gives the reason")
+        report.expect(show(lab, "keel-mesh", "ActiveState") == "active", "keel has started")
+        lab.exec(A, ["systemctl", "disable", "first"])
+    lab.exec(A, ["rm", drop_in])
 
 
 def hanging_keel(lab: Lab, report: Report) -> None:
