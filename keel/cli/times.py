@@ -36,8 +36,12 @@ _TIMESTAMP = re.compile(
             | \d{2,4} - \d\d? - \d\d? | \d{8} | \d{4} -? W \d\d (?: -? \d )?
             | (?: \d\d - \d\d | [A-Za-z]{3,9} [ ] \d\d? ) (?= [ ] \d\d? : )
         )
-        # A minus after a bare hour is more likely a mistyped colon than an offset.
-        (?: [ Tt_/,@-] (?P<digits> \d\d (?! - ) | \d{4} | \d{6} (?: [.,] \d+ )? ) )?
+        # A minus after a bare hour is more likely a mistyped colon than an offset, unless the
+        # offset has minutes, as in the output of `date -Ihours`.
+        (?:
+            [ Tt_/,@-]
+            (?P<digits> \d\d (?! - (?! \d\d :? \d\d ) ) | \d{4} | \d{6} (?: [.,] \d+ )? )
+        )?
     )?
     (?:
         (?(digits) (?!) | (?(day) [ Tt_/,@-] | T? ) )
