@@ -2,6 +2,7 @@
 
 import heapq
 import itertools
+import math
 import random
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -35,7 +36,9 @@ class VirtualClock:
         return self._elapsed
 
     def sleep(self, seconds: float) -> None:
-        self._target = target = self._elapsed + max(0.0, seconds)
+        # Rounding must not swallow a tiny sleep, because a loop may be waiting for its deadline.
+        step = max(seconds, math.ulp(self._elapsed)) if seconds > 0 else 0.0
+        self._target = target = self._elapsed + step
         while self._events and self._events[0][0] <= target:
             due, _, event = heapq.heappop(self._events)
             self._elapsed = max(self._elapsed, due)
