@@ -62,6 +62,10 @@ simulate: venv ## run random sequences of commands and faults (select with SEEDS
 sequences: venv ## run the sequences that have failed before, and a few seeds
 	$(PY) -m tests.simulation --no-shorten tests/simulation/sequences/*.txt 1-10
 
+.PHONY: compare
+compare: venv ## list what programs saw of the previous release, and no longer see
+	$(PY) -m tests.compatibility
+
 .PHONY: fuzz
 fuzz: venv ## send ten thousand generated messages to every endpoint of the channel
 	$(PY) -m pytest -n 2 --dist worksteal -m fuzz tests

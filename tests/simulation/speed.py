@@ -1,7 +1,7 @@
 """Caches and a cheap signature, which make a seed several times faster.
 
-They change keel's modules. So only `python -m tests.simulation` installs them, in processes
-of its own. No test may import this module.
+They change keel's modules. So only `make simulate` and `make compare` install them, in processes
+of their own. No test may import this module.
 """
 
 import gc

@@ -1,0 +1,43 @@
+"""The comparison finds each kind of break, and ignores what differs between any two runs."""
+
+import re
+
+import pytest
+
+from tests.compatibility.__main__ import accepted_patterns, report
+
+
+def run(*, status=0, waits_for="b", subject="b", metrics=('blocked{member="b"} 1.0',), **more):
+    document = {"rotation": {"waits_for": [waits_for]}, "text": "old", "id": "0123abcd45", **more}
+    record = {
+        "fault": None,
+        "commands": [("mesh status --check", status, document)],
+        "alerts": [("rotation-waits", "warning", subject)],
+        "metrics": metrics,
+    }
+    return {"story": record}
+
+
+BREAKS = {
+    "changed: mesh status: exit status = 0": {"status": 1},
+    'changed: mesh status: .rotation.waits_for[] = "b"': {"waits_for": "you"},
+    "changed: alert rotation-waits = warning b": {"subject": "you"},
+    'gone: metric blocked{member="b"} = 1.0': {"metrics": ()},
+    "changed: mesh status: .text = a text": {"text": None},
+}
+
+
+@pytest.mark.parametrize("line", BREAKS)
+def test_a_break_is_listed_and_fails_unless_it_is_accepted(line, capsys):
+    assert report(run(), run(**BREAKS[line]), accepted_patterns()) == 1
+    assert capsys.readouterr().out.splitlines()[:-1] == [f"story: {line}"]
+    assert report(run(), run(**BREAKS[line]), [re.compile("story: ")]) == 0
+
+
+def test_a_new_field_another_sentence_and_another_id_are_no_break():
+    assert report(run(), run(text="new", id="fedcba9876", added=1), []) == 0
+
+
+def test_the_check_fails_if_it_has_compared_nothing():
+    failed = {"story": {"fault": "a dead end"}}
+    assert report(failed, run(), []) == report(run(), failed, []) == 1
