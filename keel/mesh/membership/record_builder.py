@@ -3,6 +3,7 @@
 from datetime import datetime
 from enum import StrEnum
 
+from keel.majority import is_majority
 from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.records import (
@@ -149,7 +150,7 @@ def majority_is_possible(roster: Roster, subject: SigningKey) -> bool:
     """Return whether the subject would be removed if all other members voted."""
     voted = {vote.voter for vote in roster.bodies(Vote) if vote.subject == subject}
     voters = (resolve(roster).live | voted) - {subject}
-    return 2 * len(voters) > electorate_size(roster)
+    return is_majority(len(voters), of=electorate_size(roster))
 
 
 def electorate_size(roster: Roster) -> int:

@@ -19,6 +19,7 @@ from itertools import combinations
 
 from msgspec import Struct
 
+from keel.majority import is_majority
 from keel.mesh.membership.records import Admission, Ballot, Vote
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.validation import VerifiedRecord
@@ -107,7 +108,7 @@ def _tally(ballots: list[_ValidVote]) -> Tally:
         voters = voted.bit_count()
         size = union.bit_count()
         best = max(best, (voters / size, voters, size))
-        if 2 * voters > size:
+        if is_majority(voters, of=size):
             sufficient.update(inside)
     counted = [ballot for ballot in ballots if ballot.electorate in sufficient] or ballots
     return Tally(

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from keel import codec
+from keel.majority import is_majority
 from keel.record_types import StateRecord, replace
 
 LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger difference.
@@ -91,7 +92,7 @@ def judge(
     stepped = (now - offsets.now).total_seconds() - (monotonic - offsets.monotonic)
     differ = sum(abs(ahead - stepped) >= LIMIT.total_seconds() for ahead in offsets.ahead)
     verdict = Verdict(heard=len(offsets.ahead), differ=differ)
-    if 2 * differ <= verdict.heard:
+    if not is_majority(differ, of=verdict.heard):
         return verdict
     others = f"the clocks of {differ} of the {verdict.heard} members that responded"
     if verdict.heard == 1:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from keel.majority import majority_of
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.reach import tolerance
@@ -29,7 +30,7 @@ class Layout(Struct, frozen=True, kw_only=True):
 
     @property
     def quorum(self) -> int:
-        return len(self.voters) // 2 + 1
+        return majority_of(len(self.voters))
 
     def missing_votes(self, site: Site) -> int:
         """Return how many more voters the other sites need to outvote this site."""

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.majority import is_majority
 from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcdstate.remedies import unblock_others
@@ -241,7 +242,7 @@ def without_right(
             return Refused("replace-no-right", problem, remedy)
     again = run(retry.command(), "again")
     voters = sorted([node.name, *(member.display for member in survivors)])
-    if 2 * len(voters) > record_builder.electorate_size(node.roster):
+    if is_majority(len(voters), of=record_builder.electorate_size(node.roster)):
         options = ("--lost", *WITHOUT_QUORUM.split()) if needs_reset else ("--lost",)
         votes = [
             run(commands.remove(node.view, member.key, options, confirm=True), "to vote", on=voter)

@@ -16,6 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.majority import is_majority
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import succession
@@ -88,7 +89,7 @@ def may_finish(state: State, lost: LostRelay, survivors: Collection[Member]) -> 
     everyone = [member.address for member in node.view.members if member != successor]
     voters = set(member_removal.recorded(state) or everyone)
     responding = {node.address, *(member.address for member in survivors)}
-    return 2 * len(voters & responding) > len(voters)
+    return is_majority(len(voters & responding), of=len(voters))
 
 
 def refuse_useless_successor(host: Host, node: Node, lost: LostRelay) -> None:

@@ -22,6 +22,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from keel.majority import is_majority
 from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdstate import bootstraps
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE, BootstrapMember
@@ -140,7 +141,7 @@ def _continue_attempt(attempt: bootstraps.BootstrapAttempt, view: BootstrapView)
             since=attempt.reserved,
         )
     left = bootstraps.still_members(attempt, view.removed)
-    if len(left) > len(attempt.members) // 2:
+    if is_majority(len(left), of=len(attempt.members)):
         names = {node.member.key: node.name for node in view.candidates if not node.answers}
         silent = ", ".join(names[node.key] for node in left if node.key in names)
         return _waiting(

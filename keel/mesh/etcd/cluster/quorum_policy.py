@@ -21,6 +21,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.majority import majority_of
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.members import View
 from keel.mesh.membership.roster import Roster
@@ -70,7 +71,7 @@ WITHOUT_QUORUM = "--without-quorum --end-cluster"
 
 
 def quorum(members: Sequence[ClusterMember]) -> int:
-    return len(_voters(members)) // 2 + 1
+    return majority_of(len(_voters(members)))
 
 
 def impact_of(members: Sequence[ClusterMember], subject: IPv6Address) -> QuorumImpact:

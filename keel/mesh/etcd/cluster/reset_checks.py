@@ -12,6 +12,7 @@ Invariants:
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from keel.errors import Refused
+from keel.majority import is_majority
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca.health_probe import Answers
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
@@ -110,7 +111,7 @@ def refuse_logs(
     newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
     voters = logs[newest].voters
     alive = [m for m, log in logs.items() if log.member in voters]
-    if len(alive) * 2 > len(voters) and not is_replaced:
+    if is_majority(len(alive), of=len(voters)) and not is_replaced:
         raise Refused(
             "reset-has-quorum",
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",

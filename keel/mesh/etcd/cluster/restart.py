@@ -27,6 +27,7 @@ from ipaddress import IPv6Address
 from msgspec import Struct
 
 from keel.errors import EtcdError, KeelError, Refused
+from keel.majority import is_majority
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
@@ -163,7 +164,7 @@ def _why_no_quorum(request: Request) -> str | None:
     peers = [one for one in others(node) if one.address in voters and one.key != request.member.key]
     reached = broadcast.answered(broadcast.ping(host, node, peers, timeout_seconds=REACH_SECONDS))
     silent = [peer for peer in peers if peer not in reached]
-    if not silent or 1 + len(reached) > len(voters) // 2:
+    if not silent or is_majority(1 + len(reached), of=len(voters)):
         return None
     return f"that member does not reach {list_names(silent)}, and would lose the quorum"
 

@@ -12,6 +12,7 @@ from ipaddress import IPv6Address
 from itertools import combinations
 
 from keel.errors import EtcdError
+from keel.majority import is_majority
 from keel.mesh.etcd.errors import corrupt_members
 from keel.ports import Host
 from keel.ports.etcd import DataHash, EtcdMember
@@ -81,7 +82,7 @@ def _hashes_at(
 def differing(hashes: Mapping[int, DataHash | None]) -> frozenset[int]:
     """Return the voters that differ from a majority of all voters. Without a majority, none do."""
     for common, count in Counter(hashes.values()).items():
-        if common is not None and count * 2 > len(hashes):
+        if common is not None and is_majority(count, of=len(hashes)):
             return frozenset(voter for voter in hashes if hashes[voter] not in (None, common))
     return frozenset()
 

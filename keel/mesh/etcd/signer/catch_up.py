@@ -17,6 +17,7 @@ Invariants:
 from collections.abc import Collection, Iterable, Mapping
 
 from keel.errors import EtcdError, PkiRejected, Refused
+from keel.majority import is_majority
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import renew, revocation, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import ask, capable_others, probe
@@ -99,7 +100,7 @@ def catch_up(state: State) -> StepResult:
 
 def is_enough(missing: Collection[Member], others: Collection[Member]) -> bool:
     """Return whether the signer may sign without having heard from the `missing` members."""
-    return not missing or len(missing) * 2 < len(others)
+    return not missing or is_majority(len(others) - len(missing), of=len(others))
 
 
 def before_reset(host: Host, node: Node) -> None:
@@ -154,7 +155,7 @@ def _is_behind(state: State) -> bool:
         return True
     if state.cluster.stage is Stage.FORMED:  # A probe covers only intermediate certificates.
         _recover_credentials(host, state.node, {state.node.key, *(one.key for one in answers)})
-    if sum(member.capable for member in answers) * 2 > len(capable_others(state.node)):
+    if is_majority(sum(member.capable for member in answers), of=len(capable_others(state.node))):
         store.save_hint(host, host.paths.signer_compared, b"")
     return False
 
