@@ -12,7 +12,13 @@ from keel.errors import UsageError
 from keel.mesh import etcd_hooks
 from keel.mesh.invite import files, invite_state
 from keel.mesh.invite.invite_state import InviteState
-from keel.mesh.lifecycle import accept as accept_flow, inviter, join_site, reconnect
+from keel.mesh.lifecycle import (
+    accept as accept_flow,
+    invite_cancellation,
+    inviter,
+    join_site,
+    reconnect,
+)
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.membership.members import join_names, name_of
 from keel.mesh.node import spec_file, store, units
@@ -65,7 +71,7 @@ def invite(
     if list:
         yield _list(host)
     elif cancel is not None:
-        cancelled = inviter.cancel(host, spec_file.load(host), cancel).value.invite
+        cancelled = invite_cancellation.cancel(host, spec_file.load(host), cancel).value.invite
         yield report("keel.cancel/1", f"Cancelled invite {cancelled}.", invite=cancelled)
     else:
         yield from _create(host, parse_life(life or DEFAULT_LIFE), wait=wait)

@@ -74,6 +74,9 @@ def remove(
     permanent. If NODE is dead and a new machine is to take its place, use `keel mesh replace`
     instead.
 
+    If NODE is running, it is told of its removal, and stops its etcd. `keel mesh leave` on NODE
+    then cleans up.
+
     The command refuses if etcd would lose its quorum, the majority that it needs to work. If NODE
     is the signer, the member that issues etcd's certificates, first run `keel mesh etcd signer move
     NAME` on NODE. If the signer is dead, add --confirm NODE instead.
@@ -176,6 +179,7 @@ def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Re
         admitter=removed.admitter or None,
         told=removed.told,
         not_told=removed.not_told,
+        member_told=removed.is_notified,
         etcd=removed.etcd or None,
         enforced=removed.enforced.holds,
         not_yet=render.waiting_rows(removed.enforced.waiting),
@@ -188,28 +192,28 @@ def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Re
 def _confirm_block(
     host: Host, view: removal_policy.RemovalView, plan: Plan, *, typed: str | None, may_ask: bool
 ) -> bool:
-    """Say what a block does. Return whether the operator was asked."""
+    """Name the way to a removal, and then offer a block. Return whether the operator was asked."""
     name = view.name
+    spell = partial(commands.remove_named, view.exact_name)
+    if view.has_recovery_key:
+        removal = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
+    elif view.admitter:
+        removal = f"run `{spell()}` on {view.admitter}, which invited {name}"
+    else:
+        removal = f"run `{spell('--vote')}` on more than half of the members"
     lines = [
-        f"This node has no right to remove {name}, and can only block {name}. The command will:",
-        render.plan_list(plan),
-        f"{name} stays in the mesh, but this node and {name} can no longer reach each other.",
+        f"To remove {name} from the mesh, {removal}.",
+        f"This command can only block {name}. {name} stays in the mesh, but cannot reach this node"
+        f" until you run `keel mesh unblock {name}`.",
     ]
     if view.listed:
         lines.append(f"While {name} leads etcd, an etcd on this node does not serve.")
-    lines.append(f"`keel mesh unblock {name}` lifts the block.")
+    lines += [f"keel will first {one.why}." for one in plan.steps if one.action == "move-leader"]
     host.console.say("\n".join(lines))
     if typed == name or not may_ask:
         return False
     if prompt.agrees(f"Block {name} on this node?"):
         return True
-    spell = partial(commands.remove_named, view.exact_name)
-    if view.has_recovery_key:
-        removal = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
-    elif view.admitter:
-        removal = f"run `{spell()}` on {view.admitter}"
-    else:
-        removal = f"run `{spell('--vote')}` on more than half of the members"
     raise Refused(
         "block-not-confirmed",
         f"the block of {name} was not confirmed, so nothing was changed",
@@ -265,6 +269,8 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
         lines.append(removed.etcd)
     lines += removed.enforced.holds
     lines += [f"not finished yet: {wait.text}" for wait in removed.enforced.waiting]
+    if removed.is_notified:
+        lines.append(f"hint: {name} knows of its removal. To clean up, run `keel mesh leave` there")
     if removed.counts:
         return tuple(lines)
     if removed.means is Means.VOTE:
@@ -284,7 +290,7 @@ def _for_all(removed: remove_flow.Removed) -> str:
         with_key = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
         if not removed.admitter:
             return with_key
-        return f"run `{spell()}` on {removed.admitter}, or {with_key}"
+        return f"{with_key}. Or run `{spell()}` on {removed.admitter}"
     if not removed.majority_possible:
         by_votes = "invite more members, and then vote. Too few members are left for a majority"
     elif removed.is_signer:  # --vote is refused for the signer

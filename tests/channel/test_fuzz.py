@@ -15,7 +15,7 @@ from keel.mesh.channel.messages import Message
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState, open_at
 from keel.mesh.invite.messages import REQUEST_KIND, frame_request
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation
 from keel.mesh.membership import dsse
 from keel.types import Nonce
 from tests.channelkit import JOINER, request, sealed
@@ -36,7 +36,7 @@ def arranged(scratch):
     with pytest.raises(PeerError):
         world.join("d", world.invite("a"))
     cancelled = world.make_invite("a").state.invite
-    inviter.cancel(world.host("a"), world.spec("a"), cancelled)
+    invite_cancellation.cancel(world.host("a"), world.spec("a"), cancelled)
     world.invite("a", life=timedelta(hours=1))
     world.net.clock.sleep(3700)
     world.timers("a")

@@ -33,13 +33,12 @@ def ping(
     `full` pads the ping to full-size packets. `with_self` sends this node's self record, which has
     the same effect and may announce a new endpoint.
     """
-    digest = roster.digest(node.roster)
     own = self_record.newest(node) if with_self else None
     hellos = {}
     for member in members:
         # A self record is larger than a packet, and the receiver already has its own record.
         padding = self_record.newest_of(node, member.key) if full else None
-        hellos[member] = Hello(digest=digest, record=own or padding)
+        hellos[member] = Hello(digest=exchange.NO_CONFIRMATION, record=own or padding)
     return rpc.call_all(
         host, node, hellos, HELLO, HelloAnswer, timeout_seconds=timeout_seconds, meanwhile=meanwhile
     )

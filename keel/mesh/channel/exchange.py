@@ -19,6 +19,7 @@ HELLO_PATH = "/v1/hello"
 ROSTER_PATH = "/v1/roster"
 JOIN_PATH = "/v1/join"
 ETCD_PATH = "/v1/etcd"  # Every other kind of message uses this path.
+NO_CONFIRMATION = "-"  # In place of the digest of a hello, which no receiver compares.
 
 BATCH_BYTES = 120 << 10  # Records are base64-encoded twice, and a message may have 256 KiB.
 MAX_HASHES = 4096  # No roster has that many records.
@@ -27,10 +28,18 @@ MAX_SILENT_SECONDS = 2**31  # The limit of 68 years keeps dates from overflowing
 
 
 class Hello(Struct, frozen=True, kw_only=True):
-    """A ping. `record` is the sender's newest self record, or the receiver's as padding."""
+    """A ping, or a step of a join's confirmation.
+
+    `record` is the sender's newest self record, the receiver's as padding, or an admission.
+    """
 
     digest: str
     record: bytes | None = None
+
+    @property
+    def confirms(self) -> bool:
+        """Whether the hello completes the sender's join. Up to keel 0.8, every hello does."""
+        return self.digest != NO_CONFIRMATION
 
 
 class HelloAnswer(Struct, frozen=True, kw_only=True):

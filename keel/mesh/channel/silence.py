@@ -33,6 +33,10 @@ def forget(host: Host) -> None:
         host.channel.silent.clear()
 
 
+def was_silent(host: Host, address: IPv6Address) -> bool:
+    return isinstance(host.channel, _RememberingChannel) and address in host.channel.silent
+
+
 class _RememberingChannel:
     def __init__(self, channel: Channel, clock: Clock) -> None:
         self._channel = channel

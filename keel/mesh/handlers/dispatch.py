@@ -20,7 +20,7 @@ from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import inviter, join_confirmation
 from keel.mesh.membership import roster
 from keel.mesh.membership.records import HEALTH, REACH
 from keel.mesh.node import last_pass, self_record, store, units
@@ -136,15 +136,16 @@ def _handle(
 def _hello(
     host: Host, spec: Spec, handlers: Handlers, sender: SigningKey, body: Hello
 ) -> HelloAnswer:
-    """A new node's first hello confirms its join. A member's hello may carry a self record.
+    """A joining node confirms its join with a hello. A member's hello may carry a self record.
 
     An ordinary ping takes no lock, because a pass that waits for a hanging disk holds the lock.
     """
     claims = claimed_members(load_invites(host), host.clock.now()).values()
     is_joining = any(claim.ed25519 == sender for claim in claims)
-    if is_joining and inviter.confirm(host, spec, sender, body.record, handlers):
-        handlers.joined(host, sender)
-        units.kick_sync(host)
+    if is_joining:
+        if join_confirmation.receive(host, spec, sender, body, handlers):
+            handlers.joined(host, sender)
+            units.kick_sync(host)
     elif body.record is not None and body.record not in store.require(host).roster.raws.values():
         merge_records(host, spec, (body.record,), sender)
     capable = self_record.is_capable(host, spec)

@@ -53,6 +53,8 @@ class Claim(StateRecord, frozen=True, kw_only=True):
     endpoints: tuple[Endpoint, ...] = ()
     enrolment: bytes | None = None
     etcd: EtcdPart = field(default_factory=EtcdPart)
+    chain: tuple[bytes, ...] | None = None
+    """The node's earlier admissions (keel.mesh.lifecycle.join_confirmation, C2)."""
 
 
 class Successor(StateRecord, frozen=True, kw_only=True):

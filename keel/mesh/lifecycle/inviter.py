@@ -1,19 +1,19 @@
-"""The inviter's side of a join: creates an invite, answers the request, accepts the confirmation.
+"""The inviter's side of a join: creates an invite, and answers the request.
+
+keel.mesh.lifecycle.join_confirmation has the last step.
 
 Invariants:
 (A1) The claim is stored first, then the new node's WireGuard peer is added, and only then is the
      answer sent. So the inviter never forgets a node that it has answered.
 (A2) The admission enters the roster only when the new node confirms its join, or together with a
-     removal (A5). Until then the admission is kept in the claim, and a repeated request gets the
-     same admission.
+     removal (keel.mesh.lifecycle.invite_cancellation). Until then the admission is kept in the
+     claim, and a repeated request gets the same admission.
 (A3) No join fails because of its etcd part.
-(A4) The nonce of an admission is the ID of its invite. So the roster proves that an invite was
-     used, even after the inviter's disk was restored from an older backup.
-(A5) A node that has claimed an invite has a signed admission. So cancelling that invite also signs
-     the node's removal, before the invite is stored as cancelled.
+(A4) The nonce of an admission is the ID of its invite. So the roster proves that an invite has
+     admitted a key, even after the inviter's disk was restored from an older backup.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 from typing import Protocol
@@ -26,13 +26,11 @@ from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
-from keel.mesh.membership import members, record_builder, roster, succession
-from keel.mesh.membership.members import join_names, list_names
+from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
-from keel.outcome import Done
 from keel.ports import Deadline, Host
 from keel.record_types import public_record, replace
 from keel.spec.model import Spec
@@ -187,65 +185,6 @@ def spent_or_open(host: Host, wanted: InviteId) -> InviteState:
     )
 
 
-def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
-    """Cancel the invite whose ID starts with `wanted`.
-
-    A node that has claimed the invite is removed (A5), unless it was already a member.
-    """
-    with commit_confirm.changing(host) as node:
-        state = invite_state.find_invite(files.load_invites(host), wanted)
-        cancelled = invite_state.cancel_invite(state, host.clock.now())
-        claim = state.claim
-        claimant = claim.name if claim else ""
-        others = store.others(node)
-        removes = claim is not None and node.view.by_key(claim.ed25519) is None
-        if removes and node.me is None:
-            text = f"cannot remove {claimant}: this node was removed from the mesh"
-            raise Refused("signer-not-live", text, removed.refusal(host).remedy())
-        remove = (
-            f"remove {claimant}, which has started to join with the invite but has not finished"
-        )
-        notify = f"send the removal to {join_names(member.display for member in others)}"
-        host.begin(
-            (True, "cancel-invite", state.invite, f"cancel invite {state.invite}"),
-            (removes, "sign-removal", claimant, remove),
-            (removes and bool(others), "tell-members", list_names(others), notify),
-        )
-        if claim is not None and removes:
-            node, _ = store.merge_into(host, node, (claim.admission,))
-            node, _ = store.sign(host, node, record_builder.new_removal, claim.ed25519)
-        files.save_invite(host, cancelled)
-        tunnel.bring_up(host, spec, node)
-    units.kick_sync(host)
-    units.kick_tend(host)
-    return Done(value=cancelled, changed=(f"invite/{cancelled.invite} cancelled",))
-
-
-def cancel_needless(host: Host, node: Node, responding: Collection[members.Member]) -> None:
-    """Cancel the unused tokens of `keel mesh replace` that no machine should use any more."""
-    keys = {member.key for member in responding}
-    for state in files.load_invites(host):
-        if (reason := _why_needless(node, state, keys)) is None:
-            continue
-        with store.locked(host):
-            if files.load_invite(host, state.invite) == state:  # else a join has just claimed it
-                closed = replace(state, phase=InvitePhase.CANCELLED, closed=host.clock.now())
-                files.save_invite(host, closed)
-                host.console.say(f"Cancelled invite {state.invite}, because {reason}.")
-
-
-def _why_needless(node: Node, state: InviteState, responding: Collection[SigningKey]) -> str | None:
-    successor = state.successor
-    if successor is None or state.phase is not InvitePhase.UNUSED:
-        return None
-    if any(key in responding for key in successor.predecessors):
-        return f"{successor.name} responds again"
-    namesakes = succession.of(node.view, successor.replaces).namesakes
-    if any(member.key not in successor.predecessors for member in namesakes):
-        return f"another machine has joined as {successor.name}"
-    return None
-
-
 def redeem_request(
     host: Host, spec: Spec, source: IPv6Address, raw: bytes, etcd: EtcdSteps
 ) -> bytes:
@@ -267,7 +206,7 @@ def redeem_request(
             return messages.seal_answer(refusal, raw, frame.keys, pair, mesh=mesh, now=now)
         claim = state.claim
         if claim is None:
-            if state.successor and not _ran_etcd(node, state.successor.replaces):
+            if state.successor and not node.was_capable(state.successor.replaces):
                 # A replacement must not add a voter. The new node follows its admission.
                 request = replace(request, capability=Capability.NONE, enrolment=None)
             claim = _new_claim(node, request, now)
@@ -281,30 +220,6 @@ def redeem_request(
         etcd=_etcd_part(host, node, state.invite, claim, etcd),
     )
     return messages.seal_answer(admitted, raw, frame.keys, pair, mesh=mesh, now=now)
-
-
-def confirm(host: Host, spec: Spec, key: SigningKey, record: bytes | None, etcd: EtcdSteps) -> bool:
-    """Accept a hello as the confirmation of a join (A2). Return False without an open claim."""
-    with store.locked(host):
-        node = store.require(host)
-        now = host.clock.now()
-        for state in files.load_invites(host):
-            claim = state.claim
-            if claim is None or claim.ed25519 != key or not invite_state.open_at(state, now):
-                continue
-            records = (claim.admission,) if record is None else (claim.admission, record)
-            node, _ = store.merge_locked(host, node, records)
-            try:
-                etcd.relay_enrolment(host, claim)
-            except KeelError as error:  # A3
-                host.console.say(
-                    f"cannot forward the certificate request of {claim.name} to the signer:"
-                    f" {error.summary()}"
-                )
-            files.save_invite(host, replace(state, phase=InvitePhase.SPENT, closed=now))
-            tunnel.update_peers(host, spec, node)
-            return True
-    return False
 
 
 def forget_ended(host: Host, node: Node) -> tuple[InviteState, ...]:
@@ -381,12 +296,6 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
             f"the inviter, {node.name}, has a pending network change",
             "run the same command again in two minutes. The invite is still open",
         )
-
-
-def _ran_etcd(node: Node, key: SigningKey) -> bool:
-    from keel.mesh.etcd.cluster import member_removal  # an idle sync must stay cheap
-
-    return member_removal.was_capable(node, key)
 
 
 def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Claim:

@@ -15,12 +15,14 @@ from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.invite.token import EtcdHint, Token
 from keel.mesh.lifecycle import create, join_mode
 from keel.mesh.membership.addressing import prefix_of
-from keel.mesh.node import self_record
+from keel.mesh.node import removed, self_record
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, Row
 from keel.ports import Host
 from keel.spec.model import Spec
+
+KEY_REMOVED = "join-key-removed"
 
 
 def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
@@ -46,6 +48,9 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
         create.refuse_pending(host)
     if node is None:
         return others
+    if node.key in node.view.removed:
+        text = "this node's key was removed from the mesh, and cannot be used to join again"
+        raise Refused(KEY_REMOVED, text, removed.refusal(host).advice)
     commit_confirm.refuse_pending(host)
     if token.inviter == node.key:
         raise Refused(
@@ -86,7 +91,8 @@ def plan(
         _refuse_by_clock(token, host.clock.now())
         host.wireguard.show(spec.network.wireguard.interface)  # refuses a foreign interface
     directory = host.paths.pending_join(token.mesh)
-    has_keys = node is not None or host.files.exists(directory / "wireguard.key")
+    keeps_keys = pending is None or pending.inviter == token.inviter
+    has_keys = node is not None or (keeps_keys and host.files.exists(directory / "wireguard.key"))
     name = create.own_name(host, spec)
     capable = self_record.is_capable(host, spec)
     if capable and node is None and answer is None and token.etcd is not EtcdHint.RUNNING:

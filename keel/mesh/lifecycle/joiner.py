@@ -8,19 +8,23 @@
 After an interruption, the same command continues. The sync also repeats step 4.
 
 Invariants:
-(N1) The keys are on disk before the first packet is sent, and every later attempt on the same mesh
-     uses them again. So the inviter recognizes a retry, and the node keeps its address.
+(N1) The keys are on disk before the first packet is sent, and every later attempt with the same
+     inviter uses them again. So the inviter recognizes a retry, and the node keeps its address.
 (N2) Even the first packet is inside WireGuard.
 (N3) The node accepts only an answer that is signed by the inviter that the token names, has the
      genesis of the token's mesh, and makes this node a member.
 (N4) The membership is on disk, the genesis last, before the confirmation is sent. The pending join
      is deleted only after the inviter has answered the confirmation, or at the operator's request.
 (N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
+(N6) A key gets no second admitter (keel.mesh.lifecycle.join_confirmation). A node that is in the
+     mesh shows the inviter its admission. Any other node takes new keys for another inviter.
 """
 
 import contextlib
+from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from functools import partial
+from pathlib import Path
 from typing import Protocol
 
 from msgspec import Struct
@@ -35,13 +39,15 @@ from keel.errors import (
     taking_back,
 )
 from keel.mesh.channel import rpc
-from keel.mesh.channel.exchange import HELLO, Hello, HelloAnswer
+from keel.mesh.channel.exchange import HELLO, NO_CONFIRMATION, Hello, HelloAnswer
 from keel.mesh.invite import messages
 from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, join_contact, join_mode, join_plan
+from keel.mesh.lifecycle.join_plan import KEY_REMOVED
 from keel.mesh.membership import addressing, members, roster
+from keel.mesh.membership.features import JOIN_CHAIN
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
@@ -56,7 +62,6 @@ from keel.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
 TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.
-KEY_REMOVED = "join-key-removed"
 _NO_STEPS = Plan()
 
 
@@ -151,10 +156,20 @@ def confirm(
             f"cannot finish the join: the inviter, {node.name_of(inviter)}, is not a member",
             "run `keel mesh leave` on this node, then join with an invite from another member",
         )
-    _say_hello(host, node, member, deadline, patient=patient)
+    for hello in _confirmation(node, member):
+        _say_hello(host, node, member, hello, deadline, patient=patient)
     with store.locked(host):
         host.files.remove(host.paths.pending_join(node.mesh))
     return Joined(node=node, inviter=member, etcd=etcd)
+
+
+def _confirmation(node: Node, inviter: Member) -> Iterator[Hello]:
+    """Yield the hellos that confirm the join (N6)."""
+    if node.me is not None and node.me.remover != inviter.key and inviter.speaks(JOIN_CHAIN):
+        _genesis, *admissions = members.chain(node.roster, node.key)
+        for admission in admissions:
+            yield Hello(digest=NO_CONFIRMATION, record=admission)
+    yield Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
 
 
 def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
@@ -206,6 +221,8 @@ def _first_contact(
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
     host_names_lookup.resolve_own(host, spec, prefix)
     with store.locked(host):
+        if before is None:
+            _discard_keys_for_other_inviter(host, token)
         identity = _identity(host, token.mesh, before)
         if before is None:  # on a member, this could overwrite a join that is not confirmed yet
             pending = PendingJoin(invite=token.invite, inviter=token.inviter)
@@ -254,6 +271,21 @@ def _first_contact(
     return admitted, heard_at
 
 
+def _discard_keys_for_other_inviter(host: Host, token: Token) -> None:
+    """The other inviter may have admitted the keys, and removed them since (N6)."""
+    earlier = load_pending_join(host, token.mesh)
+    if earlier is None or earlier.inviter == token.inviter:
+        return
+    save_pending_join(host, token.mesh, replace(earlier, admitted=None))
+    for key in (*_pending_keys(host, token.mesh), host.paths.pending_etcd_key(token.mesh)):
+        host.files.remove(key)
+
+
+def _pending_keys(host: Host, mesh: MeshId) -> tuple[Path, Path]:
+    directory = host.paths.pending_join(mesh)
+    return directory / "signing.key", directory / "wireguard.key"
+
+
 def _use_temporary_key(host: Host, spec: Spec, token: Token, keys: InviteKeys) -> None:
     wanted = spec.network.wireguard
     host.wireguard.raise_interface(
@@ -266,8 +298,7 @@ def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
     """Return a member's own keys, else the keys of an earlier attempt, else new keys (N1)."""
     if before is not None:
         return before.identity
-    directory = host.paths.pending_join(mesh)
-    return store.make_identity(host, directory / "signing.key", directory / "wireguard.key")
+    return store.make_identity(host, *_pending_keys(host, mesh))
 
 
 def _undo_first_contact(host: Host, spec: Spec) -> None:
@@ -287,7 +318,7 @@ def _save_membership(
         records = roster.from_genesis(admitted.genesis, token.mesh)
     except (BadValue, BadSignature, Refused) as error:
         raise PeerError("the inviter", "wrong-genesis", error.summary()) from error
-    records = roster.merge(records, (*admitted.roster, admitted.admission)).roster
+    records = roster.merge(records, admitted.roster).roster
     with store.locked(host):
         before = store.load(host)
         identity = _identity(host, token.mesh, before)
@@ -297,6 +328,8 @@ def _save_membership(
         else:
             trust = before.trust
             records = roster.merge(records, before.roster.raws.values()).roster
+        if before is None or not members.view(records).knows(before.key):  # (N6)
+            records = roster.merge(records, (admitted.admission,)).roster
         node = Node(identity=identity, roster=records, view=members.view(records), trust=trust)
         if node.me is None:
             raise PeerError(
@@ -347,9 +380,8 @@ def _bring_up(host: Host, spec: Spec, node: Node) -> None:
 
 
 def _say_hello(
-    host: Host, node: Node, member: Member, deadline: Deadline, *, patient: bool
+    host: Host, node: Node, member: Member, hello: Hello, deadline: Deadline, *, patient: bool
 ) -> None:
-    hello = Hello(digest=roster.digest(node.roster), record=self_record.newest(node))
     while True:
         sent = host.clock.now()
         left = max(1.0, deadline.remaining(host.clock))

@@ -32,7 +32,7 @@ from keel.mesh.etcd.cluster import member_removal, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
-from keel.mesh.membership import record_builder
+from keel.mesh.membership import record_builder, succession
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import etcd_proxy, hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
@@ -172,7 +172,9 @@ def check_may_leave(host: Host) -> Node:
 
 
 def _members_to_notify(node: Node) -> tuple[Member, ...]:
-    return () if node.told_removed else store.others(node)
+    """Members that have removed this node know that already, and have closed their tunnels."""
+    is_expelled = node.is_removed and not succession.has_left(node.roster, node.view, node.key)
+    return () if is_expelled or node.told_removed else store.others(node)
 
 
 def _check_quorum(

@@ -16,6 +16,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.errors import Refused
+from keel.majority import majority_of
 from keel.mesh.membership import commands
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
@@ -195,7 +196,7 @@ def count_text(tally: Tally | None) -> str:
     counted = f"{tally.voters} of {tally.electorate} votes counted"
     if tally.counts:
         return f"{counted}, which is a majority"
-    return f"{counted} so far, {tally.electorate // 2 + 1} are needed"
+    return f"{counted} so far, {majority_of(tally.electorate)} are needed"
 
 
 _RIGHTS = {

@@ -6,7 +6,7 @@ keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, i
    vote, transfer the leadership to a voter that both members still reach afterwards.
 2. Drop the member's WireGuard peer, as a pending change.
 3. Once that change is confirmed, sign the removal or the vote, or store the block.
-4. Send the record to the other members.
+4. Send the record to the removed member, and then to the other members.
 5. If the removal counts, remove the member from etcd and revoke its certificates.
 
 keel.mesh.lifecycle.stolen has the removal that skips the check and the confirmation.
@@ -31,13 +31,13 @@ from ipaddress import IPv6Address
 from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused, after_change, taking_back
-from keel.mesh.channel import broadcast, exchange, rpc
+from keel.mesh.channel import broadcast, exchange, rpc, silence
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer
 from keel.mesh.etcd.cluster import leadership, member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle import removal_policy
+from keel.mesh.lifecycle import removal_notice, removal_policy
 from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
 from keel.mesh.membership import commands, dsse, members, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
@@ -67,6 +67,7 @@ class Removed(Struct, frozen=True, kw_only=True):
     votes: str = ""
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
+    is_notified: bool = False  # the removed member itself has received the removal
     etcd: str = ""  # a note, if the member stays in the etcd cluster
     enforced: member_removal.Enforced = field(default_factory=member_removal.Enforced)
     admitter: str = ""  # the member that has the right to remove it
@@ -126,16 +127,19 @@ def remove(
     if removal_policy.is_done(view, means):
         return Done(value=_result(host, node, removing))
     commit_confirm.refuse_pending(host)
+    asking = silence.remembering(host)
 
     def check() -> Member | None:
         """Return the voter that is to take over the leadership."""
         with _offering_stolen(view):
-            check_quorum(host, node, member, consent)
+            check_quorum(asking, node, member, consent)
         if means is Means.REMOVAL or view.blocked:
             return None
         return leadership.successor_for_block(host, spec, node, member)
 
     successor = check()
+    if mode is not Mode.LOST and not silence.was_silent(asking, member.address):
+        removing = replace(removing, endpoint=removal_notice.current_endpoint(host, spec, member))
     plan = removal_policy.plan(view, means, successor.display if successor else "")
     host.begin(plan)
     if means is Means.BLOCK and confirm_block is not None and confirm_block(view, plan):
@@ -238,8 +242,13 @@ def carry_out(
 ) -> Done[Removed]:
     """Finish a removal whose pending change was confirmed (V1, V2)."""
     with commit_confirm.committing(host, spec, pending) as node:
+        member = node.view.by_key(removing.subject)
         node, records = _sign_or_block(host, node, removing)
-    return _announce(host, spec, node, removing, records)
+    is_notified = False
+    if member is not None and removing.endpoint is not None:
+        is_notified = removal_notice.send(host, spec, node, member, removing.endpoint)
+    done = _announce(host, spec, node, removing, records)
+    return replace(done, value=replace(done.value, is_notified=is_notified))
 
 
 def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:

@@ -19,6 +19,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from keel.errors import DiskTrouble, Refused, after_change
+from keel.majority import is_majority
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
@@ -152,7 +153,7 @@ def _plan(node: Node, subject: SigningKey, dependents: Sequence[Member]) -> Plan
         (is_member, "sign-removal", name, sign),
         (is_member, "accept-outage", name, accept),
         (True, removal_policy.TELL, name, "send the removal to the other members"),
-        (member_removal.was_capable(node, subject), "etcd-member", name, leave_etcd),
+        (node.was_capable(subject), "etcd-member", name, leave_etcd),
     )
 
 
@@ -200,7 +201,7 @@ def _enforce(
     name, listed = node.name_of(subject), set(member_removal.recorded(State(host, node)))
     if node.roster.founding.address_of(subject) in listed:
         responding = listed & {node.address, *(member.address for member in told)}
-        if 2 * len(responding) <= len(listed):
+        if not is_majority(len(responding), of=len(listed)):
             units.kick_tend(host)
             why = f"this node reaches only {len(responding)} of etcd's {len(listed)} members"
             wait = Waiting(what=quorum_policy.removal_of(name), waiting_for="a quorum", why=why)

@@ -16,7 +16,7 @@ from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Spec
+from keel.spec.model import DEFAULT_ELECTION_MS, MAX_QUOTA_MB, MIN_ELECTION_MS, MIN_QUOTA_MB, Spec
 from keel.types import parse_ipv4_range, parse_name
 
 SLOW_DISK = "slow-disk"  # A member lists this in `versions` while the disk of its etcd is slow.
@@ -78,16 +78,26 @@ def _number(lowest: int, highest: int, text: str) -> int:
 
 QUOTA = Value("etcd.quota_mb", "quota=", partial(_number, 1, 1 << 40))
 """The quota with which etcd runs, which may differ from the spec (keel.mesh.node.space_sample)."""
+STATED_QUOTA = Value("etcd.quota_mb", "spec-quota=", partial(_number, MIN_QUOTA_MB, MAX_QUOTA_MB))
+"""The quota in the spec, or one of the next two values. keel 0.8 and older lack the word."""
+NEVER_STATED = "none"
+DELETED = "deleted"
 ELECTION = Value(
     "etcd.election_ms", "election=", partial(_number, MIN_ELECTION_MS, DEFAULT_ELECTION_MS)
 )
 """Only a value that the spec states. Otherwise the members would inherit a removed value."""
 
 
-def election_word(spec: Spec) -> tuple[str, ...]:
+def etcd_words(spec: Spec, last: Sequence[str]) -> tuple[str, ...]:
     """A spec that cannot be read has the last valid section `etcd` (A2)."""
-    stated = spec.etcd.stated("election_ms")
-    return (f"{ELECTION.prefix}{stated}",) if stated else ()
+    unstated = DELETED if has_ever_stated_quota(last) else NEVER_STATED
+    quota = f"{STATED_QUOTA.prefix}{spec.etcd.stated('quota_mb') or unstated}"
+    election = spec.etcd.stated("election_ms")
+    return (quota, f"{ELECTION.prefix}{election}") if election else (quota,)
+
+
+def has_ever_stated_quota(words: Sequence[str]) -> bool:
+    return STATED_QUOTA.word_in(words) not in (None, f"{STATED_QUOTA.prefix}{NEVER_STATED}")
 
 
 def words_for(spec: Spec, last: Sequence[str], *, has_etcd: bool = True) -> tuple[str, ...]:

@@ -138,6 +138,10 @@ class View(Struct, frozen=True, kw_only=True):
     def by_key(self, key: SigningKey) -> Member | None:
         return next((member for member in self.members if member.key == key), None)
 
+    def knows(self, key: SigningKey) -> bool:
+        """Whether the key is a member, or was removed."""
+        return key in self.removed or self.by_key(key) is not None
+
     def by_address(self, address: IPv6Address) -> Member | None:
         return next((member for member in self.members if member.address == address), None)
 
@@ -211,6 +215,14 @@ def quota_of(member: Member) -> int | None:
     """Return the quota in MB with which the member's etcd runs. None for an older keel."""
     default = DEFAULT_QUOTA_MB if member.speaks(QUOTA) else None
     return announced.QUOTA.value_in(words_of(member)) or default
+
+
+def stated_quota_of(member: Member) -> int | None:
+    """Return the quota in the member's spec. For an older keel, assume the running quota."""
+    words = words_of(member)
+    if announced.STATED_QUOTA.word_in(words) is None:
+        return quota_of(member)
+    return announced.STATED_QUOTA.value_in(words)
 
 
 def election_of(member: Member) -> int | None:

@@ -11,6 +11,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel.mesh.membership.features import FEATURES
 from keel.types import (
     Capability,
     Endpoint,
@@ -61,7 +62,6 @@ SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's client port
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
-DOMAIN_NAME = "domain-name"  # not a message: the member signs and accepts NAME.keel in certificates
 
 LOWEST_VERSION = "0.5"
 """The oldest release whose members work in one mesh with this release."""
@@ -426,9 +426,8 @@ _MESSAGES = (
     PORT_CERTIFICATE,
     SETTINGS,
     QUOTA,
-    DOMAIN_NAME,
 )
-VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES)))
+VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES, *FEATURES)))
 
 
 def check_length(items: Sequence[object], limit: int, what: str) -> None:

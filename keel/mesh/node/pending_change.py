@@ -17,6 +17,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
+from keel.majority import is_majority
 from keel.record_types import StateRecord
 from keel.spec.model import Spec
 from keel.types import Endpoint, Nonce, SigningKey, parse_interface, parse_ipv4_range
@@ -73,6 +74,8 @@ class PeerRemoval(StateRecord, frozen=True, kw_only=True):
     means: Means
     record: bytes | None = None
     """A removal that the recovery key has signed. The confirmation has no access to that key."""
+    endpoint: Endpoint | None = None
+    """Where the member gets its removal (keel.mesh.lifecycle.removal_notice)."""
 
 
 class SettingsChange(StateRecord, frozen=True, kw_only=True):
@@ -128,7 +131,7 @@ def begin(
 
 def suffices(pending: PendingChange, answered: Collection[SigningKey]) -> bool:
     """Whether enough witnesses have responded to confirm the change (P2)."""
-    return 2 * len(set(pending.witnesses) & set(answered)) > len(pending.witnesses)
+    return is_majority(len(set(pending.witnesses) & set(answered)), of=len(pending.witnesses))
 
 
 def describe(pending: PendingChange) -> str:

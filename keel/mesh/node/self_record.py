@@ -62,7 +62,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     settings = announced.words_for(spec, words_of(me), has_etcd=has_etcd)
     space = space_sample.load(host, me)
     if has_etcd:
-        settings += announced.election_word(spec)
+        settings += announced.etcd_words(spec, words_of(me))
     else:
         space = replace(space, quota_mb=None)
     body = SelfRecord(

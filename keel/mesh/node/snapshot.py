@@ -6,9 +6,10 @@ from msgspec import Struct
 
 from keel.mesh.membership import addressing, dsse, key_pairs, members
 from keel.mesh.membership.members import Member, View
+from keel.mesh.membership.records import Admission, Genesis, SelfRecord
 from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.trust_store import TrustStore
-from keel.types import MeshId, SigningKey
+from keel.types import Capability, MeshId, SigningKey
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -92,6 +93,15 @@ class Node(Struct, frozen=True, kw_only=True):
     @property
     def blocked(self) -> frozenset[SigningKey]:
         return frozenset(block.key for block in self.trust.blocks) | self.suspended
+
+    def was_capable(self, key: SigningKey) -> bool:
+        """Whether any record has ever said that the node with this key can run etcd."""
+        bodies = (self.roster.founding.genesis, *(e.body for e in self.roster.entries.values()))
+        return any(
+            body.ed25519 == key and body.capability is Capability.ETCD
+            for body in bodies
+            if isinstance(body, Genesis | Admission | SelfRecord)
+        )
 
     def seal(self, kind: str, body: object) -> bytes:
         """Return an envelope that is signed by this node."""

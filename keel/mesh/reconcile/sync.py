@@ -15,7 +15,7 @@ from keel.mesh.channel import broadcast, catch_up, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation, inviter
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.alerting import alert_watch, downtime
@@ -128,7 +128,7 @@ def _sync(
     hosts_file.maintain(host, spec, node)
     responders = [member for member in others(node) if member.display in reached]
     hint_updates.refresh(host, node, interface, responders)
-    inviter.cancel_needless(host, node, responders)
+    invite_cancellation.cancel_needless(host, node, responders)
     host_names.start_lookup(host, spec, node, unreached=errors)
     downtime.note(host, node, last_running=clock_check.advance_highest_time(host))
     alert_watch.wake_tend_if_due(host, node)

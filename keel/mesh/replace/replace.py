@@ -30,7 +30,7 @@ from keel.mesh.etcdstate import files as etcd_files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import InviteState, Successor
 from keel.mesh.invite.token import MAX_ENDPOINTS, encode_token, parse_token
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation, inviter
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import self_record, store, units
@@ -107,7 +107,7 @@ def _release_earlier_run(host: Host, node: Node) -> None:
 
 def _synchronize(host: Host, spec: Spec, node: Node) -> None:
     node, _, _ = sync.exchange_rosters(host, spec, node)
-    inviter.cancel_needless(host, node, ())
+    invite_cancellation.cancel_needless(host, node, ())
     if signer_record.find_newer(State(host)) is not None:
         signer_record.follow(host)  # the signer may have moved since the last tend
 
@@ -349,7 +349,7 @@ def _invite(host: Host, spec: Spec, order: Order, found: Survey, target: Target)
         if not inviter.may_be_used(host, target.invite):
             return _with_current_endpoints(host, spec, target.invite)
         # This node has restarted and is cut off, so it would refuse the old token forever.
-        inviter.cancel(host, spec, target.invite.invite)
+        invite_cancellation.cancel(host, spec, target.invite.invite)
     etcd = etcd_hooks.token_info(host, store.require(host))
     namesakes = tuple(one.key for one in found.targets if one.name == target.name and one != target)
     successor = Successor(

@@ -228,7 +228,7 @@ def _survey_repairs(host: Host, found: Survey, order: Order) -> Survey:
 def _needs_reset(host: Host, found: Survey) -> bool:
     """Whether etcd has lost its quorum permanently. Refused if this node cannot reset it."""
     node = found.node
-    if not any(member_removal.was_capable(node, target.key) for target in found.targets):
+    if not any(node.was_capable(target.key) for target in found.targets):
         return False
     state = State(host, node)
     if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):

@@ -269,7 +269,7 @@ def test_an_interrupted_join_shows_the_remaining_steps(world):
     assert actions(world, "d", line) == [*REDEEMS, *ENDS]
     dies_before(world, token, "mesh/.genesis")
     assert actions(world, "d", line) == ENDS
-    assert actions(world, "d", token_file(world, other)) == [*REDEEMS, *ENDS]
+    assert actions(world, "d", token_file(world, other)) == ["make-keys", *REDEEMS, *ENDS]
     dies_before(world, token, "/v1/hello")
     line = token_file(world, token)
     assert shown(world, "d", line) == [("raise", "interface"), ("confirm", "a")]

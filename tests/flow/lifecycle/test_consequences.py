@@ -125,7 +125,7 @@ def test_a_leave_names_the_directories_with_the_data(world):
 
 def test_a_block_is_explained_to_a_script_too(world):
     assert document(world, "b", "mesh remove c")[0] == 6
-    assert any("can no longer reach each other" in line for line in said(world, "b"))
+    assert any("cannot reach this node until" in line for line in said(world, "b"))
 
 
 def test_a_restore_shows_its_deletions_to_a_script_too(world):

@@ -10,7 +10,7 @@ from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.messages import EtcdPart, JoinRequest, seal_request
 from keel.mesh.invite.token import derive
-from keel.mesh.lifecycle import create, inviter, joiner
+from keel.mesh.lifecycle import create, invite_cancellation, inviter, joiner
 from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
@@ -98,7 +98,7 @@ def _expired(world):
 
 
 def _cancelled(world):
-    inviter.cancel(world.host("a"), world.spec("a"), world.tokens["b"].invite)
+    invite_cancellation.cancel(world.host("a"), world.spec("a"), world.tokens["b"].invite)
 
 
 def _claimed(world):
@@ -368,7 +368,7 @@ def test_an_invite_that_is_cancelled_during_a_join_admits_no_node(fresh):
     host = fresh.host("a")
 
     def too_late(_host, _node, _claim):
-        inviter.cancel(host, fresh.spec("a"), token.invite)
+        invite_cancellation.cancel(host, fresh.spec("a"), token.invite)
         return EtcdPart(note="granted")
 
     fresh.net.nodes["a"].handler = lambda _path, source, body: (

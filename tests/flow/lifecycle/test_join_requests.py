@@ -10,7 +10,7 @@ from keel.mesh.invite.files import load_invite
 from keel.mesh.invite.invite_state import MAX_OPEN, InvitePhase
 from keel.mesh.invite.messages import MAX_REQUEST_BYTES, frame_request, open_answer
 from keel.mesh.invite.token import derive
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation, join_confirmation
 from keel.mesh.membership.addressing import address_of, prefix_of
 from keel.record_types import replace
 from tests import channelkit
@@ -74,7 +74,7 @@ def expire(world):
 
 
 def cancel(world):
-    inviter.cancel(world.host("a"), world.spec("a"), world.tokens["first"].invite)
+    invite_cancellation.cancel(world.host("a"), world.spec("a"), world.tokens["first"].invite)
 
 
 def spend(world):
@@ -160,7 +160,7 @@ def test_a_hello_without_an_open_claim_admits_no_member(world, steps, sender):
         say_hello(world, sender)
     # The claim may also end after the channel has checked the source address.
     host, spec = world.host("a"), world.spec("a")
-    assert not inviter.confirm(host, spec, sender.public, None, lambda host, claim: None)
+    assert not join_confirmation.receive(host, spec, sender.public, Hello(digest="0"), None)
     assert disk(world.net.nodes["a"]) == before
 
 

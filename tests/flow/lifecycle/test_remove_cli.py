@@ -23,7 +23,10 @@ def test_a_removal_reports_its_result_and_the_unreachable_members(world):
     assert "`keel network confirm` within 120 seconds" in err[1]
     status, out, err = typed(world, "a", "network confirm")
     assert (status, out) == (0, "Removed b from the mesh.")
-    assert err == ["keel: could not reach c. keel keeps trying to send the removal"]
+    assert err == [
+        "keel: could not reach c. keel keeps trying to send the removal",
+        "keel: hint: b knows of its removal. To clean up, run `keel mesh leave` there",
+    ]
 
 
 def test_a_removal_is_reported_in_json(world):
@@ -40,6 +43,7 @@ def test_a_removal_is_reported_in_json(world):
             "admitter": None,
             "told": ["c"],
             "not_told": [],
+            "member_told": True,
             "etcd": None,
             "enforced": [],
             "not_yet": [],

@@ -8,7 +8,7 @@ from keel.errors import PeerError
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to, live_grant
 from keel.mesh.etcdstate import files
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation
 from keel.outcome import Result
 from tests.flow.arranged import arranged, given
 from tests.flow.held import crl
@@ -40,7 +40,7 @@ def expire(world):
 
 
 def cancel(world):
-    inviter.cancel(world.host("a"), world.spec("a"), world.tokens["c"].invite)
+    invite_cancellation.cancel(world.host("a"), world.spec("a"), world.tokens["c"].invite)
 
 
 def grants(world, name):

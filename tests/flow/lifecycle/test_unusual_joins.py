@@ -9,7 +9,7 @@ from keel.mesh.invite import messages
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invite_state import InvitePhase, derive
 from keel.mesh.invite.token import parse_token
-from keel.mesh.lifecycle import inviter, joiner
+from keel.mesh.lifecycle import invite_cancellation, inviter, joiner
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.node import last_pass, store
 from keel.mesh.wireguard import tunnel
@@ -216,7 +216,7 @@ def test_a_refusal_by_another_inviter_keeps_the_pending_confirmation(world):
     first = world.invite("a")
     unconfirmed(world, first)
     other = world.make_invite("b")
-    inviter.cancel(world.host("b"), world.spec("b"), other.state.invite)
+    invite_cancellation.cancel(world.host("b"), world.spec("b"), other.state.invite)
     world.net.losses.clear()
     with pytest.raises(Refused):
         world.join("d", parse_token(other.token.reveal().decode()))

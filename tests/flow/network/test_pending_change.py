@@ -8,7 +8,7 @@ import pytest
 
 from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.invite.files import load_invites
-from keel.mesh.lifecycle import inviter, leave, remove, trust
+from keel.mesh.lifecycle import invite_cancellation, leave, remove, trust
 from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import settings_of
@@ -294,7 +294,7 @@ def test_the_operator_may_confirm_while_the_command_waits_for_the_members(world)
 
 REFUSED_MEANWHILE: dict[str, Callable[[World], object]] = {
     "invite": lambda world: world.make_invite("a"),
-    "invite --cancel": lambda world: inviter.cancel(
+    "invite --cancel": lambda world: invite_cancellation.cancel(
         world.host("a"), world.spec("a"), load_invites(world.host("a"))[0].invite
     ),
     "join": lambda world: world.join("a", world.tokens["a"]),

@@ -7,7 +7,7 @@ import pytest
 from keel.errors import PeerError
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation
 from keel.mesh.node import self_record, store, tend_steps
 from keel.mesh.node.tend_steps import AFTER_REMOVAL, OF_CLIENT, WITH_ETCD, WITHOUT_ETCD
 from keel.mesh.reconcile import tend
@@ -117,7 +117,7 @@ def live(world):
     world.net.lose("request", source="e", path="/v1/hello", count=999)
     with pytest.raises(PeerError):
         world.join("e", token)
-    inviter.cancel(world.host("a"), world.spec("a"), token.invite)
+    invite_cancellation.cancel(world.host("a"), world.spec("a"), token.invite)
     world.admit("d", "b")
     grow(world, *"abcd")
     world.leave("d")

@@ -166,6 +166,7 @@ def test_its_inviter_removes_it_from_the_mesh_from_etcd_and_revokes_it(cluster):
 
 
 def test_keys_that_it_admits_after_its_removal_do_not_count(world):
+    world.net.partition(["a"], ["c"])  # The thief ignores the removal.
     run(world, "a", "mesh remove c")
     records = outvote(world, "c", "ab")
     keep(world, "b", records)

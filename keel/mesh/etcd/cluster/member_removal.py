@@ -37,7 +37,7 @@ from keel.mesh.etcdstate import RecordState, Stage
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.record_builder import Right, right_to_remove
-from keel.mesh.membership.records import Admission, Genesis, KeyRemoval, Removal, SelfRecord, Vote
+from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.mesh.node import store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
@@ -46,7 +46,7 @@ from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdMember
 from keel.ports.local_etcd import DataState
 from keel.record_types import replace
-from keel.types import Capability, EtcdMemberId, SigningKey
+from keel.types import EtcdMemberId, SigningKey
 from keel.unit_names import ETCD_UNIT
 
 SETTLE_SECONDS = 20.0  # How long a removal waits for etcd, which may have to elect a new leader.
@@ -80,7 +80,7 @@ def check_removal(
     override = override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
         return
-    if not (was_capable(node, subject.key) or subject.address in recorded(state)):
+    if not (node.was_capable(subject.key) or subject.address in recorded(state)):
         return
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
@@ -162,7 +162,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
     """
     if key not in node.view.removed:
         return Enforced()
-    if not was_capable(node, key):
+    if not node.was_capable(key):
         if host.files.names(host.paths.roots):  # The signer's pass revokes a client's certificates.
             units.kick_tend(host)
         return Enforced()
@@ -319,16 +319,6 @@ def _removed_lately(host: Host, node: Node) -> bool:
     bodies = (entry.body for entry in node.roster.entries.values())
     signed = (body for body in bodies if isinstance(body, Removal | KeyRemoval | Vote))
     return any(abs(host.clock.now() - body.time) < SOON for body in signed)
-
-
-def was_capable(node: Node, key: SigningKey) -> bool:
-    """Whether any record has ever said that the node with this key can run etcd."""
-    bodies = (node.roster.founding.genesis, *(e.body for e in node.roster.entries.values()))
-    return any(
-        body.ed25519 == key and body.capability is Capability.ETCD
-        for body in bodies
-        if isinstance(body, Genesis | Admission | SelfRecord)
-    )
 
 
 def _in_cluster(state: State) -> bool:

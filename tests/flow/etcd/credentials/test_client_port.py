@@ -55,12 +55,13 @@ def test_etcd_serves_a_certificate_of_the_root_to_clients_and_its_leaf_to_peers(
 def test_the_certificate_is_revoked_with_its_member(world):
     serial = certs.serial_of(signed(world, "c").leaf)
     assert serial not in {one.serial for one in crl(world).revoked}
+    member = world.member("a", "c")
     world.remove("a", "c")
     world.settle()
     assert serial in {one.serial for one in crl(world).revoked}
     request = etcdpki.new_request(pki.key("x"), pki.ADDRESS)
     with raises(Refused, "credential-not-granted"):
-        credential_signing.sign(world.host("a"), world.member("c", "c"), None, request)
+        credential_signing.sign(world.host("a"), member, None, request)
 
 
 @pytest.mark.parametrize("name", ["a", "b"])

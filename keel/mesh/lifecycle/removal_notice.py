@@ -1,0 +1,57 @@
+"""Sends a running member its own removal. Otherwise that member would take the others for dead.
+
+The removal is signed only after the member's peer was dropped (keel.mesh.lifecycle.remove, V1). So
+the peer returns for this one message.
+
+Invariants:
+(T1) The peer returns only if the same removal has dropped it. A stolen, lost or blocked member
+     gets no tunnel back.
+(T2) The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
+(T3) The notice precedes the message to the other members, because one of them may be the relay.
+"""
+
+from contextlib import suppress
+from datetime import timedelta
+
+from keel.errors import KeelError
+from keel.mesh.channel import broadcast
+from keel.mesh.membership.members import Member
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.mesh.wireguard import tunnel
+from keel.mesh.wireguard.wgconf import find_peer
+from keel.ports import Host, WgPeer
+from keel.spec.model import Spec
+from keel.types import Endpoint
+
+NOTICE_SECONDS = 8.0  # WireGuard repeats a lost handshake after five seconds.
+SESSION_LIFE = timedelta(seconds=180)
+
+
+def current_endpoint(host: Host, spec: Spec, member: Member) -> Endpoint | None:
+    """Return where WireGuard sends the member's packets, or None if the member has no session."""
+    peer = find_peer(host.wireguard.show(spec.network.wireguard.interface), member.wireguard)
+    if peer is None or peer.latest_handshake is None:
+        return None
+    return peer.endpoint if host.clock.now() - peer.latest_handshake < SESSION_LIFE else None
+
+
+def send(host: Host, spec: Spec, node: Node, member: Member, endpoint: Endpoint) -> bool:
+    """Return whether the member has received its removal. A failure does not stop the removal."""
+    records = tuple(node.roster.raws[one] for one in node.view.removed.get(member.key, ()))
+    if not records or member.wireguard is None:
+        return False
+    peer = WgPeer(
+        key=member.wireguard, allowed=member.address, endpoint=endpoint, keepalive_seconds=0
+    )
+    try:
+        host.wireguard.set_peer(spec.network.wireguard.interface, peer)
+        reached, _ = broadcast.push_records(
+            host, node, (member,), records, timeout_seconds=NOTICE_SECONDS
+        )
+    except KeelError:
+        return False
+    finally:
+        with suppress(KeelError), store.locked_node(host) as current:  # (T2)
+            tunnel.update_peers(host, spec, current)
+    return bool(reached)
