@@ -42,9 +42,10 @@ def log(host: Host, *, since: str | None = None) -> Report:
     """Show the history of the mesh, with one line for each event.
 
     The history lists outages with their effect on etcd, other problems that raised an alert, and
-    etcd's elections. It also lists who invited and removed which member, and changes of etcd's root
-    certificate and signer. -v and --json add the keel commands that operators ran. Each member
-    reports its own commands and observations, so those of an offline member are missing.
+    etcd's elections. It also lists who invited and removed which member, when the cluster was
+    formed, and changes of etcd's root certificate and signer. -v and --json add the keel commands
+    that operators ran. Each member reports its own commands and observations, so those of an
+    offline member are missing.
 
     The times are in this node's time zone. The members look once a minute, so the time of an outage
     or an election can be late by that much. TIME is written as for `journalctl --since`, such as

@@ -7,6 +7,7 @@ from keel import codec
 from keel.cli import render
 from keel.mesh.etcd.cluster.member_list import Source
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
+from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase
 from keel.mesh.monitoring.deciding.notes import limited_tolerance
 from keel.mesh.monitoring.deciding.status_document import (
@@ -15,6 +16,7 @@ from keel.mesh.monitoring.deciding.status_document import (
     MemberRow,
     Status,
 )
+from keel.mesh.monitoring.deciding.verdict import ClusterState, EtcdState
 
 _SOURCES = {
     Source.STALE: "This node sees no leader. The list below is its own copy, and may be outdated.",
@@ -25,6 +27,7 @@ _SOURCES = {
 }
 """Where the list of members comes from, if etcd cannot return the current list."""
 
+_NO_ETCD_SEEN = (EtcdState.NONE, EtcdState.UNKNOWN)
 _NO_CLUSTER = (
     "There is no etcd cluster yet. It needs three members that can run etcd.\n"
     "Run `keel mesh invite` to add members; the third one starts the cluster when it joins.\n"
@@ -69,6 +72,8 @@ def cluster_paragraphs(found: Status) -> Iterator[str]:
     """Return the output of `keel mesh etcd status`."""
     etcd = found.etcd
     yield _etcd_text(etcd)
+    if etcd.phase is ClusterPhase.NONE:
+        yield _without_etcd(found)
     if etcd.fault_tolerance_limited_by is not None:
         limit = limited_tolerance(etcd.fault_tolerance_limited_by)
         yield f"advice: {limit.text}\n  hint: {limit.remedy}"
@@ -84,10 +89,30 @@ def cluster_paragraphs(found: Status) -> Iterator[str]:
         yield render.table(("CERTIFICATE", "EXPIRES", "SERIAL"), rows)
 
 
+def _without_etcd(found: Status) -> str:
+    """Say where etcd runs, or else what a cluster needs."""
+    if names := [row.name for row in found.overview if row.etcd not in _NO_ETCD_SEEN]:
+        return f"This node runs no etcd. Run `keel mesh etcd status` on {names[0]} instead."
+    if found.verdict.etcd is not ClusterState.NONE:
+        return "This node runs no etcd, and no member with etcd responds. Run `keel mesh status`."
+    capable = found.node.capable + sum(member.capable for member in found.members)
+    if capable >= BOOTSTRAP_SIZE:
+        return (
+            "There is no etcd cluster yet. To start one, run `keel mesh etcd form` on a member that"
+            " can run etcd."
+        )
+    return (
+        "There is no etcd cluster yet. It needs three members that can run etcd, and the mesh has"
+        f" {capable or 'none'}.\nOn each further member, install the package keel-overlay-etcd, set"
+        " installation.mode to cloud_advanced in the spec, and run `keel spec apply`.\nThen run"
+        " `keel mesh etcd form` on one of those members."
+    )
+
+
 def rotation_text(rotation: RotationSummary) -> str:
     text = f"root rotation: {rotation.phase} since {codec.time_text(rotation.since)}"
     if rotation.waits_for:
-        text += f", waiting for {', '.join(rotation.waits_for)}"
+        text += f", waiting for {rotation.text}"
     elif rotation.phase is RotationPhase.SWITCHED:
         text += ", waiting for you"
     return text

@@ -51,7 +51,8 @@ _ETCD_CELLS = {
 def status_lines(found: Status, *, long: bool = False) -> list[Line]:
     verdict = found.verdict
     health = Span(health_text(verdict), _HEALTH_COLORS[verdict.tone])
-    paragraphs = [_table(found.overview), _plain(_notes(found))]
+    # A removed node cannot see the members, so its table would show them all as down.
+    paragraphs = [] if verdict.removed else [_table(found.overview), _plain(_notes(found))]
     if long:
         paragraphs += [_plain(text.split("\n")) for text in status_details.paragraphs(found)]
     paragraphs += [
@@ -132,8 +133,6 @@ def _round_trip(seconds: float | None) -> str:
 
 def _notes(found: Status) -> Iterator[str]:
     """Return what the operator should know although it is neither a problem nor advice."""
-    if found.verdict.removed:
-        return
     if len(found.overview) == 1:
         yield "Run `keel mesh invite` to add a member."
     yield from _path_notes(found)

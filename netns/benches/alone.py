@@ -18,6 +18,8 @@ from netns.images.sandbox import run_in_layers
 
 SCRIPT = "cp -a /run/source /tmp/source; cd /tmp/source; python3 -m {module}"
 CERTIFICATES, SIMULATION = "tests.etcdpki.bench", "tests.scale"
+STATUS = "tests.scale_status"
+STATUS_GOAL_SECONDS = 2.0
 GOALS_MS = {"a leaf": 5.0, "an intermediate": 5.0, "a CRL of 10000": 200.0}
 FLAT = 1.5
 """The most that the largest mesh may cost in bytes or seconds, relative to a mesh of 30."""
@@ -28,7 +30,20 @@ def certificates() -> list[Row]:
 
 
 def simulation() -> list[Row]:
-    return simulation_rows(_run_json(SIMULATION))
+    return [*simulation_rows(_run_json(SIMULATION)), *status_rows(_run_json(STATUS))]
+
+
+def status_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:
+    """The rows for the CPU time of a whole status, which is keyed by mesh size."""
+    columns = zip(*found.values(), strict=True)
+    return [
+        Row(
+            what=f"simulated meshes of {', '.join(found)} members: CPU time of status, {case} (s)",
+            keel=rows.listed(seconds, 2),
+            goal=rows.at_most(seconds[-1:], STATUS_GOAL_SECONDS, " s"),
+        )
+        for case, seconds in zip(("all up", "a third down"), columns, strict=True)
+    ]
 
 
 def certificate_rows(found: Mapping[str, tuple[float, float]]) -> list[Row]:

@@ -33,7 +33,7 @@ def with_namesake(node, name):
     return replace(node, view=replace(node.view, members=members))
 
 
-def arrange(seen, *, down="", relay_of_c=None, namesake=None, **of_etcd):
+def arrange(seen, *, down="", relay_of_c=None, namesake=None, ahead="", **of_etcd):
     """Return the reports after the members in `down` have fallen silent."""
     node = with_namesake(seen.node, namesake) if namesake else seen.node
     keys = {one.display: one.key for one in node.view.members}
@@ -44,6 +44,7 @@ def arrange(seen, *, down="", relay_of_c=None, namesake=None, **of_etcd):
             member=node.view.by_key(report.member.key),
             state=Liveness.DOWN if report.member.display in down else Liveness.UP,
             heard=False,
+            clock_offset=timedelta(days=report.member.display in ahead),
             lost_path=paths.get(report.member.display),
         )
         for report in seen.mesh.members
@@ -67,6 +68,7 @@ FULL_DISK, APART = warn(Code.DISK_SPACE), warn(Code.ETCD_VOTERS_APART)
 FAILED, CUT_OFF = warn(Code.ETCD_FAILED, reason=PeerError.code), warn(Code.SITE_CUT_OFF)
 WAITS, TWICE = warn(Code.ETCD_WAITS, subject="a step"), warn(Code.NAME_TWICE, subject="b")
 MOVED, UNEXPORTED = warn(Code.SIGNER_MOVED), warn(Code.SIGNER_UNEXPORTED)
+ENDS, CLOCK = warn(Code.CERTIFICATE_ENDS), warn(Code.CLOCK_OFF)
 BOTH = {"down": "bc"}
 RELAYED = {"down": "bc", "relay_of_c": "b"}
 
@@ -90,8 +92,13 @@ HOLDS = {
     When.LOST_DATA_COSTS_QUORUM: ([NO_QUORUM, ETCD_DOWN], {"obstacle": DATA_MISSING}),
     When.SILENCE_COSTS_QUORUM: ([NO_QUORUM, ALL_SILENT], BOTH),
     When.MEMBER_IS_FIRST_MISSING_VOTER: ([NO_QUORUM, B_DOWN], BOTH),
+    When.OWN_CLOCK_IS_OUTVOTED: ([ENDS, CLOCK], {"ahead": "bc"}),
+    When.OWN_CLOCK_STOPS_TASK: ([FAILED, CLOCK], {"ahead": "bc"}),
 }
 FAILS = [
+    (When.OWN_CLOCK_IS_OUTVOTED, [ENDS, CLOCK], {"ahead": "b"}),
+    (When.OWN_CLOCK_STOPS_TASK, [FAILED, CLOCK], {"ahead": "b"}),
+    (When.OWN_CLOCK_STOPS_TASK, [warn(Code.ETCD_FAILED), CLOCK], {"ahead": "bc"}),
     (When.CAUSE_IS_FINDING, [ETCD_DOWN, FULL_DISK], {}),
     (When.CAUSE_IS_WARNING_BUT_NO_WAIT, [NOT_SERVING, WAITS], {}),
     (When.CAUSE_IS_WARNING_BUT_NO_WAIT, [NOT_SERVING, finding(Code.DISK_SLOW)], {}),

@@ -20,7 +20,6 @@ from keel.mesh.monitoring.deciding.verdict import (
     verdict_text,
 )
 from keel.mesh.monitoring.observing.status import SILENT_PING_SECONDS, collect_all
-from keel.mesh.node import store
 from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.flow.arranged import arranged, given
@@ -118,16 +117,14 @@ def test_a_blocked_voter_has_a_row_and_leaves_the_tolerance_open(world):
 
 @pytest.mark.parametrize("has_record", [False, True])
 def test_a_removed_node_says_only_that_it_was_removed(world, has_record):
+    if not has_record:
+        world.net.partition(["d"], ["a"])
+        world.host("d").paths.told_removed.touch()
     world.remove("a", "d")
-    host = world.host("d")
-    if has_record:
-        records = tuple(entry.raw for entry in world.loaded("a").roster.entries.values())
-        store.merge_into(host, world.loaded("d"), records)
-    else:
-        host.paths.told_removed.touch()
+    assert (world.loaded("d").me is None) == has_record
     found = lines(world, "d")
     assert found[0] == "Critical. This node was removed from the mesh."
-    assert found[6].split()[:2] == ["d", "removed"]
+    assert found[2] == "critical: this node was removed from the mesh (node-removed)"
     assert not any(line.startswith("recovery") for line in found)
 
 

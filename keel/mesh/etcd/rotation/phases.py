@@ -62,6 +62,11 @@ class RotationStatus(Struct, frozen=True, kw_only=True):
     members: MemberProgress = MemberProgress()
 
     @property
+    def exporters(self) -> tuple[str, ...]:
+        """The members that have exported a certificate which the operator must replace."""
+        return tuple(sorted({wait.waiting_for for wait in self.waiting if wait.remedy}))
+
+    @property
     def waits_for(self) -> tuple[str, ...]:
         """A wait with a command is the operator's, so its member is not named."""
         names = sorted({wait.waiting_for for wait in self.waiting if not wait.remedy})
@@ -77,6 +82,18 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
     phase: RotationPhase
     since: datetime  # the time of the signing record
     waits_for: tuple[str, ...] = ()
+    """Members, and then perhaps OPERATOR and the exporters. This message can gain no field."""
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        """The value for programs, which names the exporters too."""
+        return tuple(sorted(set(self.waits_for) - {OPERATOR}))
+
+    @property
+    def text(self) -> str:
+        """The value for people, which does not blame the exporters."""
+        awaited, operator, _exporters = ", ".join(self.waits_for).partition(OPERATOR)
+        return awaited + operator
 
     def __post_init__(self) -> None:
         if not all(map(str.isprintable, self.waits_for)):  # other members display these names

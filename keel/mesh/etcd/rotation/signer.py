@@ -94,7 +94,7 @@ def advance(state: State) -> StepResult:
     if record is None or status.phase is RotationPhase.IDLE:
         return nothing(NO_ROTATION)
     summary = phases.RotationSummary(
-        phase=status.phase, since=record.time, waits_for=status.waits_for
+        phase=status.phase, since=record.time, waits_for=(*status.waits_for, *status.exporters)
     )
     store.save_hint(host, host.paths.rotation_seen, summary)
     if status.phase is RotationPhase.SWITCHED:

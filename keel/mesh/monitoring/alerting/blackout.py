@@ -7,6 +7,7 @@ outage during which it was unreachable.
 from collections.abc import Collection, Iterator
 from datetime import timedelta
 
+from keel.majority import majority_of
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member, join_names
@@ -35,7 +36,7 @@ def report(host: Host, node: Node, channels: Collection[str]) -> None:
         return
     is_late = own.until is None or abs(host.clock.now() - own.until) >= ASK_FOR
     # A silent member may have been running all the time, while this site's router is still booting.
-    needed = len(node.view.members) // 2 + 1 if is_late else len(node.view.members)
+    needed = majority_of(len(node.view.members)) if is_late else len(node.view.members)
     if alert := _alert(host, node, own, channels, needed):
         with store.locked(host):
             alerts = load_alerts(host)

@@ -188,19 +188,38 @@ def _event(roster: Roster, view: View, entry: VerifiedRecord) -> Event | None:
             name = shown(subject)
             command = f"keel mesh remove {name_of(roster, subject)}"
             text = f"{shown(by)} voted to remove {name}"
-        case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots):
+        case SigningRecord(time=time, ed25519=by, signs=signs, roots=roots) as record:
             command = ""
             text = f"{shown(by)} signs etcd's certificates with root g{signs}"
-            sentence = f"{shown(by)} signs etcd's certificates"
-            if signs > 1:
-                sentence += f" with root certificate number {signs}"
             if len(roots) > 1:
                 text += "; a second root is also trusted"
-                sentence += "; a second root certificate is also trusted"
+            sentence = f"{shown(by)} {_rotation_step(roster, record) or _signing(record)}"
         case _:
             return None
     node = name_of(roster, by)
     return Event(time=time, node=node, user="", command=command, text=text, sentence=sentence)
+
+
+def _signing(record: SigningRecord) -> str:
+    text = "signs etcd's certificates"
+    if record.signs > 1:
+        text += f" with root certificate number {record.signs}"
+    if len(record.roots) > 1:
+        text += "; a second root certificate is also trusted"
+    return text
+
+
+def _rotation_step(roster: Roster, record: SigningRecord) -> str | None:
+    """Say how the record begins or ends a rotation. The roster keeps only the latest records."""
+    earlier = (one for one in roster.bodies(SigningRecord) if one.epoch < record.epoch)
+    previous = max(earlier, key=lambda one: one.epoch, default=None)
+    if len(record.roots) > 1:
+        is_new = record.roots[0] not in previous.roots if previous else record.signs == 1
+        return "began a rotation of etcd's root certificate" if is_new else None
+    if previous is None or len(previous.roots) == 1 or record.roots[0] not in previous.roots:
+        return None
+    dropped = "old" if record.roots[0] == previous.roots[0] else "new"
+    return f"ended the rotation, and dropped the {dropped} root certificate"
 
 
 def _in_text(roster: Roster, view: View, key: SigningKey) -> str:

@@ -53,9 +53,9 @@ from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.deciding.verdict import Verdict
 from keel.mesh.monitoring.observing import checks, heartbeat, status
-from keel.mesh.monitoring.problems.catalog import NOT_SENT, of_failure, task_failed
+from keel.mesh.monitoring.problems.catalog import NOT_SENT, entry_of, of_failure, task_failed
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
-from keel.mesh.monitoring.problems.problem import Problem, Severity
+from keel.mesh.monitoring.problems.problem import Problem, Scope, Severity
 from keel.mesh.node import last_pass, store
 from keel.mesh.node.store import Node
 from keel.outcome import Done, Incomplete, Plan, StepResult, done, nothing
@@ -78,6 +78,7 @@ QUIET_INTERVAL_SECONDS = 240.0
 SEND_SECONDS = 30.0
 SERVING = (verdict.ClusterState.SERVING, verdict.ClusterState.HAS_LEADER)
 REMEDY = "check monitor.channels in the spec, then run `keel mesh etcd alert --test`"
+_AFTER_REMOVAL = (Code.ETCD_REMOVED, Code.ETCD_STILL_LISTED, Code.SIGNER_LOST)
 
 
 class _Found(Struct, frozen=True, kw_only=True):
@@ -198,11 +199,17 @@ def _take_status(state: State, failures: Failures, now: datetime, *, leader_lost
     found = status_warnings.explain([*warnings, *merged], mesh, etcd, now)
     gauges = [*metrics.gauges(mesh, etcd), *metrics.check_gauges(checks.current(state.host))]
     return _Found(
-        warnings=found,
+        warnings=[warning for warning in found if not _follows_from_removal(warning)],
         gauges=gauges,
         verdict=verdict.judge(mesh, etcd, verdict.overview(mesh, etcd), warnings),
         unmeasured=list(_unmeasured(mesh, etcd)),
     )
+
+
+def _follows_from_removal(warning: Problem) -> bool:
+    """A removed node hears no member and has no etcd, although nothing has failed."""
+    is_expected = entry_of(warning.code).scope is Scope.OUTAGE or warning.code in _AFTER_REMOVAL
+    return is_expected and warning.implied_by == Code.NODE_REMOVED
 
 
 def _unmeasured(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Code, str]]:

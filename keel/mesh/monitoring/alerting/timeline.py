@@ -23,6 +23,7 @@ from keel.mesh.monitoring.deciding.site_outage import SEPARATOR
 from keel.mesh.monitoring.problems.codes import SILENT_SITE, Code
 from keel.mesh.monitoring.problems.problem import TOGETHER
 
+FORMED = "cluster-formed"  # The code of an episode that is an event, and no problem.
 SILENCE = (*SILENT_SITE, Code.MEMBER_DOWN, Code.ETCD_NO_QUORUM)
 _EFFECTS: Mapping[str, str] = dict.fromkeys((Code.ETCD_FULL, Code.ETCD_CORRUPT), "rejected writes")
 
@@ -63,7 +64,8 @@ def lines(histories: Mapping[str, History]) -> Iterator[Line]:
     """`histories` has an entry for each member that has responded."""
     seen = [_Seen(name, one) for name, history in histories.items() for one in history.episodes]
     seen = [one for one in seen if one.episode.code != Code.ALL_SILENT]  # It only repeats the rest.
-    seen = [one for one in seen if one.episode.code != NOT_RUNNING]
+    yield from _formations(one.episode for one in seen if one.episode.code == FORMED)
+    seen = [one for one in seen if one.episode.code not in (NOT_RUNNING, FORMED)]
     yield from _unseen_outages(histories, seen)
     outages = _grouped((one for one in seen if one.episode.code in SILENCE), _is_same_outage)
     yield from _outage_lines(outages, histories.keys())
@@ -279,6 +281,12 @@ def _effect(event: Sequence[_Seen], missing: frozenset[str], all_stops: Sequence
     if any(end is None or since < end for since in later):
         return "; etcd kept serving until the next failure"
     return "; etcd keeps serving" if end is None else "; etcd kept serving"
+
+
+def _formations(reports: Iterable[Episode]) -> Iterator[Line]:
+    """A former signer may report the same formation as its successor."""
+    for one in {report.subject: report for report in reports}.values():
+        yield Line(begin=one.since, end=one.since, text=" ".join(one.text.split()))
 
 
 def _elections(reports: Iterable[Election]) -> Iterator[Line]:

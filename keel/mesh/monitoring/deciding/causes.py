@@ -9,7 +9,7 @@ problem is marked only if that remedy also clears the problem.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from keel.mesh.monitoring.deciding import unreachable
+from keel.mesh.monitoring.deciding import clock_warnings, unreachable
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
 from keel.mesh.monitoring.deciding.situation import Situation
@@ -17,6 +17,7 @@ from keel.mesh.monitoring.problems.catalog import NETWORK_ERRORS, entry_of
 from keel.mesh.monitoring.problems.codes import SILENT_MEMBER, Code
 from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.monitoring.problems.problem import Origin, Problem
+from keel.mesh.node import tend_steps
 from keel.record_types import replace
 
 
@@ -82,7 +83,7 @@ def _is_lost_relay(cause: Problem, seen: Situation) -> bool:
     """Whether the cause is about the first silent member that an unreachable member needs."""
     if seen.warning.code in SILENT_MEMBER and seen.new_relay():
         return False  # The member needs a step of its own to find the new relay.
-    stranded = (report for report in seen.cut_off() if report in seen.concerned())
+    stranded = (report for report in seen.concerned() if unreachable.why(seen.mesh, report))
     needed = (one for report in stranded for one in unreachable.needed_for(seen.mesh, report))
     return cause.subject == next((one.member.display for one in needed), None)
 
@@ -95,6 +96,12 @@ def _is_dead_namesake(cause: Problem, seen: Situation) -> bool:
 def _is_awaited(cause: Problem, seen: Situation) -> bool:
     waits = (wait for wait in seen.etcd.waiting if wait.what == seen.warning.subject)
     return any(wait.waiting_for == cause.subject for wait in waits)
+
+
+def _clock_stops_task(_: Problem, seen: Situation) -> bool:
+    renewals = (tend_steps.RENEWAL.name, tend_steps.CLIENT_PORT.name)
+    needs_clock = seen.warning.subject in renewals or seen.warning.reason in NETWORK_ERRORS
+    return needs_clock and clock_warnings.is_outvoted(seen.mesh)
 
 
 def _lost_data_costs_quorum(_: Problem, seen: Situation) -> bool:
@@ -145,6 +152,8 @@ CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
     When.MEMBER_IS_LOST_RELAY: _is_lost_relay,
     When.MEMBER_IS_DEAD_NAMESAKE: _is_dead_namesake,
     When.MEMBER_IS_AWAITED: _is_awaited,
+    When.OWN_CLOCK_IS_OUTVOTED: lambda _, seen: clock_warnings.is_outvoted(seen.mesh),
+    When.OWN_CLOCK_STOPS_TASK: _clock_stops_task,
     When.SUCCESSOR_IS_UNVERIFIED: lambda _, seen: seen.was_signer(),
     When.LOST_DATA_COSTS_QUORUM: _lost_data_costs_quorum,
     When.SILENCE_COSTS_QUORUM: _silence_costs_quorum,

@@ -7,6 +7,7 @@ from enum import StrEnum
 from cryptography import x509
 from msgspec import Struct
 
+from keel.majority import majority_of
 from keel.mesh.etcd.cluster.listing import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -132,7 +133,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
 
     @property
     def quorum(self) -> int:
-        return self.voters // 2 + 1
+        return majority_of(self.voters)
 
     @property
     def silent_voters(self) -> list[ClusterMember]:

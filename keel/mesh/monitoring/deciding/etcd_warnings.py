@@ -85,6 +85,8 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
     if not (causes or has_failed or (etcd.in_cluster and etcd.silent_voters)):
         yield from (_waiting(wait, etcd) for wait in etcd.waiting)
     reported = {warning.reason for warning in causes}
+    if mesh.removed:
+        reported.add(Code.NODE_REMOVED)
     yield from (of_failure(failure) for failure in etcd.failures if failure.code not in reported)
     yield from _certificates(etcd, now)
     if etcd.rotation is not None and etcd.signer == mesh.node.name:  # One alert is enough.
@@ -364,7 +366,8 @@ def _rotation(rotation: RotationSummary, now: datetime) -> Iterator[Problem]:
         if age > timedelta(days=7):
             yield warn(Code.ROTATION_OPEN, detail=since)
     elif rotation.waits_for and age >= timedelta(hours=1):
-        yield warn(Code.ROTATION_WAITS, subject=", ".join(rotation.waits_for), detail=since)
+        for_people = warn(Code.ROTATION_WAITS, subject=rotation.text, detail=since)
+        yield replace(for_people, subject=", ".join(rotation.members))
 
 
 def _effect_on_quorum(warning: Problem, mesh: MeshReport, etcd: EtcdReport) -> str:

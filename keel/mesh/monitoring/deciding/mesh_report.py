@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
+from functools import cached_property
 
 from msgspec import Struct
 
@@ -59,7 +60,7 @@ class MemberReport(Struct, frozen=True, kw_only=True):
         return Code.MEMBER_DOWN if self.state is liveness.Liveness.DOWN else Code.MEMBER_SUSPECT
 
 
-class MeshReport(Struct, frozen=True, kw_only=True):
+class MeshReport(Struct, frozen=True, kw_only=True, dict=True):
     node: Node
     device: WgDevice | None
     members: tuple[MemberReport, ...]  # The other members, sorted by name.
@@ -76,6 +77,8 @@ class MeshReport(Struct, frozen=True, kw_only=True):
     checks: tuple[CheckResult, ...] = ()
     failed_lookups: Mapping[str, Mapping[str, str]] = {}
     """For each member's name, the host names whose last lookup has failed, with the reason."""
+    unapplied: tuple[str, ...] = ()
+    """The settings that wait for `keel spec apply` (keel.mesh.reconcile.spec_plan)."""
     rosters_agree: bool
     """All other members responded and have this node's roster, so this node knows every member."""
 
@@ -89,6 +92,21 @@ class MeshReport(Struct, frozen=True, kw_only=True):
         """Whether several members exist and all are down. The fault is then probably local."""
         down = sum(other.state is liveness.Liveness.DOWN for other in self.members)
         return down == len(self.members) > 1
+
+    @cached_property
+    def witnesses(self) -> Mapping[SigningKey, list[str]]:
+        """For each member, the names of the other members that report a path to it."""
+        topology = self.topology
+        reporters = [one.member for one in self.members if one.member.key in topology.reports]
+        return {
+            member.key: [
+                other.display
+                for other in reporters
+                if other.key != member.key
+                and topology.link(other.key, member.key).kind is not tolerance.LinkKind.NONE
+            ]
+            for member in self.others
+        }
 
     def link_to(self, member: Member) -> tolerance.Link:
         return self.topology.link(self.node.key, member.key)

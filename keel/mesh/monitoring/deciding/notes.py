@@ -26,6 +26,8 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
     if mesh.node.is_removed:
         return
     yield from _problems_elsewhere(mesh, etcd, warnings)
+    if mesh.unapplied:
+        yield note(Code.SPEC_NOT_APPLIED, detail=join_names(mesh.unapplied))
     yield from _exposed_root(etcd)
     yield from _incomplete_revocation(etcd)
     limited_by = fault_tolerance(mesh, etcd).limited_by

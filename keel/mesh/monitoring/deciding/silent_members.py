@@ -98,7 +98,7 @@ def _describe_silence(report: MemberReport) -> str:
     if at_least is None:
         return "it did not respond, and no packet has arrived from it"
     if at_least >= RECENT_SECONDS:
-        return f"it did not respond, and no packet has arrived for {_duration(at_least)}"
+        return f"it did not respond, and no packet has arrived for {duration(at_least)}"
     if at_most is None:
         return "it did not respond, and the time of its last packet is unknown"
     if round(at_most) == round(at_least):
@@ -110,7 +110,7 @@ def _describe_silence(report: MemberReport) -> str:
     return f"it did not respond, and its last packet arrived {age} ago"
 
 
-def _duration(seconds: float) -> str:
+def duration(seconds: float) -> str:
     for unit, length in (("days", 86400), ("hours", 3600)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"

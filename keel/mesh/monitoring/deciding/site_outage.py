@@ -26,16 +26,15 @@ SEPARATOR = ", "  # The subject of both warnings lists the members of the site.
 
 
 def at_other_sites(mesh: MeshReport) -> list[MemberReport]:
-    return [report for report in mesh.members if not _is_at_this_site(mesh, report)]
+    here = next((site.keys for site in mesh.sites if mesh.node.key in site.keys), frozenset())
+    return [one for one in mesh.members if one.member.key not in here and not _is_near(mesh, one)]
 
 
-def _is_at_this_site(mesh: MeshReport, report: MemberReport) -> bool:
+def _is_near(mesh: MeshReport, report: MemberReport) -> bool:
     """The guess of a site needs members elsewhere, so a private address counts too."""
-    if any({mesh.node.key, report.member.key} <= site.keys for site in mesh.sites):
-        return True
-    if mesh.node.me and mesh.node.me.site and report.member.site:
+    if report.heard_at is None or public([report.heard_at]):
         return False
-    return report.heard_at is not None and not public([report.heard_at])
+    return not (report.member.site and mesh.node.me and mesh.node.me.site)
 
 
 def hears_only_this_site(mesh: MeshReport) -> bool:
@@ -54,7 +53,7 @@ def _are_silent(mesh: MeshReport, reports: Sequence[MemberReport]) -> bool:
     return not any(
         report.state is Liveness.UP
         or report.heard
-        or (report.state is Liveness.DOWN and unreachable.witnesses(mesh, report.member))
+        or (report.state is Liveness.DOWN and mesh.witnesses[report.member.key])
         for report in reports
     )
 
@@ -79,8 +78,9 @@ def is_cut_off(mesh: MeshReport, etcd: EtcdReport) -> bool:
 def offline_sites(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Site, list[MemberReport]]]:
     if not _is_anyone_up(mesh) or is_cut_off(mesh, etcd) or unreachable.members(mesh):
         return
+    elsewhere = {report.member.key: report for report in at_other_sites(mesh)}
     for site in mesh.sites:
-        reports = [report for report in at_other_sites(mesh) if report.member.key in site.keys]
+        reports = [elsewhere[member.key] for member in site.members if member.key in elsewhere]
         is_whole_site = len(reports) == len(site.members) > 1
         if is_whole_site and _are_silent(mesh, reports) and _is_urgent(reports, etcd):
             yield site, reports

@@ -152,7 +152,7 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def reached_by_others(self) -> list[MemberReport]:
         down = (one for one in self.concerned() if one.state is Liveness.DOWN)
-        return [one for one in down if unreachable.witnesses(self.mesh, one.member)]
+        return [one for one in down if self.mesh.witnesses[one.member.key]]
 
     # --- relays and successors
 
@@ -173,11 +173,12 @@ class Situation(Struct, frozen=True, kw_only=True):
 
     def stranded(self) -> list[MemberReport]:
         """Return the members that no member reaches, because their relay is gone."""
-        return [one for one in self.cut_off() if not unreachable.witnesses(self.mesh, one.member)]
+        return [one for one in self.cut_off() if not self.mesh.witnesses[one.member.key]]
 
     def lost_relays(self) -> set[SigningKey]:
         """Return the silent or removed members through which the concerned members were reached."""
-        paths = (one.lost_path for one in self.concerned() if one in self.stranded())
+        dependent = (one for one in self.concerned() if one.lost_path is not None)
+        paths = (one.lost_path for one in dependent if one in self.stranded())
         return {key for path in paths if path for key in path.needs}
 
     def has_removed_relay(self) -> bool:

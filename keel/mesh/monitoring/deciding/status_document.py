@@ -4,7 +4,7 @@ The records have the fields of the JSON document, in its order. The document may
 existing field never changes.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv4Address, IPv6Address
 from itertools import combinations
@@ -36,7 +36,6 @@ from keel.mesh.monitoring.deciding.verdict import (
     OverviewRow,
     Verdict,
     judge,
-    may_be_running,
     overview,
 )
 from keel.mesh.monitoring.problems.problem import Origin, Problem
@@ -208,6 +207,8 @@ def to_json(status: Status | ClusterStatus) -> object:
     `codec.to_json` alone would omit the fields that are None. This document has them as null.
     """
     status = replace(status, warnings=_fields(status.warnings, WARNING_FIELDS))
+    if rotation := status.rotation:
+        status = replace(status, rotation=replace(rotation, waits_for=rotation.members))
     if isinstance(status, Status):
         elsewhere = _fields(status.problems_elsewhere, NOTE_FIELDS)
         advice = _fields(status.advice, NOTE_FIELDS)
@@ -230,6 +231,7 @@ def summarize(
     shown_warnings = tuple(one for one in shown if one.origin is Origin.WARNING)
     shown_notes = [one for one in shown if one.origin is Origin.NOTE]
     rows = overview(mesh, etcd)
+    unreachable = {row.name for row in rows if row.unreachable}
     ipv4_range = node.me.ipv4_range if node.me else None
     ipv4 = ipv4_addresses.announced(node.mesh, node.view, node.key)
     return Status(
@@ -252,7 +254,8 @@ def summarize(
             tcp_bound=mesh.tcp_bound,
         ),
         members=tuple(
-            _member(mesh, etcd, report, ipv4.get(report.member.key), now) for report in mesh.members
+            _member(mesh, report, ipv4.get(report.member.key), unreachable, now)
+            for report in mesh.members
         ),
         paths=tuple(_paths(mesh)),
         sites=site_status.rows(mesh),
@@ -269,9 +272,9 @@ def summarize(
 
 def _member(
     mesh: MeshReport,
-    etcd: EtcdReport,
     report: MemberReport,
     ipv4: IPv4Address | None,
+    unreachable: Collection[str],
     now: datetime,
 ) -> MemberRow:
     handshake = report.peer.latest_handshake if report.peer else None
@@ -295,7 +298,7 @@ def _member(
         handshake_age_seconds=_seconds(None if handshake is None else now - handshake),
         clock_offset_seconds=_seconds(report.clock_offset, 3),
         capable=report.member.capable,
-        unreachable=may_be_running(mesh, etcd, report),
+        unreachable=report.member.display in unreachable,
         last_relay=mesh.node.name_of(lost.needs[0]) if lost and lost.relayed else None,
     )
 

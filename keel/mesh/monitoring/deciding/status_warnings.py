@@ -1,12 +1,13 @@
 """Decides which warnings about the mesh apply, and adds those about etcd. Pure."""
 
 from collections.abc import Iterable, Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from keel import codec
 from keel.mesh.lifecycle import removal_policy
 from keel.mesh.monitoring.deciding import (
     causes,
+    clock_warnings,
     disaster_advice,
     disk_warnings,
     etcd_warnings,
@@ -25,9 +26,6 @@ from keel.mesh.monitoring.problems.problem import Problem
 from keel.mesh.node.unit_states import MASKED, unmask_hint
 from keel.record_types import replace
 from keel.spec.model import Spec
-
-CLOCK_LIMIT = timedelta(seconds=60)
-"""Members reject each other's messages at 300 seconds, so the warning comes well before that."""
 
 
 def warnings(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:
@@ -121,16 +119,11 @@ def _interface(spec: Spec, mesh: MeshReport) -> list[Problem]:
 
 
 def _member_warnings(mesh: MeshReport, report: MemberReport, now: datetime) -> Iterator[Problem]:
-    name = report.member.display
     if report.small_packets_only and report.state is not Liveness.DOWN:
         yield path_warnings.small_packets_only(mesh, report.member)
     elif report.state is not Liveness.UP:
         yield silent_members.warning_about(mesh, report, now)
-    offset = report.clock_offset
-    if offset is not None and abs(offset) >= CLOCK_LIMIT:
-        direction = "ahead of" if offset > timedelta() else "behind"
-        detail = f"{abs(offset).total_seconds():.0f} s {direction}"
-        yield warn(Code.CLOCK_OFF, subject=name, detail=detail)
+    yield from clock_warnings.warning_about(mesh, report)
 
 
 def _blocks(mesh: MeshReport) -> Iterator[Problem]:

@@ -7,11 +7,11 @@ Invariants:
      member. Two groups that replaced each other would form two clusters.
 """
 
-from keel.mesh.membership.members import Member, join_names
+from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.node.snapshot import Node
-from keel.mesh.reach.tolerance import LastPath, LinkKind
+from keel.mesh.reach.tolerance import LastPath
 
 
 def why(mesh: MeshReport, report: MemberReport) -> str | None:
@@ -19,7 +19,7 @@ def why(mesh: MeshReport, report: MemberReport) -> str | None:
     if report.state is Liveness.UP or report.heard or mesh.device is None:
         return None
     name = report.member.display
-    if report.state is Liveness.DOWN and (names := witnesses(mesh, report.member)):
+    if report.state is Liveness.DOWN and (names := mesh.witnesses[report.member.key]):
         reports = f"{join_names(names)} {'reports' if len(names) == 1 else 'report'}"
         return f"{reports} a path to {name}, but this node has none"
     if report.lost_path is None:
@@ -52,14 +52,3 @@ def needed_for(mesh: MeshReport, report: MemberReport) -> list[MemberReport]:
     """Return the silent members whose return would restore the path to this member."""
     needs = report.lost_path.needs if report.lost_path else ()
     return [other for other in mesh.members if other.member.key in needs]
-
-
-def witnesses(mesh: MeshReport, member: Member) -> list[str]:
-    """Return the names of the other members that report a path to this member."""
-    return [
-        other.member.display
-        for other in mesh.members
-        if other.member.key in mesh.topology.reports
-        and other.member.key != member.key
-        and mesh.topology.link(other.member.key, member.key).kind is not LinkKind.NONE
-    ]

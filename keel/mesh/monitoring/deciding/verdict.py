@@ -22,6 +22,7 @@ from keel.mesh.monitoring.deciding.path_warnings import relay_name
 from keel.mesh.monitoring.problems.catalog import ALARMS
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
+from keel.record_types import replace
 
 
 class Health(StrEnum):
@@ -231,6 +232,8 @@ def overview(mesh: MeshReport, etcd: EtcdReport) -> tuple[OverviewRow, ...]:
     node = mesh.node
     reports = {report.member.key: report for report in mesh.members}
     rows = [_row(mesh, etcd, member, reports.get(member.key)) for member in node.view.members]
+    running = _may_be_running(mesh, etcd)
+    rows = [replace(row, unreachable=row.name in running) for row in rows]
     if node.me is None:
         rows.append(_removed_row(node.name))
     return tuple(sorted(rows, key=lambda row: row.name))
@@ -262,14 +265,13 @@ def _row(
         etcd_role=_etcd_role(etcd, member, is_self=is_self),
         leader=bool(entry and etcd.known.leader and entry.id == etcd.known.leader),
         signer=member.display == etcd.signer,
-        unreachable=bool(report and may_be_running(mesh, etcd, report)),
     )
 
 
-def may_be_running(mesh: MeshReport, etcd: EtcdReport, report: MemberReport) -> bool:
-    """Whether a silent member is shown as unreachable."""
-    is_behind_outage = report.member.display in site_outage.why_silent(mesh, etcd)
-    return is_behind_outage or unreachable.why(mesh, report) is not None
+def _may_be_running(mesh: MeshReport, etcd: EtcdReport) -> set[str]:
+    """Return the names of the silent members that are shown as unreachable."""
+    cut_off = (report.member.display for report in unreachable.members(mesh))
+    return {*site_outage.why_silent(mesh, etcd), *cut_off}
 
 
 def _removed_row(name: str) -> OverviewRow:

@@ -8,7 +8,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from keel.foreign_text import as_text
+from keel.foreign_text import as_report_of, as_text
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member
@@ -54,7 +54,10 @@ class Survey:
             host, node, asked, HEALTH, HealthAnswer, timeout_seconds=seconds, meanwhile=ask_older
         )
         for member, answer in rpc.bodies(replies).items():
-            texts = (f"{as_text(one.text)} ({as_text(one.code)})" for one in answer.critical)
+            name = member.display
+            texts = (
+                f"{as_report_of(name, one.text)} ({as_text(one.code)})" for one in answer.critical
+            )
             self.critical[member] = tuple(texts)
             if len(store.others(node)) > 1:  # In a mesh of two, this node knows the only path.
                 self.paths[member] = answer.paths

@@ -1,12 +1,13 @@
 """Whether this node could replace dead members, and what removed members may still have."""
 
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
 from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
+from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import exposed_root
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
@@ -27,6 +28,8 @@ from keel.mesh.monitoring.deciding.mesh_report import (
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, signer_copy
 from keel.types import SigningKey
+
+_ROUNDING = timedelta(seconds=1)  # Two events with the same time may have had either order.
 
 
 def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
@@ -123,14 +126,14 @@ def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
 
     An export lacks what was signed after it, and a dead member cannot report its certificates.
     Nobody knows their serials, so only a new root or their expiry ends them. A signer's copies for
-    the recovery key follow every change, and do not count as exports.
+    the recovery key follow every change within seconds, so they count only if the ledger has a gap.
     """
     node, now = state.node, state.host.clock.now()
     copied = {copy.ed25519 for copy in node.roster.bodies(SignerCopy)}
     return tuple(
         node.name_of(former)
         for former, takeover in _takeovers(state)
-        if former not in copied
+        if (former not in copied or _has_gap(state, former, takeover))
         and now - takeover.time < INTERMEDIATE_LIFE
         and any(certs.der(root) in takeover.roots for root in state.roots)
         and exposed_root.had_key(state, former)
@@ -138,6 +141,27 @@ def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
             key == former or was_removed_after(node, key, takeover.time)
             for key in node.view.removed
         )
+    )
+
+
+def _has_gap(state: State, former: SigningKey, takeover: SigningRecord) -> bool:
+    """Whether this signer's ledger lacks a certificate that `former` owed a removed member."""
+    node = state.node
+    if state.authority is None:
+        return False
+    root = next((one for one in state.roots if certs.generation_of(one) == takeover.signs), None)
+    if root is None:
+        return False
+    lines = [line for line in state.ledger.lines if line.generation == takeover.signs]
+    granted = {line.ed25519 for line in lines if line.event is Event.GRANTED}
+    with_port = {line.ed25519 for line in lines if line.event is Event.CREDENTIAL}
+    last_entry = max((line.time for line in lines if line.time < takeover.time), default=None)
+    return any(
+        key not in granted & with_port
+        and node.was_capable(key)
+        and was_removed_after(node, former, admission.time - _ROUNDING)
+        and was_removed_after(node, key, (last_entry or root.not_valid_before_utc) - _ROUNDING)
+        for key, admission in node.view.former.items()
     )
 
 

@@ -181,6 +181,8 @@ def _survey(
 
 def _silent_members(host: Host, node: Node, device: WgDevice | None) -> list[Member]:
     """Return the members that are silent for the path finder, or down by the last samples."""
+    if node.key in node.view.removed:
+        return list(store.others(node))  # They have closed their tunnels.
     now = host.clock.monotonic()
     samples = liveness.take(liveness_file.load(host), device, now=now).peers
     findings = load_findings(host)

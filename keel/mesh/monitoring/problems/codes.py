@@ -107,6 +107,7 @@ class Code(StrEnum):
     REVOCATION_INCOMPLETE = "revocation-incomplete"
     ROOT_KEY_EXPOSED = "root-key-exposed"
     SITE_STOPS_ETCD = "site-stops-etcd"
+    SPEC_NOT_APPLIED = "spec-not-applied"
 
     # Findings of the doctor
     BRIDGE_LAN = "bridge-lan"

@@ -16,6 +16,7 @@ _NO_VOTERS: Links = {
     Code.MEMBER_SUSPECT: When.MEMBER_IS_FIRST_MISSING_VOTER,
 }
 """Why this node may lack a quorum, without which etcd does not even finish its start."""
+_WRONG_CLOCK: Links = {Code.CLOCK_OFF: When.OWN_CLOCK_IS_OUTVOTED}
 _MORE_MEMORY = (
     "add memory to every voter, or let the programs write smaller values, because etcd keeps its"
     " recent writes in memory. See etcd-memory-high in docs/trouble.md"
@@ -155,6 +156,7 @@ ENTRIES: Mapping[Code, Entry] = {
         delay=AT_ONCE,
         explained_by={
             Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED,
+            Code.CLOCK_OFF: When.OWN_CLOCK_STOPS_TASK,
             Code.SITE_CUT_OFF: When.ERROR_IS_FROM_NETWORK,
             Code.MEMBER_DOWN: When.ERROR_IS_FROM_NETWORK_AND_ALL_ARE_DOWN,
         },
@@ -208,6 +210,7 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.CERTIFICATE_ENDS: critical(
         "this node's {subject} certificate {detail}",
         "run `keel mesh etcd tend` to renew the certificate",
+        explained_by=_WRONG_CLOCK,
         delay=AT_ONCE,
     ),
     Code.CREDENTIAL_ENDS: warning(
@@ -215,16 +218,21 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh etcd credentials {subject} --out DIR`, and install the new files where"
         " {subject} runs. If the certificate is not used anymore, run `keel mesh etcd credentials"
         " {subject} --revoke`",
+        explained_by=_WRONG_CLOCK,
     ),
     Code.CREDENTIAL_COMMAND: warning(
         "{detail}", "fix the command. keel retries it every five minutes"
     ),
     Code.ROOT_NOT_VALID: critical(
-        "etcd's root certificate {detail}", delay=AT_ONCE, scope=Scope.MESH
+        "etcd's root certificate {detail}",
+        explained_by=_WRONG_CLOCK,
+        delay=AT_ONCE,
+        scope=Scope.MESH,
     ),
     Code.ROOT_ENDS: warning(
         "etcd's root certificate expires at {detail}. No other certificate is valid after that",
         "run `keel mesh etcd rotate-ca` on the signer to see the steps that replace the root",
+        explained_by=_WRONG_CLOCK,
     ),
     Code.ROTATION_WAITS: warning(
         "the root rotation is waiting for {subject}. Its current phase began at {detail}",
@@ -249,6 +257,6 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh etcd signer` to check that the signer responds. Then run `keel mesh etcd"
         " tend` on the signer, and on this node",
         delay=AT_ONCE,
-        explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED},
+        explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED, **_WRONG_CLOCK},
     ),
 }

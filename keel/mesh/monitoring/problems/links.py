@@ -39,6 +39,11 @@ class When(Enum):
     MEMBER_IS_DEAD_NAMESAKE = auto()
     MEMBER_IS_AWAITED = auto()
 
+    # Clocks
+    OWN_CLOCK_IS_OUTVOTED = auto()
+    OWN_CLOCK_STOPS_TASK = auto()
+    """This node's clock is outvoted, and the task needs the time or another member."""
+
     # etcd
     SUCCESSOR_IS_UNVERIFIED = auto()
     """This former signer then does not know the current root."""

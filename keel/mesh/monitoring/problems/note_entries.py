@@ -51,6 +51,10 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.QUOTA_DIFFERS: advice(
         "the smallest of etcd's quotas limits the whole cluster, and the quotas differ: {detail}"
     ),
+    Code.SPEC_NOT_APPLIED: advice(
+        "a change is not in force on this node: {detail}",
+        "run `keel diff` to see the change, and `keel spec apply` to apply it",
+    ),
     Code.SITE_STOPS_ETCD: advice("{detail}"),
     Code.RECOVERY_KEY_MISSING: advice(
         "the mesh has no recovery key, with which any member could replace dead members",

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -99,6 +100,34 @@ def test_the_wait_for_an_exported_certificate_is_the_operator_s_and_blames_no_me
     assert (error["summary"].endswith(awaited), "remove" in str(error)) == (True, False)
     world.off("b")
     assert "keel mesh remove b" in str(document(world, "a", "mesh etcd rotate-ca drop-old")[1])
+
+
+@pytest.mark.lives
+def test_programs_get_the_name_of_the_member_that_has_exported_the_certificate(world):
+    textfile = world.host("a").paths.textfile
+    textfile.parent.mkdir(parents=True, exist_ok=True)
+    start(world)
+    until(world, RotationPhase.AWAITING_CREDENTIALS)
+    world.timers(seconds=1900, rounds=4)
+    for name in "ac":
+        assert document(world, name, "mesh status")[1]["rotation"]["waits_for"] == ["b"]
+    (alert,) = (one for one in load_alerts(world.host("a")).open if one.code == "rotation-waits")
+    assert (alert.subject, "waiting for you to replace" in alert.text) == ("b", True)
+    assert 'keel_etcd_rotation_blocked_by{member="b"} 1' in textfile.read_text()
+    assert "keel_etcd_rotation_waits_for_members{} 1" in textfile.read_text()
+
+
+@pytest.mark.lives
+def test_the_log_says_that_the_cluster_was_formed_and_that_a_rotation_began(cluster):
+    start(cluster)
+    until(cluster, RotationPhase.SWITCHED)
+    drop_old(cluster)
+    cluster.settle()
+    for name in "ac":
+        log = typed(cluster, name, "mesh log")[1]
+        assert log.count("the etcd cluster was formed on a, b and c") == 1
+        assert log.count("a began a rotation of etcd's root certificate") == 1
+        assert log.count("a ended the rotation, and dropped the old root certificate") == 1
 
 
 def test_no_refusal_offers_to_remove_a_member_that_responds(cluster):
