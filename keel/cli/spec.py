@@ -7,12 +7,13 @@ from pathlib import Path
 
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
-from keel.errors import DiskTrouble, Exit, NotRoot, SpecError
+from keel.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
-from keel.mesh.reconcile import apply as apply_flow, diff as differences
+from keel.mesh.reconcile import apply as apply_flow, diff as differences, spec_plan
+from keel.mesh.reconcile.etcd_settings import Setting, Source
 from keel.outcome import Done
 from keel.ports import Host
-from keel.record_types import replace
+from keel.record_types import fields_of, replace
 from keel.spec import model, parse
 
 FIXED = {
@@ -27,6 +28,13 @@ FIXED = {
     " {now}. To leave the cluster, run `keel mesh leave`",
 }
 """The note for each difference that `keel spec apply` does not remove."""
+SOURCES = {
+    Source.SPEC: "from this node's spec",
+    Source.DEFAULT: "the default",
+    Source.MEMBERS: "from other members' specs",
+    Source.DATA: "what the database needs",
+    Source.UNIT: "from your drop-in for etcd.service",
+}
 
 
 def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.Spec:
@@ -42,14 +50,37 @@ def _read_spec(host: Host, path: Path | None, *, needed: bool = False) -> model.
 def show(host: Host) -> Report:
     """Print this node's configuration, /etc/keel/spec.yaml, with all defaults filled in.
 
-    Without etcd.quota_mb or etcd.election_ms in the file, etcd takes the value of most members
-    instead of the default that is shown.
+    On a member, root also sees the values with which etcd runs, where those values come from, and
+    the edits that are not in force yet. These notes go to standard error. Without etcd.quota_mb or
+    etcd.election_ms in the file, etcd may have the other members' value instead of the default.
     """
     # With a path, the spec is not compared with the node's state, which only root can read.
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
+    settings: tuple[Setting, ...] = ()
+    try:
+        if host.machine.is_root() and (node := store.load(host)):
+            settings = spec_plan.settings_in_force(host, spec, node)
+        notes = list(map(_describe_setting, settings))
+    except KeelError as error:
+        notes = [f"cannot find the values that are in force: {error.summary()}"]
     return report(
-        "keel.spec/1", parse.render_spec(spec), spec=parse.as_document(spec), verbatim=True
+        "keel.spec/1",
+        parse.render_spec(spec),
+        spec=parse.as_document(spec),
+        settings=list(map(fields_of, settings)),
+        notes=notes,
+        verbatim=True,
     )
+
+
+def _describe_setting(setting: Setting) -> str:
+    name, wanted, source = setting.name, setting.wanted, SOURCES[setting.source]
+    if setting.in_force is None:
+        return f"{name}: etcd starts with {wanted} ({source})"
+    if not setting.is_outdated:
+        return f"{name}: {wanted} is in force ({source})"
+    command = "keel mesh etcd restart" if setting.source is Source.UNIT else "keel spec apply"
+    return f"{name}: {setting.in_force} is in force. `{command}` sets {wanted} ({source})"
 
 
 @reads(
@@ -150,7 +181,8 @@ def _describe_changes(steps: Sequence[str], *, is_complete: bool) -> str:
 def diff(host: Host) -> Report:
     """Show where this node differs from its configuration in /etc/keel/spec.yaml.
 
-    The command changes nothing, and prints nothing if there is no difference.
+    The command changes nothing, and prints nothing if there is no difference. A setting that etcd
+    loads only at its next start counts as a difference until then.
 
     The exit status is 0 if there is no difference, 1 if there are differences, and 2 if the file is
     not valid.

@@ -27,6 +27,7 @@ from keel.mesh.monitoring.deciding.status_document import ClusterStatus, Status,
 from keel.mesh.monitoring.deciding.verdict import Health
 from keel.mesh.monitoring.observing import status as status_flow
 from keel.mesh.node import self_record, spec_file
+from keel.mesh.reconcile import spec_plan
 from keel.ports import Host, attempts
 from keel.record_types import replace
 
@@ -143,7 +144,9 @@ def etcd_status(host: Host) -> Report:
 
 def collect_status(host: Host) -> Status:
     spec = spec_file.load(host)
-    mesh, etcd = status_flow.collect_all(State(host, spec=spec))
+    state = State(host, spec=spec)
+    mesh, etcd = status_flow.collect_all(state)
+    mesh = spec_plan.with_unapplied(state, mesh, etcd)
     # A member accepts two connections from this node. A repeated status must not keep both.
     host.channel.close()
     capability = self_record.own_capability(host, spec)

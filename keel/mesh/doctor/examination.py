@@ -65,6 +65,7 @@ from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
 from keel.mesh.reach.relay_addresses import is_relayed
+from keel.mesh.reconcile import spec_plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice
 from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
@@ -209,11 +210,13 @@ class _Examination:
             return None  # The status would fail with the same error.
         host = self.host
         host.console.waiting("Checking the other members")
+        state = State(host, self.node, self.spec)
         try:
-            self.mesh, etcd = status.collect_all(State(host, self.node, self.spec))
+            mesh, etcd = status.collect_all(state)
         except KeelError as error:
             self.checks[Topic.STATUS] = findings.of_error(Topic.STATUS, error)
             return None
+        self.mesh = spec_plan.with_unapplied(state, mesh, etcd)
         warnings = status_warnings.detect(self.spec, self.mesh, etcd, host.clock.now())
         self.of_status = [*notes.detect(self.mesh, etcd, warnings), *warnings]
         self.checks[Topic.STATUS] = Check(Topic.STATUS, "no other warning")

@@ -9,14 +9,12 @@ from keel.errors import Refused, after_change
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import (
     ipv4_loopback,
-    plan as local_plan,
     quota,
     service as local_etcd,
     start_guard,
 )
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import words_of
 from keel.mesh.monitoring.deciding.etcd_report import ROOT
 from keel.mesh.monitoring.observing import etcd_status
 from keel.mesh.node import (
@@ -30,18 +28,16 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
-from keel.mesh.reconcile import diff
-from keel.mesh.reconcile.diff import Action, Difference, NodeView
+from keel.mesh.reconcile import diff, spec_plan
+from keel.mesh.reconcile.diff import Action, Difference
 from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
 from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
-from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
-RESTART = "restart etcd with the new settings"
 
 
 class Applied(Struct, frozen=True, kw_only=True):
@@ -72,8 +68,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
     expiries = {kind: certificate.not_valid_after_utc for kind, certificate in certificates}
     expiries.pop(ROOT, None)  # No pass renews a root. Status warns of its expiry.
     return (
-        *diff.differences(spec, _observe(host, spec, node)),
-        *diff.etcd_differences(_etcd_plan(host, spec, node)),
+        *spec_plan.make(host, spec, node).differences,
         *diff.certificate_differences(renewals, expiries, host.clock.now()),
     )
 
@@ -120,12 +115,7 @@ def check(host: Host, spec: Spec, node: Node) -> Plan:
     """Refuse a spec that cannot be applied to this node. Return the steps that would apply it."""
     refuse_unsuitable(host, spec)
     units.refuse_masked(host)
-    etcd = _etcd_plan(host, spec, node)
-    writes = any(step.action == local_plan.Action.WRITE_DROP_IN for step in etcd.steps)
-    changes = writes or local_etcd.options_are_outdated(host, spec, node)
-    due = spec.etcd_enabled and start_guard.restart_due(host, about_to_change=changes)
-    restarts = Plan.of((due, "restart", ETCD_UNIT, f"{RESTART} if no other voter objects"))
-    return Plan.of(diff.decide(spec, _observe(host, spec, node)), etcd, restarts)
+    return spec_plan.make(host, spec, node).plan
 
 
 def apply(host: Host) -> Done[Applied]:
@@ -148,14 +138,14 @@ def apply(host: Host) -> Done[Applied]:
 
 
 def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:
-    steps = _etcd_plan(host, spec, node).steps
+    steps = local_etcd.plan(State(host, node, spec)).steps
     with after_change(changed=bool(steps)):
         spec_file.update_cache(host)  # The passes use the cache if the spec is broken later.
         left = local_etcd.reconcile(host, node)
         if start_guard.restart_due(host):
             waiting = restart.restart(host, node)
             if waiting in (None, restart.NOT_SERVING_YET):
-                steps += (Step(action="restart", subject=ETCD_UNIT, why=RESTART),)
+                steps += (spec_plan.RESTART,)
                 units.kick_sync(host)  # The sync announces the new quota.
             if waiting is not None:
                 left = replace(left, waiting=(*left.waiting, waiting))
@@ -172,7 +162,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[Step, ...] | Incomplete[Pen
     The change must be confirmed, unless this node has no other member from which to be cut off.
     """
     with commit_confirm.changing(host) as node:
-        steps = diff.decide(spec, _observe(host, spec, node)).steps
+        steps = diff.decide(spec, spec_plan.observe(host, spec, node)).steps
         included = (Action.RESET, Action.WRITE_CHANNEL, Action.RAISE)
         changed = tuple(step for step in steps if step.action in included)
         if not any(step.action == Action.RESET for step in steps):
@@ -186,7 +176,7 @@ def _change_network(host: Host, spec: Spec) -> tuple[Step, ...] | Incomplete[Pen
 
 def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
     with store.locked_node(host) as node:
-        steps = diff.decide(spec, _observe(host, spec, node)).steps
+        steps = diff.decide(spec, spec_plan.observe(host, spec, node)).steps
         due = {step.action for step in steps}
         if Action.WRITE_CHANNEL in due:
             units.install_channel_address(host, node.address)
@@ -198,31 +188,11 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             host.machine.unbound_tcp()
         if Action.KEEP_CHANNELS in due:
             spec_file.update_cache(host)
-        if Action.ANNOUNCE in due:
-            self_record.refresh(host, net_settings.in_force(host, spec), node)
-            units.kick_sync(host)
+        announced = self_record.refresh(host, net_settings.in_force(host, spec), node)
+        if Action.ANNOUNCE in due or announced.roster != node.roster:
+            units.kick_sync(host)  # Other members may inherit a setting.
     if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
         steps = tuple(step for step in steps if step.action != Action.WRITE_HOSTS)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
         units.start_units(host)
     return steps
-
-
-def _observe(host: Host, spec: Spec, node: Node) -> NodeView:
-    return NodeView(
-        address=node.address,
-        device=host.wireguard.show(spec.network.wireguard.interface),
-        tcp_bound=host.machine.tcp_bound_now(),
-        capability=self_record.own_capability(host, spec),
-        units=dict(zip(ENABLED_UNITS, host.units.states(*ENABLED_UNITS), strict=True)),
-        channel_drop_in=host.files.read(host.paths.channel_drop_in),
-        in_force=net_settings.load(host),
-        channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
-        words=words_of(node.me) if node.me else None,
-        hosts_outdated=hosts_file.is_outdated(host, spec, node),
-    )
-
-
-def _etcd_plan(host: Host, spec: Spec, node: Node) -> Plan:
-    """Plan the steps for etcd. Until the spec enables etcd, only the tend manages etcd."""
-    return local_etcd.plan(State(host, node, spec)) if spec.etcd_enabled else Plan()

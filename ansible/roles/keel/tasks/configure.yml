@@ -118,7 +118,7 @@
     cmd: sync /etc/keel/spec.yaml /etc/keel
   changed_when: false
 
-# Unlike `keel diff`, the dry run also shows a restart of etcd that is still due.
+# Unlike `keel diff`, the dry run shows only what `keel spec apply` can change.
 - name: Compare the host with its spec
   keel.cluster.run:
     command: [spec, apply, --dry-run]

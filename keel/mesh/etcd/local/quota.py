@@ -14,10 +14,12 @@ from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
-from keel.mesh.etcd.local.quota_policy import Quotas
+from keel.mesh.etcd.local.quota_policy import MemberQuota, Quotas
 from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import quota_of
+from keel.mesh.membership import announced
+from keel.mesh.membership.members import quota_of, stated_quota_of, words_of
 from keel.mesh.node import space_sample, store, units
 from keel.outcome import Waiting
 from keel.ports import Host
@@ -66,26 +68,54 @@ def in_assignments(text: str) -> int | None:
 def for_next_start(state: State, own: EtcdStatus | None) -> int:
     """Return the quota for keel's drop-in. `own` is the status of this node's etcd."""
     host = state.host
+    stated = state.spec.etcd.stated("quota_mb")
     quotas = Quotas(
-        stated=state.spec.etcd.stated("quota_mb"),
+        wanted=stated or max(of_specs(state), _for_foreign_data(state)),
         installed=installed(host),
         running=space_sample.load(host, state.node.me).quota_mb,
-        announced=_of_cluster(state),
     )
     if own is not None:
         return quota_policy.choose(quotas, own.db_size_bytes)
     return quota_policy.choose(quotas, None if _has_data(host) else 0)
 
 
-def _of_cluster(state: State) -> list[int]:
-    """Return the known quotas of etcd's members. This member counts once its etcd has data."""
-    host, node = state.host, state.node
-    if outgrown := store.load_hint(host, Outgrown, host.paths.etcd_outgrown):
-        return [outgrown.wanted_mb]  # Members of keel 0.6 announce no quota.
+def of_specs(state: State) -> int:
+    """Return the quota that this node's spec states, or else the one that this node inherits."""
+    if stated := state.spec.etcd.stated("quota_mb"):
+        return stated
+    is_deleted = announced.has_ever_stated_quota(words_of(state.node.me))
+    return quota_policy.inherited(_of_members(state), is_deleted=is_deleted)
+
+
+def _for_foreign_data(state: State) -> int:
+    """Return the least quota for the data that this member has yet to get from the others."""
+    if outgrown := store.load_hint(state.host, Outgrown, state.host.paths.etcd_outgrown):
+        return quota_policy.for_spec(outgrown.wanted_mb)
+    if _is_newcomer(state):
+        return quota_policy.median([member.running for member in _of_members(state)])
+    return 0
+
+
+def _of_members(state: State) -> list[MemberQuota]:
+    """Return the quotas of etcd's members. Members of keel 0.6 announce no quota."""
+    node = state.node
     record = savereceived.current_record(state)
-    members = (m for m in node.view.members if record and m.address in record.members)
-    quotas = (quota_of(m) for m in members if m.key != node.key or _has_data(host))
-    return list(filter(None, quotas))
+    quotas = []
+    for member in node.view.members:
+        running = quota_of(member)
+        if record is None or member.address not in record.members or running is None:
+            continue
+        if member.key != node.key:
+            quotas.append(MemberQuota(stated_quota_of(member), running))
+        elif not _is_newcomer(state):
+            quotas.append(MemberQuota(None, running))
+    return quotas
+
+
+def _is_newcomer(state: State) -> bool:
+    """Whether this member is about to copy the data of a running cluster."""
+    record = savereceived.current_record(state)
+    return record is not None and record.state is RecordState.EXISTING and not _has_data(state.host)
 
 
 def _has_data(host: Host) -> bool:

@@ -5,9 +5,11 @@ that stops the writes of all members. So the smallest quota limits the cluster, 
 
 Invariants:
 (Q1) A member whose spec has no quota gets the median of the members' quotas, or the larger of two
-     medians. That is never less than the smallest quota, which holds the data.
+     medians. A quota that no spec states counts as the default, so a deleted value does not last.
 (Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
      because the database may grow before etcd's next start.
+(Q3) A member whose own quota was deleted inherits no less than the default. Otherwise the first
+     member that is edited would inherit the old limit from the others.
 """
 
 from collections.abc import Collection
@@ -21,20 +23,38 @@ FILLING_PERCENT = 80  # The status warns from here on.
 NEARLY_FULL_PERCENT = 90
 
 
-class Quotas(Struct, frozen=True, kw_only=True):
-    """The quotas in MB that concern one member. None means that the quota is unset or unknown."""
+class MemberQuota(Struct, frozen=True):
+    """What a member has announced, in MB."""
 
-    stated: int | None = None  # in the spec
+    stated: int | None
+    running: int
+
+
+class Quotas(Struct, frozen=True, kw_only=True):
+    """The quotas in MB that concern one member. None means that the quota is unknown."""
+
+    wanted: int
     installed: int | None = None  # in keel's drop-in for etcd.service
     running: int | None = None
-    announced: Collection[int] = ()  # the running quotas of all members, including this member
+
+
+def inherited(members: Collection[MemberQuota], *, is_deleted: bool) -> int:
+    """Return the quota of a member whose spec has none (Q1, Q3)."""
+    stated = {member.stated for member in members}
+    quotas = [
+        member.stated or (member.running if member.running in stated else DEFAULT_QUOTA_MB)
+        for member in members
+    ]
+    return max(median(quotas), DEFAULT_QUOTA_MB) if is_deleted else median(quotas)
+
+
+def median(quotas: Collection[int]) -> int:
+    return for_spec(sorted(quotas)[len(quotas) // 2]) if quotas else DEFAULT_QUOTA_MB
 
 
 def choose(quotas: Quotas, size_bytes: int | None) -> int:
     """Return the quota for etcd's next start. `size_bytes` is None if the size is unknown."""
-    installed = quotas.installed or 0
-    announced = sorted(quotas.announced) or [installed or DEFAULT_QUOTA_MB]
-    wanted = quotas.stated or for_spec(announced[len(announced) // 2])  # (Q1)
+    wanted, installed = quotas.wanted, quotas.installed or 0
     if size_bytes is None:  # (Q2)
         return max(wanted, installed)
     if holds(wanted, size_bytes):

@@ -220,26 +220,23 @@ def until_clock_trusted(host: Host, node: Node, what: str) -> Waiting | None:
 
 
 def _wanted_files(state: State) -> dict[str, Secret]:
-    usable = ipv4_loopback.usable_options(state.host, state.spec)
-    options = _with_shared_election(usable, state.node)
-    return start_guard.files_to_install(state, state.node.address, options=options)
+    return start_guard.files_to_install(state, state.node.address, options=wanted_options(state))
 
 
-def _with_shared_election(options: Etcd, node: Node) -> Etcd:
+def wanted_options(state: State) -> Etcd:
+    """Return the options for etcd.env. The quota is in the drop-in instead."""
+    options = ipv4_loopback.usable_options(state.host, state.spec)
     if options.stated("election_ms"):
         return options
-    others = (member for member in node.view.members if member.key != node.key)
+    others = (member for member in state.node.view.members if member.key != state.node.key)
     return replace(options, election_ms=shared_election_ms(others))
 
 
-def options_are_outdated(host: Host, spec: Spec, node: Node) -> bool:
-    """Whether the spec has other options than the installed etcd.env."""
-    installed = start_guard.installed_options(host)
-    wanted = _with_shared_election(spec.etcd, node)
-    return (installed.election_ms, installed.ipv4_loopback) != (
-        wanted.election_ms,
-        wanted.ipv4_loopback,
-    )
+def needs_restart(state: State, own: EtcdStatus | None, unit: UnitState) -> bool:
+    """Whether etcd runs with other settings than the wanted ones, installed or not."""
+    env = _wanted_files(state).get(etcdconf.ENV_FILE)
+    wanted = start_guard.settings_hash(state.host, _drop_in(state, own), env)
+    return start_guard.runs_without(state.host, unit, wanted)
 
 
 def _drop_in(state: State, own: EtcdStatus | None) -> bytes:

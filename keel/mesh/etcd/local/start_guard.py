@@ -165,7 +165,7 @@ def encode_loaded(host: Host, invocation: str) -> bytes:
     """Return the content of etcd-loaded.json for a start with the installed settings."""
     options = installed_options(host)
     loaded = Loaded(
-        settings=_settings_hash(host),
+        settings=settings_hash(host),
         invocation=invocation,
         election_ms=options.election_ms,
         ipv4_loopback=options.ipv4_loopback is Switch.ON,
@@ -230,12 +230,15 @@ def was_guarded(host: Host, unit: UnitState) -> bool:
     return host.units.state(ETCD_UNIT).invocation_id != unit.invocation_id
 
 
-def restart_due(host: Host, *, about_to_change: bool = False) -> bool:
-    """Whether etcd runs with outdated settings. `about_to_change` counts a planned change."""
+def restart_due(host: Host) -> bool:
+    """Whether etcd runs with other settings than the installed ones."""
+    return runs_without(host, host.units.state(ETCD_UNIT), settings_hash(host))
+
+
+def runs_without(host: Host, unit: UnitState, settings: str) -> bool:
+    """Whether etcd runs with other settings than those that have this hash."""
     loaded = loaded_settings(host)
-    if loaded is None or host.units.state(ETCD_UNIT).active != "active":
-        return False
-    return about_to_change or loaded.settings != _settings_hash(host)
+    return loaded is not None and unit.active == "active" and loaded.settings != settings
 
 
 def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
@@ -288,13 +291,16 @@ def _member_names(host: Host) -> dict[IPv6Address, str]:
     return {} if node is None else {member.address: member.display for member in node.view.members}
 
 
-def _settings_hash(host: Host) -> str:
-    """Hash the unit's drop-ins and etcd.env, without the settings that only a first start reads."""
-    env = host.overlay.laid(ENV_FILE)
+def settings_hash(host: Host, drop_in: bytes | None = None, env: Secret | None = None) -> str:
+    """Hash the unit's drop-ins and etcd.env, without the settings that only a first start reads.
+
+    `drop_in` and `env` take the place of the installed files.
+    """
+    env = env or host.overlay.laid(ENV_FILE)
     lines = b"" if env is None else env.reveal()
     parts = (
         host.files.read(host.paths.etcd_condition) or b"",
-        host.files.read(host.paths.etcd_drop_in) or b"",
+        drop_in or host.files.read(host.paths.etcd_drop_in) or b"",
         *(line for line in lines.splitlines() if not line.startswith(b"ETCD_INITIAL_")),
     )
     return hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts)).hexdigest()

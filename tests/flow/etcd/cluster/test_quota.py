@@ -209,6 +209,7 @@ def test_the_quota_of_a_silent_member_still_limits_the_data(tmp_path):
     assert "on c, and run" in hint_of(world, "a", "etcd-fills")
 
 
+@pytest.mark.lives
 def test_a_member_that_the_quorum_needs_starts_with_any_quota(tmp_path):
     world = outgrown_while_off(tmp_path, "quota_mb: 256")
     off(world, "b")

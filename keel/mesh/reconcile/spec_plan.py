@@ -1,0 +1,120 @@
+"""Observes a node, and makes the one plan that leads from that node to its spec. Read-only.
+
+Invariants:
+(D1) `keel diff` shows the plan's differences, and `keel spec apply` takes its steps. Every step has
+     a difference, so `apply` changes nothing while `diff` is empty.
+(D2) The status names the differences that only `apply` removes, and finds them in the same way.
+"""
+
+from msgspec import Struct
+
+from keel.errors import KeelError
+from keel.mesh.etcd.local import service as local_etcd, status as local_status
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import words_of
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport
+from keel.mesh.node import hosts_file, net_settings, self_record, spec_file
+from keel.mesh.node.pending_change import settings_of
+from keel.mesh.node.store import Node
+from keel.mesh.reconcile import diff, etcd_settings
+from keel.mesh.reconcile.diff import Action, Difference, NodeView
+from keel.mesh.reconcile.etcd_settings import Setting, Source
+from keel.outcome import Plan, Step
+from keel.ports import Host, UnitState
+from keel.ports.etcd import EtcdStatus
+from keel.record_types import replace
+from keel.spec.model import Spec
+from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
+
+RESTART = Step(action="restart", subject=ETCD_UNIT, why="restart etcd with the new settings")
+OTHER_SETTINGS = Difference("etcd.settings", "outdated", "loaded by a restart")
+"""The difference if a restart is due for another reason than the spec, such as a new keel."""
+_NEED_APPLY = (Action.RESET, Action.UNBOUND_TCP)  # A sync or a warning covers the other actions.
+
+
+class SpecPlan(Struct, frozen=True):
+    differences: tuple[Difference, ...]
+    plan: Plan
+
+
+def make(host: Host, spec: Spec, node: Node) -> SpecPlan:
+    """Until the spec enables etcd, only the tend manages etcd."""
+    view = observe(host, spec, node)
+    differences, plan = diff.differences(spec, view), diff.decide(spec, view)
+    if not spec.etcd_enabled:
+        return SpecPlan(differences, plan)
+    state = State(host, node, spec)
+    own, unit = local_status.ask_local(host), host.units.state(ETCD_UNIT)
+    etcd = local_etcd.plan(state, own, unit)
+    unloaded = _unloaded(state, own.status, unit)
+    restart = f"{RESTART.why} if no other voter objects"
+    return SpecPlan(
+        (*differences, *diff.etcd_differences(etcd), *unloaded),
+        Plan.of(plan, etcd, (bool(unloaded), RESTART.action, RESTART.subject, restart)),
+    )
+
+
+def observe(host: Host, spec: Spec, node: Node) -> NodeView:
+    return NodeView(
+        address=node.address,
+        device=host.wireguard.show(spec.network.wireguard.interface),
+        tcp_bound=host.machine.tcp_bound_now(),
+        capability=self_record.own_capability(host, spec),
+        units=dict(zip(ENABLED_UNITS, host.units.states(*ENABLED_UNITS), strict=True)),
+        channel_drop_in=host.files.read(host.paths.channel_drop_in),
+        in_force=net_settings.load(host),
+        channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
+        words=words_of(node.me) if node.me else None,
+        hosts_outdated=hosts_file.is_outdated(host, spec, node),
+    )
+
+
+def settings_in_force(host: Host, spec: Spec, node: Node) -> tuple[Setting, ...]:
+    """Return the network settings that wait for `apply`, and all settings of this node's etcd."""
+    network = tuple(
+        Setting(one.name, one.now, one.wanted, Source.SPEC)
+        for one in _unapplied_network(spec, observe(host, spec, node))
+    )
+    if not spec.etcd_enabled:
+        return network
+    own, unit = local_status.status(host), host.units.state(ETCD_UNIT)
+    return (*network, *etcd_settings.compare(State(host, node, spec), own, unit))
+
+
+def with_unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> MeshReport:
+    """Add the settings that wait for `apply` to the status (D2). This starts no program."""
+    try:
+        return replace(mesh, unapplied=_unapplied(state, mesh, etcd))
+    except KeelError:
+        return mesh  # A broken spec and a damaged file have warnings of their own.
+
+
+def _unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, ...]:
+    spec = spec_file.read_strict(state.host)
+    view = NodeView(
+        address=mesh.node.address,
+        device=mesh.device,
+        tcp_bound=mesh.tcp_bound,
+        capability=self_record.own_capability(state.host, spec),
+        units={},
+        channel_drop_in=None,
+        in_force=settings_of(state.spec),
+    )
+    unloaded = _unloaded(state, etcd.status, mesh.units.etcd) if spec.etcd_enabled else ()
+    return tuple(one.name for one in (*_unapplied_network(spec, view), *unloaded))
+
+
+def _unapplied_network(spec: Spec, view: NodeView) -> list[Difference]:
+    """The differences have their full names from the spec."""
+    waiting = (one for one in diff.differences(spec, view) if one.action in _NEED_APPLY)
+    return [replace(one, name=f"network.{one.name}") for one in waiting]
+
+
+def _unloaded(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[Difference, ...]:
+    """Return the differences that a restart of etcd removes."""
+    if not local_etcd.needs_restart(state, own, unit):
+        return ()
+    outdated = (one for one in etcd_settings.compare(state, own, unit) if one.is_outdated)
+    named = tuple(Difference(one.name, str(one.in_force), str(one.wanted)) for one in outdated)
+    return named or (OTHER_SETTINGS,)

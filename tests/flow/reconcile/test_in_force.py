@@ -1,0 +1,92 @@
+"""`diff`, the dry run, the status and `spec show` give one account of the settings."""
+
+import pytest
+
+from tests.flow.arranged import given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
+from tests.flow.growing import grow, three_voters
+from tests.flow.held import status_json
+
+world = given(three_voters)
+large = given(with_large_quota)
+
+
+def differences(world, name):
+    """Return the rows of `diff`, after checking that the dry run and the status agree."""
+    status, found = document(world, name, "diff")
+    rows = {row["name"]: (row["now"], row["wanted"]) for row in found["differences"]}
+    steps = document(world, name, "spec apply --dry-run")[1]["steps"]
+    advice = [one["code"] for one in status_json(world.host(name))["advice"]]
+    assert bool(rows) == bool(status) == bool(steps) == ("spec-not-applied" in advice)
+    return rows
+
+
+def quota_shown(world, name):
+    settings = document(world, name, "spec show")[1]["settings"]
+    (quota,) = (one for one in settings if one["name"] == "etcd.quota_mb")
+    return quota["in_force"], quota["wanted"], quota["source"]
+
+
+def test_an_edit_differs_until_it_is_applied_although_the_timer_has_installed_it(world):
+    write(world, "b", "quota_mb: 512, election_ms: 2000")
+    world.timers("b")
+    wanted = {"etcd.quota_mb": ("256", "512"), "etcd.election_ms": ("5000", "2000")}
+    assert differences(world, "b") == wanted
+    assert quota_shown(world, "b") == (256, 512, "spec")
+    assert "256 is in force. `keel spec apply` sets 512" in typed(world, "b", "spec show")[2][0]
+    assert document(world, "b", "spec apply")[0] == 0
+    assert (differences(world, "b"), quota_shown(world, "b")) == ({}, (512, 512, "spec"))
+
+
+def test_an_edit_that_is_taken_back_needs_no_restart(world):
+    write(world, "b", "quota_mb: 512")
+    world.timers("b")
+    write(world, "b", "")
+    steps = document(world, "b", "spec apply --dry-run")[1]["steps"]
+    assert [step["action"] for step in steps] == ["write-drop-in"]
+
+
+def test_the_status_names_a_network_setting_that_was_never_applied(world):
+    spec = world.host("b").paths.spec
+    spec.write_text(spec.read_text().replace("51820", "51821"))
+    assert differences(world, "b") == {"wireguard.port": ("51820", "51821")}
+    status, text, _ = typed(world, "b", "mesh status --check")
+    assert (status, "not in force on this node: network.wireguard.port" in text) == (0, True)
+
+
+@pytest.mark.lives
+def test_a_small_quota_that_is_deleted_from_every_spec_returns_to_the_default(world):
+    apply(world, "abc", "quota_mb: 64")
+    world.admit("d")
+    grow(world, *"abcd")
+    assert quota_shown(world, "d") == (64, 64, "members")
+    apply(world, "abc", "")
+    assert [quota_shown(world, name) for name in "abc"] == [(256, 256, "default")] * 3
+    assert differences(world, "d")["etcd.quota_mb"] == ("64", "256")
+
+
+@pytest.mark.parametrize(("used", "shown"), [(1, (512, 256, "default")), (300, (512, 512, "data"))])
+def test_a_large_quota_that_no_spec_states_stays_only_if_the_data_needs_it(large, used, shown):
+    large.etcd.used = used * MB
+    apply(large, "abc", "")
+    assert quota_shown(large, "a") == shown
+    assert bool(differences(large, "a")) == (used == 1)
+
+
+@pytest.mark.lives
+def test_a_new_member_gets_a_quota_that_only_the_data_needs(large):
+    large.etcd.used = 300 * MB
+    apply(large, "abc", "")
+    large.admit("d")
+    grow(large, *"abcd")
+    assert (quota_shown(large, "d"), differences(large, "d")) == ((512, 512, "data"), {})
+
+
+def test_the_third_member_starts_with_the_quota_that_the_first_two_state(fresh):
+    fresh.mesh("ab")
+    apply(fresh, "ab", "quota_mb: 512")
+    fresh.admit("c")
+    fresh.rest(*"abc")
+    assert (running(fresh, "c"), differences(fresh, "c")) == (512, {})
+    assert document(fresh, "c", "spec apply")[1]["changed"] == []
