@@ -8,6 +8,7 @@ import signal
 import sys
 import tempfile
 import time
+from collections import Counter
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -16,8 +17,8 @@ import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
 from tests.simulation import choice, play, speed
 from tests.simulation.fault import Fault, Unexpected
 
-MAX_CPU_SECONDS = 600
-"""A sequence needs a hundredth of this, so one that gets here does not end."""
+MAX_CPU_SECONDS = 300
+"""A sequence needs a few seconds, so one that gets here does not end."""
 
 
 def main():
@@ -39,12 +40,16 @@ def main():
         with tempfile.TemporaryDirectory() as scratch:
             start.world(Path(scratch))
     gc.freeze()  # Otherwise each child's first collection copies all pages.
-    failures = 0
+    failures, detours = Counter(), Counter()
     with multiprocessing.get_context("fork").Pool(options.processes, maxtasksperchild=1) as pool:
-        for has_failed, report in pool.imap_unordered(partial(_run, options), jobs):
-            failures += has_failed
+        for kinds, rules, report in pool.imap_unordered(partial(_run, options), jobs):
+            failures.update(kinds)
+            detours.update(rules)
             print(report, flush=True)
-    print(f"{len(jobs) - failures} of {len(jobs)} sequences passed")
+    for kind, count in failures.most_common():
+        print(f"{count} failed: {kind}")
+    print(f"detours: {detours.total()}", *(f"{n} {rule}" for rule, n in detours.items()), sep=", ")
+    print(f"{len(jobs) - failures.total()} of {len(jobs)} sequences passed")
     return 1 if failures else 0
 
 
@@ -60,7 +65,7 @@ def _sequence(job):
 
 
 def _run(options, job):
-    """Return whether the job has failed, and its report."""
+    """Return the kind of the job's fault if it has one, its detours, and its report."""
     began = time.process_time()
     signal.signal(signal.SIGVTALRM, _give_up)
     signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_SECONDS, MAX_CPU_SECONDS)
@@ -70,10 +75,10 @@ def _run(options, job):
     if outcome.fault is None:
         how = f"after {outcome.turns} turns of hints" if outcome.turns else "by itself"
         log = outcome.log if options.verbose else []
-        return False, "\n".join([*log, f"{title}: healthy {how}"])
+        return [], outcome.detours, "\n".join([*log, f"{title}: healthy {how}"])
     if not options.no_shorten and not isinstance(outcome.fault, Unexpected):
         outcome = play.shorten(outcome)
-    return True, _failure_report(title, outcome, verbose=options.verbose)
+    return [outcome.fault.kind], [], _failure_report(title, outcome, verbose=options.verbose)
 
 
 def _failure_report(title, outcome, *, verbose):

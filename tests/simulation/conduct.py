@@ -4,6 +4,7 @@
   continues an interrupted one has first set up its own machine again.
 - A command does not cost a healthy quorum, unless its plan says so. With three or more voters, that
   includes the seconds of a restart. Fewer voters cannot restart without a pause.
+- `keel spec apply` changes nothing while `keel diff` is empty.
 """
 
 import re
@@ -67,6 +68,7 @@ class Conduct:
         """The caller sets the status of the command that this yields."""
         command = Command(machine, line, self._cluster_to_keep(machine, line))
         records = self._records()
+        has_no_work = line == "spec apply" and not typed(self._site.world, machine, "diff")[0]
         continues_join = line.startswith("mesh join") and self._site.is_joining(machine)
         node = self._site.nodes[machine]
         undoable = {
@@ -95,6 +97,10 @@ class Conduct:
             command.effects = [effect for effect in command.effects if effect[0] != machine]
         if command.status == Exit.REFUSED and (changes := self._changes(command, records)):
             raise command.fault("a refused command has changed something", "\n".join(changes))
+        if has_no_work:
+            cache = str(node.paths.spec_cache.relative_to(node.root))
+            if changes := [one for one in self._changes(command, records) if cache not in one]:
+                raise command.fault("apply has changed what diff did not show", "\n".join(changes))
 
     def check_quorum(self):
         """Judge the last command, together with the passes that it has started."""

@@ -110,7 +110,7 @@ class Follower:
 
     def _try(self, advice, machine, line, refused, *, is_fresh):
         if placeholder := re.search(r"\b[A-Z]{3,}\b", line):
-            if advice.is_data:
+            if advice.is_data and placeholder[0] not in advice.why:
                 raise Fault(f"a hint leaves {placeholder[0]} to the operator", f"{machine}: {line}")
             return
         attempt = self._attempt(machine, line)
@@ -123,10 +123,20 @@ class Follower:
         except Missing:
             return
         judge.check_circle(refused, attempt, result)
-        if is_fresh and advice.is_data:
-            judge.check_first_command(advice, machine, result, refused)
-        if result.status != Exit.DONE or "--stolen" not in line:  # Each member prints that list.
+        is_judged = is_fresh and (advice.is_data or any(one.is_detour for one in refused))
+        if is_judged and judge.is_detour(advice, machine, result, refused):
+            self._take_detour(advice, replace(attempt, is_detour=True), result, refused)
+        elif result.status != Exit.DONE or "--stolen" not in line:  # Each member prints that list.
             self._go_on(attempt, result, refused)
+
+    def _take_detour(self, advice, attempt, result, refused):
+        """The hint of the refusal must lead to a command that is not refused."""
+        site = self._site
+        site.detours.append(result.rule)
+        typed = len(site.history)
+        self._go_on(attempt, result, refused)
+        if all(one.result.status == Exit.REFUSED for one in site.history[typed:]):
+            raise judge.refused_hint(advice, attempt.machine, result)
 
     def _type(self, machine, line):
         result = self._desk.type(machine, line)

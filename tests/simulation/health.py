@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from keel.errors import Exit
 from keel.mesh.etcdstate import files
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, FAST_TIMER
@@ -111,6 +112,16 @@ def check_idle(site):
             raise Fault("an idle mesh runs its fast timer", f"{machine}: {steps}")
     if changed := [what for what, value in _activity(site).items() if value != before[what]]:
         raise Fault(f"an idle mesh is busy: {changed[0][1]}", changed[0][0])
+
+
+def check_settings(site, desk):
+    """conduct.py judges `apply` while `diff` is empty. A complete `apply` leaves no difference."""
+    for machine in site.in_mesh():
+        applied = desk.type(machine, "spec apply")
+        if applied.status == Exit.DONE and not applied.notes and applied.document["changed"]:
+            if left := desk.type(machine, "diff").document["differences"]:
+                raise Fault("apply has left a difference", f"{machine}: {left}")
+            return  # The other members now need time to follow this change.
 
 
 def _activity(site):

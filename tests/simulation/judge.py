@@ -1,7 +1,8 @@
 """The rules for advice. A hint fails the run in three cases:
 
 - It would remove a living member, and has no condition about that member.
-- Its first command is refused in the state in which the hint was given.
+- Its first command is refused in the state in which the hint was given, and the hint of that
+  refusal does not work either. One refusal on the way is a detour, which is only counted.
 - It leads in a circle: from refusal to refusal, back to a command that is refused again.
 """
 
@@ -31,6 +32,7 @@ class Attempt:
     """The number of commands that had succeeded before."""
     rule: str = field(default="", compare=False)
     """The rule by which the command was refused."""
+    is_detour: bool = field(default=False, compare=False)
 
 
 def check_removals(site, source, document, chosen=()):
@@ -62,14 +64,21 @@ def _has_condition(site, source, advice, machine):
     )
 
 
-def check_first_command(advice, machine, result, refused):
-    """`refused` has the attempts whose hints have led here."""
+def is_detour(advice, machine, result, refused):
+    """Judge the first command of a hint. `refused` has the attempts whose hints have led here."""
     if result.status not in (Exit.USAGE, Exit.REFUSED):
-        return
+        return False
     is_announced = FURTHER_STEPS in advice.why or result.rule in REDIRECTIONS
-    if not is_announced and not _has_passed_a_check(advice, result, refused):
-        detail = f"{machine}# keel {advice.line}\n{result.document.get('summary')}"
-        raise Fault(f"a hint is refused: {result.rule}", detail)
+    if is_announced or _has_passed_a_check(advice, result, refused):
+        return False
+    if result.status == Exit.USAGE or any(attempt.is_detour for attempt in refused):
+        raise refused_hint(advice, machine, result)
+    return True
+
+
+def refused_hint(advice, machine, result):
+    detail = f"{machine}# keel {advice.line}\n{result.document.get('summary')}"
+    return Fault(f"a hint is refused: {result.rule}", detail)
 
 
 def _has_passed_a_check(advice, result, refused):

@@ -114,7 +114,8 @@ class Knowledge:
         living = {member: site.node_of(member).me for member in site.living_members()}
         me = living.get(machine)
         return me is None or any(
-            other.name == me.name and other.admission.time < me.admission.time
+            other.name == me.name
+            and (other.admission.time, other.key) < (me.admission.time, me.key)
             for other in living.values()
         )
 

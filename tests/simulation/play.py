@@ -48,6 +48,7 @@ class Outcome:
     fault: Fault | None = None
     turns: int = 0
     """How many turns of hints the mesh has needed."""
+    detours: list[str] = field(default_factory=list)
 
 
 @arranged
@@ -97,6 +98,7 @@ def play(first_line, sequence=None, *, is_strict=False):
             last = traceback.extract_tb(error.__traceback__)[-1]
             kind = f"a traceback: {type(error).__name__} in {Path(last.filename).name}"
             outcome.fault = Fault(kind, traceback.format_exc(limit=-12))
+        outcome.detours = site.detours
     return outcome
 
 
@@ -119,6 +121,7 @@ def _play(site, seed, sequence, outcome, *, is_strict):
     safety.check_revocations()
     health.check_data(site, desk)
     health.check_idle(site)
+    health.check_settings(site, desk)
 
 
 def shorten(failed):

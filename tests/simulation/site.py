@@ -89,6 +89,8 @@ class Site:
         self.moves = []
         """The machines that have got a new address."""
         self.history = []
+        self.detours = []
+        """The rule of each refusal that a hint has led to (judge.py)."""
         self.backups = BackupServer(world.scratch())
         self.writes = Writes(self)
         self.conduct = Conduct(self)
