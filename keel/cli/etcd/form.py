@@ -15,6 +15,9 @@ from keel.outcome import Done, Plan
 from keel.ports import Host
 from keel.record_types import fields_of, replace
 
+READY = "The members are ready. To continue, run the command without --dry-run."
+NOT_READY = "The command would work, but etcd may be unreliable. Fix the failed checks first."
+
 
 @changes(
     "keel mesh etcd form --dry-run",
@@ -51,8 +54,8 @@ def form(
     cluster yet.
 
     With --dry-run, the command also checks whether the members are fit to start a cluster. A failed
-    check is advice, and does not prevent the cluster from starting. To find the cause of a problem
-    in a running cluster, use `keel mesh doctor`.
+    check is advice, and does not prevent the cluster from starting. -v shows all measurements. To
+    find the cause of a problem in a running cluster, use `keel mesh doctor`.
 
     Exit status 4 means that a member did not get its certificate. Run the command again to
     continue, as after any interruption.
@@ -108,19 +111,31 @@ def _new_cluster_text(host: Host) -> str:
 
 
 def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
-    """Report the plan or the refusal, and the verdict of each preflight check."""
+    """Report the failed checks, and then the plan or the refusal. -v adds all measurements."""
     failed = [check for check in checks if check.verdict is preflight.Verdict.NO_GO]
-    rows = [(check.what, check.where, check.value, check.verdict.value) for check in checks]
-    parts = [render.plan_text(plan), ""] if isinstance(plan, Plan) else []
-    parts.append(render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows))
-    if failed:
-        parts += ["", "Failed checks:"]
-        parts += [f"  - {check.what} ({check.where}): {check.remedy}" for check in failed]
-    return render.refusable(
+    parts = [_checks_text(checks, failed)] if checks else []
+    if isinstance(plan, Plan):
+        parts += [render.plan_text(plan), NOT_READY if failed else READY if plan.steps else ""]
+    text = "\n\n".join(filter(None, parts))
+    result = render.refusable(
         plan if isinstance(plan, Refused) else None,
         "keel.form/1",
-        "\n".join(parts),
+        text,
         **render.plan_fields(plan if isinstance(plan, Plan) else Plan()),
         checks=[fields_of(check) | {"remedy": check.remedy or None} for check in checks],
         go=not failed and isinstance(plan, Plan),
     )
+    rows = [(check.what, check.where, check.value, check.verdict.value) for check in checks]
+    table = render.table(("CHECK", "WHERE", "VALUE", "VERDICT"), rows)
+    return replace(result, verbose_text=f"{table}\n\n{text}")
+
+
+def _checks_text(checks: Sequence[preflight.Check], failed: Sequence[preflight.Check]) -> str:
+    lines = ["Failed checks:"] if failed else []
+    for check in failed:
+        lines += [f"  - {check.what} ({check.where}): {check.value}", f"    hint: {check.remedy}"]
+    passed = sum(check.verdict is preflight.Verdict.GO for check in checks)
+    summary = f"{passed} of {len(checks)} checks of the members and their links passed"
+    if unknown := len(checks) - passed - len(failed):
+        summary += f", and {unknown} could not be measured"
+    return "\n".join([*lines, f"{summary}."])
