@@ -181,6 +181,7 @@ def removed(lab: Lab, report: Report, key: str) -> None:
         took = time.monotonic() - begun
         report.expect(took <= GONE_SECONDS, f"{name} removed d's peer within {took:.1f} s")
     done = json.loads(command.communicate(timeout=PATIENCE_SECONDS)[0])
+    report.expect(has_no_peer(lab, A, key), "a has closed the tunnel through which it told d")
     sent = (done["mesh_wide"], done["told"], done["not_told"]) == (True, [B], [C])
     report.expect(sent, f"a removed d, notified {done['told']}, and missed {done['not_told']}")
     lab.start(C)

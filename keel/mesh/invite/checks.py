@@ -10,6 +10,7 @@ Invariants:
      open.
 (J4) A new claim cannot use a removed key, or the name or WireGuard key of another member or claim.
      The one exception is a successor, which may share the name of the member that it replaces.
+     A member that reconnects keeps its name, whichever name it asks for.
 (J5) A request is refused if the two clocks differ by more than MAX_CLOCK_SKEW. The refusal claims
      nothing, so the token can be used again.
 """
@@ -191,7 +192,7 @@ def _check_conflicts(
             "run `keel mesh join --discard-pending` on the new node to discard the key, then join"
             " again with the same token",
         )
-    if names.get(request.name, key) != key:
+    if names.get(request.name, key) != key and view.by_key(key) is None:
         by = next((invite for invite in claimed if claimed[invite].name == request.name), None)
         raise _name_taken(request.name, by, commands.replace(view, [names[request.name]]))
     if peers.get(request.wireguard, key) != key or request.wireguard == keys.pair.public:

@@ -2,7 +2,8 @@
 
 Invariants:
 (X1) A node that has claimed an invite has a signed admission. So cancelling that invite also signs
-     the node's removal, before the invite is stored as cancelled. A member is never removed so.
+     the node's removal, before the invite is stored as cancelled. That does not apply to a node
+     that the inviter knows as a member.
 (X2) A claim reserves its name only on the inviter. If another machine joins elsewhere with that
      name first, the claim is cancelled, so that the mesh does not get two members with one name.
 """

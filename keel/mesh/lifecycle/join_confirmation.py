@@ -8,7 +8,7 @@ Invariants:
 (C2) A node that another member has admitted sends that chain of admissions before it confirms.
      The chain waits in the claim, and enters the roster together with the node's self record. The
      chain alone would give the node's peer a WireGuard key that the node may have rotated since.
-(C3) Neither a ping nor a link of the chain confirms a join, so no timer can overtake the chain.
+(C3) Neither a ping nor a link of the chain admits a key, so no timer can overtake the chain.
 """
 
 from keel.errors import KeelError, Refused
@@ -37,7 +37,7 @@ def receive(host: Host, spec: Spec, key: SigningKey, hello: Hello, etcd: EtcdSte
             claim = invite.claim
             if claim is None or claim.ed25519 != key or not open_at(invite, host.clock.now()):
                 continue
-            if not hello.confirms:  # (C3)
+            if not hello.confirms and not node.view.knows(key):  # (C3)
                 _keep_link(host, node, invite, claim, hello.record)
                 return False
             _refuse_lost_name(host, node, invite, claim)

@@ -47,8 +47,8 @@ from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, join_contact, join_mode, join_plan
 from keel.mesh.lifecycle.join_plan import KEY_REMOVED
 from keel.mesh.membership import addressing, members, roster
-from keel.mesh.membership.features import JOIN_CHAIN
 from keel.mesh.membership.members import Member
+from keel.mesh.membership.roster import Roster
 from keel.mesh.membership.trust_store import Origin, TrustRoot, TrustStore
 from keel.mesh.node import clock_check, hosts_file, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
@@ -149,6 +149,8 @@ def confirm(
     With `patient`, a slow inviter may still answer a hello after the deadline.
     """
     node = store.require(host)
+    if node.key in node.view.removed:  # The inviter may have missed that removal (N6).
+        raise removed.refusal(host)
     member = node.view.by_key(inviter)
     if member is None:
         raise Refused(
@@ -165,7 +167,7 @@ def confirm(
 
 def _confirmation(node: Node, inviter: Member) -> Iterator[Hello]:
     """Yield the hellos that confirm the join (N6)."""
-    if node.me is not None and node.me.remover != inviter.key and inviter.speaks(JOIN_CHAIN):
+    if node.me is not None and node.me.remover != inviter.key:
         _genesis, *admissions = members.chain(node.roster, node.key)
         for admission in admissions:
             yield Hello(digest=NO_CONFIRMATION, record=admission)
@@ -322,13 +324,14 @@ def _save_membership(
     with store.locked(host):
         before = store.load(host)
         identity = _identity(host, token.mesh, before)
+        is_known = members.view(records).knows(identity.signing.public)
         if before is None:
             root = TrustRoot(key=token.inviter, origin=Origin.JOINED, since=host.clock.now())
             trust = TrustStore(roots=(root,))
         else:
             trust = before.trust
             records = roster.merge(records, before.roster.raws.values()).roster
-        if before is None or not members.view(records).knows(before.key):  # (N6)
+        if before is None or not (is_known or _keeps_admission(host, before, records, token)):
             records = roster.merge(records, (admitted.admission,)).roster
         node = Node(identity=identity, roster=records, view=members.view(records), trust=trust)
         if node.me is None:
@@ -344,6 +347,27 @@ def _save_membership(
         host.channel.close()  # the open connection is from the temporary address
         _replace_inviter_peer(host, spec, token, node, heard_at)
     return node
+
+
+def _keeps_admission(host: Host, before: Node, records: Roster, token: Token) -> bool:
+    """Whether a node that the inviter does not know has another admitter (N6).
+
+    The node then keeps its name too. A node that has never been confirmed does not insist on that.
+    """
+    view = members.view(records)
+    me = view.by_key(before.key)
+    if me is None or me.remover == token.inviter:
+        return before.key in view.removed
+    is_first_join = all(map(host.files.exists, _pending_keys(host, token.mesh)))
+    if is_first_join and not view.has_own_name(me):
+        host.files.write(host.paths.told_removed, b"")  # So no sync confirms this join.
+        raise Refused(
+            "join-name",
+            f"this node began to join as {me.name}, and another machine has that name by now",
+            f"run `keel mesh leave` on this node, and `keel mesh invite --cancel {token.invite}` on"
+            " the inviter. Then join with a new invite",
+        )
+    return True
 
 
 def _replace_inviter_peer(

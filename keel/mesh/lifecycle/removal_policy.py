@@ -180,6 +180,8 @@ def plan_confirmed(view: RemovalView, means: Means) -> Plan:
         block += f" only, because this node has no right to remove {name}"
         block += f" ({view.admitter} has)" if view.admitter else ""
     notify = f"send the {'vote' if votes else 'removal'} to the other members"
+    if signs and not view.blocked:
+        notify += f", and to {name} if it is running"
     return Plan.of(
         (signs, "sign-removal", name, remove),
         (not signs, "block-here", name, block),

@@ -295,7 +295,7 @@ def _peers_to_renew(
 def _finish_join(host: Host, node: Node) -> None:
     """Repeat the confirmation of this node's join, if the inviter has not answered it yet."""
     pending = load_pending_join(host, node.mesh)
-    if pending is None or pending.admitted is None:
+    if pending is None or pending.admitted is None or node.is_removed:
         return
     from keel.mesh.lifecycle import joiner  # an idle sync must stay cheap
 

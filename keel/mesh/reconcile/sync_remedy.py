@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping
 
 from keel.errors import KeelError, PeerError
 from keel.mesh.membership.members import Member, join_names
+from keel.mesh.node import removed
 from keel.mesh.node.store import Node
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.ports import Host
@@ -18,6 +19,9 @@ def remedy(
     manual: Collection[Member],
 ) -> str:
     """`manual` are the members for which the operator has given an endpoint."""
+    if node.is_removed:
+        refusal = removed.refusal(host)
+        return f"{refusal.summary()}, so {refusal.remedy()}"
     failures = [error for error in errors.values() if isinstance(error, PeerError)]
     closed = [error.member for error in failures if error.error_number == errno.ECONNREFUSED]
     if len(closed) == len(errors):

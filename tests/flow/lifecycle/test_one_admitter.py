@@ -128,3 +128,35 @@ def test_an_interrupted_join_does_not_finish_with_a_name_that_is_taken_by_now(be
     with pytest.raises(KeelError, match="another machine has joined as d"):
         world.join("d", token)
     assert world.loaded("b").view.named("d") == (world.member("b", "e"),)
+
+
+def test_the_sync_does_not_confirm_the_join_of_a_node_that_was_removed_meanwhile(world):
+    world.net.partition(["a"], ["b", "c"])
+    world.boot("a")
+    world.net.clock.sleep(1)
+    token = world.invite("a")
+    world.net.lose("request", source="d", target="a", path="/v1/hello", count=999)
+    with pytest.raises(KeelError):
+        world.join("d", token)
+    assert world.remove("b", "d").value.is_notified
+    world.net.losses.clear()
+    world.sync("d")
+    assert admitters(world, "a", "d") == []
+
+
+def test_an_unconfirmed_node_does_not_bring_a_taken_name_to_another_inviter(before_the_join):
+    world = before_the_join
+    interrupt_join(world, "d", world.invite("b"), "/v1/hello")
+    world.off("b")
+    for machine, name in (("e", "d"), ("d", "x")):
+        spec = world.host(machine).paths.spec
+        spec.write_text(spec.read_text().replace(f"name: {machine}", f"name: {name}"))
+    world.admit("e", by="c", mode="cloud")
+    token = world.invite("c")
+    with pytest.raises(KeelError, match="began to join as d"):
+        world.join("d", token)
+    world.sync("d")
+    world.leave("d")
+    assert document(world, "c", f"mesh invite --cancel {token.invite}")[0] == 0
+    world.join("d", world.invite("c"))
+    assert sorted(one.display for one in world.loaded("c").view.members) == list("abcdx")
