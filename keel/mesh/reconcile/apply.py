@@ -130,7 +130,7 @@ def apply(host: Host) -> Done[Applied]:
         return Done(value=Applied(waiting=network))
     with after_change(changed=bool(network)):
         steps = tuple(dict.fromkeys((*network, *_apply_mesh(host, spec))))
-    if not spec.etcd_enabled:
+    if not spec_plan.manages_etcd(spec, node):
         return _done(Applied(steps=steps))
     with after_change(changed=bool(steps)), store.between_passes(host):
         etcd = _apply_etcd(host, spec, node)

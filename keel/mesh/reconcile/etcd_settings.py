@@ -46,11 +46,12 @@ def compare(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[Sett
     stated = state.spec.etcd.stated("election_ms")
     election_source = _source(stated, options.election_ms, DEFAULT_ELECTION_MS)
     loopback = (Switch.ON if loaded.ipv4_loopback else Switch.OFF).value if loaded else None
-    loopback_source = Source.SPEC if options.ipv4_loopback is Switch.ON else Source.DEFAULT
+    wanted_loopback = state.spec.etcd.ipv4_loopback
+    loopback_source = Source.SPEC if wanted_loopback is Switch.ON else Source.DEFAULT
     return (
         Setting("etcd.quota_mb", running_mb, *_wanted_quota(state, own, unit)),
         Setting("etcd.election_ms", election, options.election_ms, election_source),
-        Setting("etcd.ipv4_loopback", loopback, options.ipv4_loopback.value, loopback_source),
+        Setting("etcd.ipv4_loopback", loopback, wanted_loopback.value, loopback_source),
     )
 
 

@@ -2,7 +2,8 @@
 
 Invariants:
 (D1) `keel diff` shows the plan's differences, and `keel spec apply` takes its steps. Every step has
-     a difference, so `apply` changes nothing while `diff` is empty.
+     a difference, so `apply` changes nothing while `diff` is empty. Like any sync, it may still
+     update the self record and the spec's cache.
 (D2) The status names the differences that only `apply` removes, and finds them in the same way.
 """
 
@@ -38,11 +39,15 @@ class SpecPlan(Struct, frozen=True):
     plan: Plan
 
 
+def manages_etcd(spec: Spec, node: Node) -> bool:
+    """Until the spec enables etcd, and after this node's removal, only the tend manages etcd."""
+    return spec.etcd_enabled and not node.is_removed
+
+
 def make(host: Host, spec: Spec, node: Node) -> SpecPlan:
-    """Until the spec enables etcd, only the tend manages etcd."""
     view = observe(host, spec, node)
     differences, plan = diff.differences(spec, view), diff.decide(spec, view)
-    if not spec.etcd_enabled:
+    if not manages_etcd(spec, node):
         return SpecPlan(differences, plan)
     state = State(host, node, spec)
     own, unit = local_status.ask_local(host), host.units.state(ETCD_UNIT)
@@ -76,7 +81,7 @@ def settings_in_force(host: Host, spec: Spec, node: Node) -> tuple[Setting, ...]
         Setting(one.name, one.now, one.wanted, Source.SPEC)
         for one in _unapplied_network(spec, observe(host, spec, node))
     )
-    if not spec.etcd_enabled:
+    if not manages_etcd(spec, node):
         return network
     own, unit = local_status.status(host), host.units.state(ETCD_UNIT)
     return (*network, *etcd_settings.compare(State(host, node, spec), own, unit))

@@ -66,7 +66,7 @@ def test_a_small_quota_that_is_deleted_from_every_spec_returns_to_the_default(wo
     assert differences(world, "d")["etcd.quota_mb"] == ("64", "256")
 
 
-@pytest.mark.parametrize(("used", "shown"), [(1, (512, 256, "default")), (300, (512, 512, "data"))])
+@pytest.mark.parametrize(("used", "shown"), [(1, (512, 256, "default")), (140, (512, 512, "data"))])
 def test_a_large_quota_that_no_spec_states_stays_only_if_the_data_needs_it(large, used, shown):
     large.etcd.used = used * MB
     apply(large, "abc", "")
@@ -90,3 +90,9 @@ def test_the_third_member_starts_with_the_quota_that_the_first_two_state(fresh):
     fresh.rest(*"abc")
     assert (running(fresh, "c"), differences(fresh, "c")) == (512, {})
     assert document(fresh, "c", "spec apply")[1]["changed"] == []
+
+
+def test_raising_the_only_stated_quota_lowers_no_other_quota(large):
+    apply(large, "bc", "")
+    apply(large, "a", "quota_mb: 1024")
+    assert quota_shown(large, "b") == (512, 512, "members")

@@ -71,6 +71,7 @@ def for_next_start(state: State, own: EtcdStatus | None) -> int:
     stated = state.spec.etcd.stated("quota_mb")
     quotas = Quotas(
         wanted=stated or max(of_specs(state), _for_foreign_data(state)),
+        is_stated=stated is not None,
         installed=installed(host),
         running=space_sample.load(host, state.node.me).quota_mb,
     )

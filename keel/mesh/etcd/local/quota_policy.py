@@ -5,7 +5,8 @@ that stops the writes of all members. So the smallest quota limits the cluster, 
 
 Invariants:
 (Q1) A member whose spec has no quota gets the median of the members' quotas, or the larger of two
-     medians. A quota that no spec states counts as the default, so a deleted value does not last.
+     medians. A quota counts only as far from the default as some spec goes. So a deleted value does
+     not last, and a raised value lowers no other member's quota.
 (Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
      because the database may grow before etcd's next start.
 (Q3) A member whose own quota was deleted inherits no less than the default. Otherwise the first
@@ -19,6 +20,7 @@ from msgspec import Struct
 from keel.remedy import join_names
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 
+ROOMY_PERCENT = 50  # keel lowers a quota by itself only if the database then stays below this.
 FILLING_PERCENT = 80  # The status warns from here on.
 NEARLY_FULL_PERCENT = 90
 
@@ -34,17 +36,16 @@ class Quotas(Struct, frozen=True, kw_only=True):
     """The quotas in MB that concern one member. None means that the quota is unknown."""
 
     wanted: int
+    is_stated: bool  # in this member's spec
     installed: int | None = None  # in keel's drop-in for etcd.service
     running: int | None = None
 
 
 def inherited(members: Collection[MemberQuota], *, is_deleted: bool) -> int:
     """Return the quota of a member whose spec has none (Q1, Q3)."""
-    stated = {member.stated for member in members}
-    quotas = [
-        member.stated or (member.running if member.running in stated else DEFAULT_QUOTA_MB)
-        for member in members
-    ]
+    stated = {member.stated for member in members if member.stated}
+    lowest, highest = min({DEFAULT_QUOTA_MB, *stated}), max({DEFAULT_QUOTA_MB, *stated})
+    quotas = [member.stated or min(max(member.running, lowest), highest) for member in members]
     return max(median(quotas), DEFAULT_QUOTA_MB) if is_deleted else median(quotas)
 
 
@@ -57,7 +58,7 @@ def choose(quotas: Quotas, size_bytes: int | None) -> int:
     wanted, installed = quotas.wanted, quotas.installed or 0
     if size_bytes is None:  # (Q2)
         return max(wanted, installed)
-    if holds(wanted, size_bytes):
+    if percent(wanted, size_bytes) < (NEARLY_FULL_PERCENT if quotas.is_stated else ROOMY_PERCENT):
         return wanted
     return max(wanted, installed, for_spec(quotas.running or 0))
 
