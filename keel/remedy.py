@@ -106,7 +106,7 @@ class Remark(Struct, frozen=True, kw_only=True):
     text: str
     only_if: tuple[Condition, ...] = ()
     stands_for: tuple[NextCommand, ...] = ()
-    """The commands that programs get instead of this sentence (see `in_manual`)."""
+    """The commands that programs get instead of this sentence (see `in_short`)."""
 
 
 class Remedy(Struct, frozen=True):
@@ -175,7 +175,12 @@ def when(case: Case, members: Iterable[str], *parts: Remedy | NextCommand | str)
 
 def in_manual(section: str, rare: Remedy) -> Remedy:
     """Send people to the manual for a rare case. Programs still get the commands for that case."""
-    return Remedy((Remark(text=f"for other cases, see {section}", stands_for=rare.commands),))
+    return in_short(f"for other cases, see {section}", rare)
+
+
+def in_short(text: str, cases: Remedy) -> Remedy:
+    """Give people one sentence for several cases. Programs still get the commands of each case."""
+    return Remedy((Remark(text=text, stands_for=cases.commands),))
 
 
 def documents(commands: Iterable[NextCommand]) -> list[dict[str, object]]:

@@ -21,10 +21,15 @@ class Joins:
     def lacks_voters(self):
         return sum(map(self._site.may_vote, self._site.living_members())) < 3
 
+    def _lacks_machine(self):
+        """The hints ask for three voters, a majority of living members, or a public address."""
+        site, living = self._site, self._site.living_members()
+        is_minority = 2 * len(living) <= len(site.members())
+        return self.lacks_voters() or is_minority or not any(map(site.is_public, living))
+
     def add_machines(self):
-        """The hints ask for three voters, or for a majority of living members."""
         site, has_added = self._site, False
-        while self.lacks_voters() or 2 * len(site.living_members()) <= len(site.members()):
+        while self._lacks_machine():
             machine = site.new_machine()
             has_joined = self.invite_and_join(machine, *site.public_first(site.running_members()))
             if not has_joined or machine not in site.members():
@@ -50,6 +55,9 @@ class Joins:
 
     def _join(self, machine, token):
         result = self._desk.join(machine, token)
+        if result.hint.startswith("set node.name"):
+            self._site.call(machine, machine)
+            result = self._desk.join(machine, token)
         self._site.run_kicked()
         if result.status != Exit.DONE:
             self._on_refusal(machine, result)

@@ -6,6 +6,7 @@ because the new machine of a replacement gets the name of the dead one.
 
 import json
 import math
+import re
 import shlex
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -128,6 +129,10 @@ class Site:
     def discard(self, machine):
         self.nodes[machine].power_off()
         self.dead.add(machine)
+
+    def call(self, machine, name):
+        spec = self.nodes[machine].paths.spec
+        spec.write_text(re.sub(r"\{name: \w+\}", f"{{name: {name}}}", spec.read_text()))
 
     def may_vote(self, machine):
         return "cloud_advanced" in self.nodes[machine].paths.spec.read_text()

@@ -176,8 +176,7 @@ class Steps:
 
     def _call(self, machine, name):
         _require(self._site.is_on(machine) and not self._site.node_of(machine))
-        spec = self._site.nodes[machine].paths.spec
-        spec.write_text(re.sub(r"\{name: \w+\}", f"{{name: {name}}}", spec.read_text()))
+        self._site.call(machine, name)
 
     def _update(self):
         for node in self._site.nodes.values():

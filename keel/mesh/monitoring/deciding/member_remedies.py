@@ -6,6 +6,7 @@ keel.mesh.monitoring.deciding.disaster_advice selects them, and states their inv
 from collections.abc import Collection, Sequence
 from functools import partial
 
+from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.succession import has_left
@@ -15,7 +16,7 @@ from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.catalog import entry_of
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.reach.usable_endpoints import published_endpoints
-from keel.remedy import Case, Place, Remedy, run, when
+from keel.remedy import Case, Place, Remedy, in_short, run, when
 from keel.types import SigningKey
 
 TEND = "keel mesh etcd tend"
@@ -73,15 +74,30 @@ def rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
     return Remedy.of(run("keel mesh invite", on=inviter), run("keel mesh join", on=member))
 
 
-def _if_unlisted(names: Sequence[str] = ()) -> Remedy:
-    if len(names) == 1:
-        return when(Case.UNLISTED, names, rejoin(names[0]))
-    return when(Case.UNLISTED, [Place.ANOTHER], rejoin(Place.THAT))
+def _way_back(silent: Sequence[str] = ()) -> Remedy:
+    """A join brings this node back, whatever it has missed, or reports that it was removed.
+
+    It comes before a reset, because a member that this node does not know may have newer data.
+    """
+    other, inviter = (silent[0], silent[0]) if len(silent) == 1 else (Place.ANOTHER, Place.THAT)
+    cases = Remedy.of(
+        when(Case.UNLISTED, [other], rejoin(inviter)),
+        when(Case.UNKNOWN, [Place.ANOTHER], rejoin(Place.THAT)),
+    )
+    return in_short(
+        "if `keel mesh status --long` on another member shows a different list of members, run"
+        " `keel mesh invite` on that member, and `keel mesh join` on this node",
+        cases,
+    )
 
 
-def _if_unknown() -> Remedy:
-    """A member that joined while this node was offline has newer data, which a reset would lose."""
-    return when(Case.UNKNOWN, [Place.ANOTHER], rejoin(Place.THAT))
+def _if_all_behind_nat(mesh: MeshReport) -> Remedy:
+    """Such members keep a path until it breaks once, and then cannot find each other again."""
+    elsewhere = [one.member.display for one in mesh.members if public(filter(None, [one.heard_at]))]
+    if not elsewhere or any(public(member.endpoints) for member in mesh.node.view.members):
+        return Remedy()
+    add_relay = Remedy.of(run("keel mesh invite"), run("keel mesh join", on=None))
+    return when(Case.RUNNING, [Place.ANOTHER], "add a machine with a public address", add_relay)
 
 
 def if_moved(mesh: MeshReport) -> Remedy:
@@ -174,13 +190,11 @@ def _how_to_remove(mesh: MeshReport, member: Member) -> str:
 
 
 def ask_if_forgotten(seen: Situation) -> Remedy:
-    join = "the join reports that this node was removed, and shows the next step"
     return Remedy.of(
-        "check this node's network first",
-        _if_unlisted(),
-        f"{join}. {path_warnings.needs(seen.mesh)}",
+        f"check this node's network first: {path_warnings.needs(seen.mesh)}",
+        _way_back(),
         if_moved(seen.mesh),
-        _if_unknown(),
+        _if_all_behind_nat(seen.mesh),
         replace_if_lost(seen),
     )
 
@@ -260,7 +274,7 @@ def start_or_replace(seen: Situation) -> Remedy:
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
         _first_checks(seen),
         if_moved(seen.mesh) if seen.is_alone() else "",
-        Remedy.of(_if_unlisted(long_silent), _if_unknown()) if may_be_outdated else "",
+        _way_back(long_silent) if may_be_outdated else "",
         replace_if_lost(seen),
     )
 
