@@ -5,9 +5,9 @@ Only the types for which another value can pass unnoticed are checked.
 """
 
 import dataclasses
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import EnumType
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from ipaddress import IPv6Address
 from os import PathLike
 from types import FunctionType, NoneType, UnionType
@@ -43,12 +43,14 @@ class WrongType(BadValue, TypeError):
 def checked(function: Callable[P, T]) -> Callable[P, T]:
     """Compare the arguments of each call with the function's annotations."""
     positional = function.__code__.co_varnames[: function.__code__.co_argcount]
+    untyped: Callable[..., T] = function
 
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        for name, value in (*zip(positional, args, strict=False), *kwargs.items()):
-            _check(name, value, _annotations(function).get(name))
-        return function(*args, **kwargs)
+        read = partial(_read, _annotations(function))
+        named = {name: read(name, value) for name, value in kwargs.items()}
+        rest = args[len(positional) :]
+        return untyped(*map(read, positional, args), *rest, **named)
 
     return call
 
@@ -58,6 +60,17 @@ def checked_methods(cls: type[T]) -> type[T]:
         if isinstance(member, FunctionType) and not name.startswith("_"):
             setattr(cls, name, checked(member))
     return cls
+
+
+def _read(annotations: Mapping[str, Any], name: str, value: object) -> object:
+    """Convert the two kinds of text that have only one meaning. etcd writes numbers as text."""
+    kind = annotations.get(name)
+    if kind is int and isinstance(value, str) and value.isdecimal():
+        return int(value)
+    if kind is bytes and value == "":
+        return b""
+    _check(name, value, kind)
+    return value
 
 
 def _check(name: str, value: object, annotation: Any) -> None:

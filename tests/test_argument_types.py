@@ -5,6 +5,7 @@ from ipaddress import IPv6Address, IPv6Network
 import pytest
 
 from keel.api import KeelError
+from keel.argument_types import checked
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcdclient import GatewayClient, KeyValue
 from keel.system.etcd import EtcdUnit
@@ -19,7 +20,7 @@ CALLS = {
     "deletes: expected a list, not bytes": lambda: CLIENT.write_keys((), b"key"),
     "an item of deletes: expected bytes, not str": lambda: CLIENT.write_keys((), ["abcd"]),
     "an item of puts.key: expected bytes, not str": lambda: CLIENT.create_keys([KeyValue(key="a")]),
-    "member_id: expected int, not str": lambda: CLIENT.remove("1234"),
+    "member_id: expected int, not str": lambda: CLIENT.remove("8e9e05c52164694d"),
     "ipv4_loopback: expected bool, not str": lambda: etcdconf.render_drop_in(
         PREFIX, ipv4_loopback="off"
     ),
@@ -38,3 +39,11 @@ def test_a_wrong_type_is_refused(text):
         CALLS[text]()
     assert isinstance(refusal.value, TypeError)
     assert refusal.value.summary() == text
+
+
+def test_a_number_as_etcd_writes_it_and_an_empty_text_keep_working():
+    @checked
+    def echo(revision: int, *, value: bytes):
+        return revision, value
+
+    assert echo("5", value="") == (5, b"")
