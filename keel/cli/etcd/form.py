@@ -15,7 +15,7 @@ from keel.outcome import Done, Plan
 from keel.ports import Host
 from keel.record_types import fields_of, replace
 
-READY = "The members are ready. To continue, run the command without --dry-run."
+READY = "No check has failed. To continue, run the command without --dry-run."
 NOT_READY = "The command would work, but etcd may be unreliable. Fix the failed checks first."
 
 

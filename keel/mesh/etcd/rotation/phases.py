@@ -86,8 +86,8 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def members(self) -> tuple[str, ...]:
-        """The value for programs, which names the exporters too."""
-        return tuple(sorted(set(self.waits_for) - {OPERATOR}))
+        """The value for programs, which names the exporters too. keel 0.7 and 0.8 send none."""
+        return tuple(sorted(set(self.waits_for) - {OPERATOR})) or self.waits_for
 
     @property
     def text(self) -> str:

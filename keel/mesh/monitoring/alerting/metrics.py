@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from keel import VERSION
+from keel.mesh.etcd.rotation.phases import OPERATOR
 from keel.mesh.monitoring.alerting.textfile import Gauge, gauge
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase, EtcdReport
@@ -54,7 +55,8 @@ def gauges(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Gauge]:
         text = "When the current phase of the root rotation began."
         yield gauge(name, text, etcd.rotation.since.timestamp(), phase=etcd.rotation.phase.value)
         text = "The number of members that the root rotation is waiting for."
-        yield gauge("keel_etcd_rotation_waits_for_members", text, len(etcd.rotation.members))
+        count = sum(awaited != OPERATOR for awaited in etcd.rotation.members)
+        yield gauge("keel_etcd_rotation_waits_for_members", text, count)
         text = "1 for each member that the root rotation is waiting for."
         names = {member.display for member in mesh.node.view.members}
         for awaited in sorted(names.intersection(etcd.rotation.members)):

@@ -15,6 +15,7 @@ from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import (
     Direction,
+    SelfRecord,
     SignerCopy,
     SignerRecord,
     SigningRecord,
@@ -156,8 +157,9 @@ def _has_gap(state: State, former: SigningKey, takeover: SigningRecord) -> bool:
     granted = {line.ed25519 for line in lines if line.event is Event.GRANTED}
     with_port = {line.ed25519 for line in lines if line.event is Event.CREDENTIAL}
     last_entry = max((line.time for line in lines if line.time < takeover.time), default=None)
+    confirmed = {record.ed25519 for record in node.roster.bodies(SelfRecord)}
     return any(
-        key not in granted & with_port
+        key in confirmed - (granted & with_port)
         and node.was_capable(key)
         and was_removed_after(node, former, admission.time - _ROUNDING)
         and was_removed_after(node, key, (last_entry or root.not_valid_before_utc) - _ROUNDING)
