@@ -55,7 +55,7 @@ class Joins:
 
     def _join(self, machine, token):
         result = self._desk.join(machine, token)
-        if result.hint.startswith("set node.name"):
+        if result.status == Exit.REFUSED and result.hint.startswith("set node.name"):
             self._site.call(machine, machine)
             result = self._desk.join(machine, token)
         self._site.run_kicked()
