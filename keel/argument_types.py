@@ -57,7 +57,8 @@ def checked(function: Callable[P, T]) -> Callable[P, T]:
 
 def checked_methods(cls: type[T]) -> type[T]:
     for name, member in list(vars(cls).items()):
-        if isinstance(member, FunctionType) and not name.startswith("_"):
+        is_public = name == "__init__" or not name.startswith("_")
+        if is_public and isinstance(member, FunctionType):
             setattr(cls, name, checked(member))
     return cls
 

@@ -4,7 +4,7 @@ from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 
-from keel.api import KeelError
+from keel.api import KeelError, parse_token
 from keel.argument_types import checked
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcdclient import GatewayClient, KeyValue
@@ -14,6 +14,8 @@ ADDRESS, PREFIX = IPv6Address("fd00::1"), IPv6Network("fd00::/64")
 CLIENT = GatewayClient(ADDRESS, files=None, clock=None)
 SETTINGS = {"address": ADDRESS, "members": (ADDRESS,), "state": etcdstate.RecordState.NEW}
 CALLS = {
+    "address: expected IPv6Address, not bytes": lambda: GatewayClient(b"::1", None, None),
+    "text: expected str, not bytes": lambda: parse_token(b"keel1."),
     "key: expected bytes, not str": lambda: CLIENT.put("greeting", b"true"),
     "value: expected bytes, not str": lambda: CLIENT.put(b"greeting", value="true"),
     "start: expected bytes, not str": lambda: CLIENT.read_keys("abcd", limit=1, revision=0),

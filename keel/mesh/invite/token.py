@@ -30,6 +30,7 @@ from itertools import islice
 
 from msgspec import Struct
 
+from keel.argument_types import checked
 from keel.errors import Refused
 from keel.mesh.membership.key_pairs import WgPair, wg_pair
 from keel.types import (
@@ -124,6 +125,7 @@ def encode_token(token: Token) -> str:
     return PREFIX + base64.urlsafe_b64encode(fields + _checksum(fields)).decode().rstrip("=")
 
 
+@checked
 def parse_token(text: str) -> Token:
     """Parse a pasted token, or raise Refused.
 
