@@ -103,9 +103,10 @@ def _without_etcd(found: Status) -> str:
         )
     return (
         "There is no etcd cluster yet. It needs three members that can run etcd, and the mesh has"
-        f" {capable or 'none'}.\nOn each further member, install the package keel-overlay-etcd, set"
-        " installation.mode to cloud_advanced in the spec, and run `keel spec apply`.\nThen run"
-        " `keel mesh etcd form` on one of those members."
+        f" {capable or 'none'}.\n"
+        "On the members that are to run etcd, install the package keel-overlay-etcd, set"
+        " installation.mode to cloud_advanced in the spec, and run `keel spec apply`.\n"
+        "Then run `keel mesh etcd form` on one of those members."
     )
 
 

@@ -113,7 +113,7 @@ def _new_cluster_text(host: Host) -> str:
 def _preview(plan: Plan | Refused, checks: Sequence[preflight.Check]) -> Report:
     """Report the failed checks, and then the plan or the refusal. -v adds all measurements."""
     failed = [check for check in checks if check.verdict is preflight.Verdict.NO_GO]
-    parts = [_checks_text(checks, failed)] if checks else []
+    parts = [_checks_text(checks, failed)] if failed or (checks and isinstance(plan, Plan)) else []
     if isinstance(plan, Plan):
         parts += [render.plan_text(plan), NOT_READY if failed else READY if plan.steps else ""]
     text = "\n\n".join(filter(None, parts))
