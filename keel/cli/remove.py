@@ -271,6 +271,11 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
     lines += [f"not finished yet: {wait.text}" for wait in removed.enforced.waiting]
     if removed.is_notified:
         lines.append(f"hint: {name} knows of its removal. To clean up, run `keel mesh leave` there")
+    elif removed.counts and not removed.exposed:
+        lines.append(
+            f"{name} may not know of its removal. If that machine runs, see"
+            ' "A node that was removed while it was offline" in docs/members.md'
+        )
     if removed.counts:
         return tuple(lines)
     if removed.means is Means.VOTE:

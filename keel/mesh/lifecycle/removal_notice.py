@@ -4,8 +4,8 @@ The removal is signed only after the member's peer was dropped (keel.mesh.lifecy
 the peer returns for this one message.
 
 Invariants:
-(T1) The peer returns only if the same removal has dropped it. A stolen, lost or blocked member
-     gets no tunnel back.
+(T1) A stolen or lost member gets no tunnel back. A member that was blocked earlier gets one only in
+     a removal with the recovery key, because only there can the operator declare a theft.
 (T2) The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
 (T3) The notice precedes the message to the other members, because one of them may be the relay.
 """
@@ -18,6 +18,8 @@ from keel.mesh.channel import broadcast
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
+from keel.mesh.reach import hints
+from keel.mesh.reach.usable_endpoints import usable
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, WgPeer
@@ -28,8 +30,13 @@ NOTICE_SECONDS = 8.0  # WireGuard repeats a lost handshake after five seconds.
 SESSION_LIFE = timedelta(seconds=180)
 
 
-def current_endpoint(host: Host, spec: Spec, member: Member) -> Endpoint | None:
-    """Return where WireGuard sends the member's packets, or None if the member has no session."""
+def endpoint_of(
+    host: Host, spec: Spec, node: Node, member: Member, *, with_key: bool
+) -> Endpoint | None:
+    """Return where to send the notice, or None if the member is to get none (T1)."""
+    if member.key in node.blocked:
+        known = usable(node, (hints.load(host).of(member.key).heard_at, *member.endpoints))
+        return known[0] if known and with_key else None
     peer = find_peer(host.wireguard.show(spec.network.wireguard.interface), member.wireguard)
     if peer is None or peer.latest_handshake is None:
         return None

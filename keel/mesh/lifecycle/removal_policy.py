@@ -179,8 +179,9 @@ def plan_confirmed(view: RemovalView, means: Means) -> Plan:
     if not votes:
         block += f" only, because this node has no right to remove {name}"
         block += f" ({view.admitter} has)" if view.admitter else ""
+        block += f". To remove {name}, add `--key FILE`" if view.has_recovery_key else ""
     notify = f"send the {'vote' if votes else 'removal'} to the other members"
-    if signs and not view.blocked:
+    if signs and (view.right is Right.RECOVERY_KEY or not view.blocked):
         notify += f", and to {name} if it is running"
     return Plan.of(
         (signs, "sign-removal", name, remove),

@@ -43,7 +43,7 @@ from keel.mesh.membership import commands, dsse, members, record_builder, succes
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.trust_store import with_block
-from keel.mesh.node import removed, store
+from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
 from keel.mesh.reach.current_paths import paths_of_peers
@@ -100,7 +100,7 @@ def remove(
     removed.refuse_removed(host, node)
     gone = _already_removed(host, node, text)
     if gone is not None:
-        return Done(value=gone)
+        return _spread_again(host, gone)
     member = members.find(node.view, text)
     view = _observe(host, node, member, mode, with_key=recovery is not None)
     means = removal_policy.decide(view, mode)
@@ -139,7 +139,8 @@ def remove(
 
     successor = check()
     if mode is not Mode.LOST and not silence.was_silent(asking, member.address):
-        removing = replace(removing, endpoint=removal_notice.current_endpoint(host, spec, member))
+        endpoint = removal_notice.endpoint_of(host, spec, node, member, with_key=bool(recovery))
+        removing = replace(removing, endpoint=endpoint)
     plan = removal_policy.plan(view, means, successor.display if successor else "")
     host.begin(plan)
     if means is Means.BLOCK and confirm_block is not None and confirm_block(view, plan):
@@ -155,7 +156,14 @@ def remove(
         # The peer is already gone, so there is no network change to confirm.
         with commit_confirm.changing(host) as node:
             node, records = _sign_or_block(host, node, removing)
-        return _announce(host, spec, node, removing, records)
+        return _announce(host, spec, node, member, removing, records)
+
+
+def _spread_again(host: Host, gone: Removed) -> Done[Removed]:
+    """An interrupted run may not have sent the removal to the other members."""
+    if not host.dry_run:
+        units.kick_sync(host)
+    return Done(value=gone)
 
 
 def reached_through(host: Host, spec: Spec, node: Node, relay: SigningKey) -> tuple[Member, ...]:
@@ -244,11 +252,7 @@ def carry_out(
     with commit_confirm.committing(host, spec, pending) as node:
         member = node.view.by_key(removing.subject)
         node, records = _sign_or_block(host, node, removing)
-    is_notified = False
-    if member is not None and removing.endpoint is not None:
-        is_notified = removal_notice.send(host, spec, node, member, removing.endpoint)
-    done = _announce(host, spec, node, removing, records)
-    return replace(done, value=replace(done.value, is_notified=is_notified))
+    return _announce(host, spec, node, member, removing, records)
 
 
 def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
@@ -309,9 +313,17 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
 
 @after_change()
 def _announce(
-    host: Host, spec: Spec, node: Node, removing: PeerRemoval, records: tuple[bytes, ...]
+    host: Host,
+    spec: Spec,
+    node: Node,
+    member: Member | None,
+    removing: PeerRemoval,
+    records: tuple[bytes, ...],
 ) -> Done[Removed]:
     """Send the records, and apply the removal to etcd. A block has no records to send."""
+    is_notified = False
+    if member is not None and removing.endpoint is not None:
+        is_notified = removal_notice.send(host, spec, node, member, removing.endpoint)
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
     if records:
@@ -322,7 +334,9 @@ def _announce(
     enforced = member_removal.finish_removal(host, node, removing.subject, removing.name)
     stays = removing.address in member_removal.recorded(State(host)) and not result.counts
     etcd = f"{result.name} stays in etcd until it is removed from the mesh" if stays else ""
-    result = replace(result, told=told, not_told=not_told, etcd=etcd, enforced=enforced)
+    result = replace(
+        result, told=told, not_told=not_told, etcd=etcd, enforced=enforced, is_notified=is_notified
+    )
     return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
 
 

@@ -1,4 +1,4 @@
-"""A running member learns of its removal, and a stolen or blocked one gets no tunnel back."""
+"""A running member learns of its removal, and a stolen one gets no tunnel back."""
 
 import json
 
@@ -90,10 +90,20 @@ def test_a_stolen_member_is_not_told(world):
     assert not world.loaded("d").is_removed
 
 
-def test_a_blocked_member_gets_no_tunnel_back(world):
+def test_a_member_that_was_blocked_for_lack_of_the_key_is_told(world):
     assert document(world, "b", "mesh remove d")[0] == 6
-    assert not remove(world, "b", f"d --key {key(world)}")
-    assert not world.loaded("d").is_removed
+    world.timers("b", rounds=3)
+    assert remove(world, "b", f"d --key {key(world)}")
+    assert not has_peer(world, "b", "d")
+
+
+def test_without_a_key_a_blocked_member_may_be_stolen_and_gets_no_tunnel_back(fresh):
+    fresh.mesh("abc", mode="cloud")
+    assert document(fresh, "c", "mesh remove a")[0] == 6
+    remove(fresh, "b", "a --vote")
+    _, text, notes = typed(fresh, "c", "mesh remove a --vote")
+    assert (text, fresh.loaded("a").is_removed) == ("Removed a from the mesh.", False)
+    assert "a may not know of its removal" in notes[-1]
 
 
 @pytest.mark.parametrize(("silence", "wait"), [(1, NOTICE_SECONDS), (200, 0)])
@@ -105,14 +115,15 @@ def test_only_a_member_that_has_just_died_costs_a_short_wait(world, silence, wai
     assert not has_peer(world, "a", "d")
 
 
-def test_the_sync_closes_the_tunnel_of_a_command_that_was_killed(world):
+def test_running_a_killed_command_again_closes_all_tunnels(world):
     node = world.net.nodes["a"]
     node.effects.crash_on = lambda _: world.loaded("d").is_removed
     with pytest.raises(Crash):
         world.remove("a", "d")
     node.new_life()
     assert has_peer(world, "a", "d")
-    world.sync("a")
+    world.remove("a", "d")
+    world.settle()
     assert not any(has_peer(world, name, "d") for name in "abc")
 
 
