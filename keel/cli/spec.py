@@ -9,7 +9,7 @@ from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
-from keel.mesh.reconcile import apply as apply_flow, diff as differences, spec_plan
+from keel.mesh.reconcile import apply as apply_flow, diff as differences, etcd_settings, spec_plan
 from keel.mesh.reconcile.etcd_settings import Setting, Source
 from keel.outcome import Done
 from keel.ports import Host
@@ -17,6 +17,8 @@ from keel.record_types import fields_of, replace
 from keel.spec import model, parse
 
 FIXED = {
+    "etcd.quota_mb": "your drop-in for etcd.service overrides the spec with {now} MB. Remove that"
+    " quota with `systemctl edit etcd`, then run `keel mesh etcd restart`",
     "installation.mode": "a member of the etcd cluster must keep the mode {now}. Set the value"
     " back, or this node's certificates are not renewed. To leave the cluster, run"
     " `keel mesh leave`",
@@ -28,6 +30,7 @@ FIXED = {
     " {now}. To leave the cluster, run `keel mesh leave`",
 }
 """The note for each difference that `keel spec apply` does not remove."""
+ETCD_FILES = ("etcd.unit", "etcd.files")
 SOURCES = {
     Source.SPEC: "from this node's spec",
     Source.DEFAULT: "the default",
@@ -190,9 +193,12 @@ def diff(host: Host) -> Report:
     applicable = apply_flow.differences(host)
     fixed = apply_flow.fixed_differences(host, spec_file.read_strict(host))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
+    # Beside the setting that has outdated them, etcd's files would look damaged.
+    is_explained = any(row["name"] in etcd_settings.NAMES for row in rows)
+    shown = [row for row in rows if not (is_explained and row["name"] in ETCD_FILES)]
     return report(
         "keel.diff/1",
-        render.table(("NAME", "NOW", "WANTED"), rows) if rows else "",
+        render.table(("NAME", "NOW", "WANTED"), shown) if rows else "",
         differences=rows,
         notes=(*_hints({d.name for d in applicable}), *_fixed(fixed)),
         exit=Exit.DIFFERS if rows else Exit.DONE,

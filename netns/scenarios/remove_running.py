@@ -31,6 +31,7 @@ KEY = "/root/recovery.key"
 def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     forgotten_apply(lab, report)
+    overridden_quota(lab, report)
     lab.exec(A, ["keel", "mesh", "recovery-key", KEY], timeout=PATIENCE_SECONDS)
     lab.put(B, KEY, lab.exec(A, ["cat", KEY]).stdout, mode=0o600)
     lab.exec(D, ["keel", "mesh", "etcd", "leader", D])
@@ -60,6 +61,16 @@ def forgotten_apply(lab: Lab, report: Report) -> None:
     report.expect(not differences(lab) and not is_advised(lab), "`spec apply` ends both")
     shown = lab.exec(B, ["keel", "spec", "show"]).stderr
     report.expect("512 is in force (from this node's spec)" in shown, "etcd has the new quota")
+
+
+def overridden_quota(lab: Lab, report: Report) -> None:
+    drop_in = "/etc/systemd/system/etcd.service.d/override.conf"
+    lab.put(B, drop_in, f"[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTES={1 << 30}\n")
+    lab.exec(B, ["systemctl", "daemon-reload"])
+    found = differences(lab)
+    report.expect(found == {"etcd.quota_mb": ["1024", "512"]}, f"a drop-in differs too: {found}")
+    lab.exec(B, ["rm", drop_in])
+    lab.exec(B, ["systemctl", "daemon-reload"])
 
 
 def differences(lab: Lab) -> dict[str, list[str]]:

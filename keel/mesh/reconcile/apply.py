@@ -36,6 +36,7 @@ from keel.ports import Host
 from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
+from keel.unit_names import ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
 
@@ -74,7 +75,7 @@ def differences(host: Host) -> tuple[Difference, ...]:
 
 
 def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
-    """Return the differences in settings that a member cannot change. `apply` ignores them."""
+    """Return the differences that `apply` cannot remove, and ignores."""
     node = store.load(host)
     me = node.me if node else None
     if me is None:
@@ -86,6 +87,9 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
         rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
         if local_etcd.is_installed(host):  # Until then, the tend has yet to enable etcd.
             rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
+        stated = spec.etcd.stated("quota_mb")
+        if stated and (overriding := quota.of_operator(host, host.units.state(ETCD_UNIT))):
+            rows.append(("etcd.quota_mb", str(overriding), str(stated)))
     return tuple(
         Difference(name, now, wanted) for name, now, wanted in sorted(rows) if now != wanted
     )

@@ -9,11 +9,15 @@ from enum import StrEnum
 from msgspec import Struct
 
 from keel.mesh.etcd.local import in_use, quota, service as local_etcd
+from keel.mesh.etcd.local.in_use import Loaded
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.observing import space
+from keel.mesh.node import space_sample
 from keel.ports import UnitState
 from keel.ports.etcd import EtcdStatus
 from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB, Switch
+
+QUOTA, ELECTION, LOOPBACK = NAMES = ("etcd.quota_mb", "etcd.election_ms", "etcd.ipv4_loopback")
 
 
 class Source(StrEnum):
@@ -41,7 +45,7 @@ def compare(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[Sett
     """Return the settings of the spec's section `etcd`."""
     loaded = in_use.loaded_settings(state.host) if unit.active == "active" else None
     options = local_etcd.wanted_options(state)
-    running_mb = space.own_quota(state.host, state.node) if loaded and own else None
+    running_mb = _running_quota(state, own, loaded) if loaded else None
     election = loaded.election_ms if loaded else None
     stated = state.spec.etcd.stated("election_ms")
     election_source = _source(stated, options.election_ms, DEFAULT_ELECTION_MS)
@@ -49,17 +53,28 @@ def compare(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[Sett
     wanted_loopback = state.spec.etcd.ipv4_loopback
     loopback_source = Source.SPEC if wanted_loopback is Switch.ON else Source.DEFAULT
     return (
-        Setting("etcd.quota_mb", running_mb, *_wanted_quota(state, own, unit)),
-        Setting("etcd.election_ms", election, options.election_ms, election_source),
-        Setting("etcd.ipv4_loopback", loopback, wanted_loopback.value, loopback_source),
+        Setting(QUOTA, running_mb, *_wanted_quota(state, own, unit, running_mb)),
+        Setting(ELECTION, election, options.election_ms, election_source),
+        Setting(LOOPBACK, loopback, wanted_loopback.value, loopback_source),
     )
 
 
-def _wanted_quota(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[int, Source]:
-    of_unit = None if unit.stale else quota.in_assignments(unit.runs.environment)
-    if of_unit is not None and of_unit != quota.installed(state.host):
-        return of_unit, Source.UNIT
+def _running_quota(state: State, own: EtcdStatus | None, loaded: Loaded) -> int | None:
+    """An etcd that hangs is not asked again, but a sync may have asked it before."""
+    if own is not None:
+        return space.own_quota(state.host, state.node)
+    sample = space_sample.load(state.host, state.node.me)
+    return sample.quota_mb if sample.invocation == loaded.invocation else None
+
+
+def _wanted_quota(
+    state: State, own: EtcdStatus | None, unit: UnitState, running: int | None
+) -> tuple[int, Source]:
+    if overriding := quota.of_operator(state.host, unit):
+        return overriding, Source.UNIT
     wanted = quota.for_next_start(state, own)
+    if running and running != wanted and not local_etcd.needs_restart(state, own, unit):
+        return running, Source.UNIT  # systemd does not show the content of an EnvironmentFile=.
     if wanted != quota.of_specs(state):
         return wanted, Source.DATA
     return wanted, _source(state.spec.etcd.stated("quota_mb"), wanted, DEFAULT_QUOTA_MB)

@@ -22,7 +22,7 @@ from keel.mesh.membership import announced
 from keel.mesh.membership.members import quota_of, stated_quota_of, words_of
 from keel.mesh.node import space_sample, store, units
 from keel.outcome import Waiting
-from keel.ports import Host
+from keel.ports import Host, UnitState
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
 from keel.record_types import StateRecord
@@ -65,6 +65,12 @@ def in_assignments(text: str) -> int | None:
     return max(1, int(found[-1]) >> 20) if found else None
 
 
+def of_operator(host: Host, unit: UnitState) -> int | None:
+    """Return the quota with which `systemctl edit etcd` overrides keel's drop-in."""
+    quota_mb = None if unit.stale else in_assignments(unit.runs.environment)
+    return quota_mb if quota_mb != installed(host) else None
+
+
 def for_next_start(state: State, own: EtcdStatus | None) -> int:
     """Return the quota for keel's drop-in. `own` is the status of this node's etcd."""
     host = state.host
@@ -92,8 +98,8 @@ def _for_foreign_data(state: State) -> int:
     """Return the least quota for the data that this member has yet to get from the others."""
     if outgrown := store.load_hint(state.host, Outgrown, state.host.paths.etcd_outgrown):
         return quota_policy.for_spec(outgrown.wanted_mb)
-    if _is_newcomer(state):
-        return quota_policy.median([member.running for member in _of_members(state)])
+    if _is_newcomer(state):  # Even the smallest quota holds the data.
+        return quota_policy.for_spec(min((one.running for one in _of_members(state)), default=0))
     return 0
 
 

@@ -46,10 +46,10 @@ def inherited(members: Collection[MemberQuota], *, is_deleted: bool) -> int:
     stated = {member.stated for member in members if member.stated}
     lowest, highest = min({DEFAULT_QUOTA_MB, *stated}), max({DEFAULT_QUOTA_MB, *stated})
     quotas = [member.stated or min(max(member.running, lowest), highest) for member in members]
-    return max(median(quotas), DEFAULT_QUOTA_MB) if is_deleted else median(quotas)
+    return max(_median(quotas), DEFAULT_QUOTA_MB) if is_deleted else _median(quotas)
 
 
-def median(quotas: Collection[int]) -> int:
+def _median(quotas: Collection[int]) -> int:
     return for_spec(sorted(quotas)[len(quotas) // 2]) if quotas else DEFAULT_QUOTA_MB
 
 
