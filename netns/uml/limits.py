@@ -12,6 +12,7 @@ ARCHITECTURE = "x86_64"
 TOO_LARGE = "Ansible and PostgreSQL need more than the guest's single processor"
 DOWNLOADS = "the scenario downloads programs, and the guest has no network"
 ENGINES = "the guest's kernel is not configured for Docker and podman"
+TIME = "User-Mode Linux has no time namespaces"
 OBSTACLES = {
     "ansible_*": TOO_LARGE,
     "postgresql*": TOO_LARGE,
@@ -21,6 +22,8 @@ OBSTACLES = {
     "guest": ENGINES,
     "apt_repository": "the guest lacks the tools that sign a repository",
     "power_cut": "the guest's kernel has no XFS",
+    "mesh_clock": TIME,
+    "warnings_etcd": TIME,
 }
 
 
