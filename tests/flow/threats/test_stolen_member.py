@@ -197,9 +197,11 @@ def test_keys_that_it_admits_after_it_was_voted_out_still_vote(world):
         world.admit(name, mode="cloud")
     world.timers(seconds=1)
     world.off("d")
+    world.off("a")  # The thief ignores the notice of the removal.
     for name in "bcx":
         run(world, name, "mesh remove --vote a")
     assert members_at(world, "c") == ["b", "c", "d", "x"]
+    world.boot("a")
     world.boot("d")
     deliver(world, "a", "d", outvote(world, "a", "b"))
     world.settle()

@@ -277,7 +277,7 @@ deaf = given(old_signer_on)
 
 def test_the_isolated_old_signer_is_advised_to_try_a_join(deaf):
     (found,) = [one for one in warned(deaf, "a") if one["code"] == "all-silent"]
-    way = "`keel mesh invite` on that member. Then run `keel mesh join` on this node"
+    way = "`keel mesh invite` on that member, and `keel mesh join` on this node"
     assert way in found["remedy"]
     status, _, err = typed(deaf, "a", "mesh leave --yes")
     assert status == 3
