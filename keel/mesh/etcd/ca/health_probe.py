@@ -13,6 +13,7 @@ from keel.mesh.node.store import Node, others
 from keel.ports import Host
 
 Answers = Mapping[Member, ProbeAnswer]
+Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
 
 
 def capable_others(node: Node) -> tuple[Member, ...]:
@@ -24,17 +25,19 @@ def probe_capable(state: State) -> Answers:
 
 
 def probe(state: State, members: Collection[Member]) -> Answers:
+    return answers_in(state, ask(state.host, state.node, members))
+
+
+def answers_in(state: State, replies: Replies) -> Answers:
     """Return the answers of the members that respond.
 
     On the signer, the answers are also checked for signs that the signer's disk is out of date.
     """
-    answers = rpc.bodies(ask(state.host, state.node, members))
+    answers = rpc.bodies(replies)
     stale_signer.detect(state, answers)
     return answers
 
 
-def ask(
-    host: Host, node: Node, members: Iterable[Member]
-) -> Mapping[Member, Answered[ProbeAnswer] | KeelError]:
+def ask(host: Host, node: Node, members: Iterable[Member]) -> Replies:
     probes = dict.fromkeys(members, Probe())
     return rpc.call_all(host, node, probes, PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS)

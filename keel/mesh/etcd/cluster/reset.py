@@ -33,7 +33,7 @@ from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET, DURING_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
-from keel.mesh.etcd.ca.health_probe import probe_capable
+from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_checks, reset_record
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
@@ -103,7 +103,8 @@ def survey(
     gone = {find(node.view, name) for name in dead}
     again = again or (lambda also: reset_checks.command((*gone, *also)))
     host.console.waiting("Checking which members respond")
-    answers = probe_capable(State(host, node))
+    replies = health_probe.ask(host, node, health_probe.capable_others(node))
+    answers = health_probe.answers_in(State(host, node), replies)
     leaders = member_list.with_leader(host, node, answers)
     me = next(m for m in node.view.members if m.key == node.key)
     listed = [m for m in node.view.members if m.address in record.members or m == me]
@@ -113,6 +114,7 @@ def survey(
     try:
         reset_record.refuse_living(leaders)
         reset_checks.refuse_blocked(node, [m for m in listed if m not in gone], again)
+        reset_checks.refuse_behind(listed, replies, again)
         reset_checks.refuse_answers(me, listed, gone, answers, logs, again)
         with_data = {m: log for m, log in logs.items() if log is not None}
         is_replaced = reset_record.is_replaced(State(host, node))

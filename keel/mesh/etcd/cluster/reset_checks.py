@@ -13,8 +13,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from keel.errors import Refused
 from keel.majority import is_majority
+from keel.mesh.channel.catch_up import is_catching_up
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
-from keel.mesh.etcd.ca.health_probe import Answers
+from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.mesh.etcdstate.signer import (
     lost,
@@ -51,6 +52,21 @@ def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
             Remedy.of(
                 when(Case.TRUSTED, [name], unblock, run(again(()), "again")),
                 when(Case.LOST, [name], run(again([member]))),
+            ),
+        )
+
+
+def refuse_behind(listed: Iterable[Member], replies: Replies, again: Again) -> None:
+    """A member that is catching up hides its log, although it may have the newest data (Z2)."""
+    if behind := [member for member in listed if is_catching_up(replies.get(member))]:
+        name = behind[0].display
+        raise Refused(
+            "reset-silent",
+            f"cannot reset the cluster: {name} is running, but has not synchronized with the mesh",
+            Remedy.of(
+                run("keel mesh sync", on=name),
+                run(again(()), "again"),
+                when(Case.DATA_LOST, [name], f"switch {name} off", run(again(behind[:1]))),
             ),
         )
 

@@ -14,7 +14,7 @@ from keel.errors import (
     StateCorrupt,
     UsageError,
 )
-from keel.mesh.channel import rpc
+from keel.mesh.channel import catch_up, rpc
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
 from keel.mesh.etcd.local import service as local_etcd
@@ -175,6 +175,16 @@ def test_a_reset_is_refused_unless_most_voters_are_lost_and_declared_dead(world)
     assert refused(lambda: reset(world, "b", "x")) == "member-unknown"
     world.open_window("a", "c")
     assert refused(lambda: reset(world, "b", "c")) == "window-open"
+
+
+@pytest.mark.parametrize("dead", ["c", "bc"])
+def test_a_member_that_is_catching_up_is_not_taken_for_dead(world, dead):
+    die(world, "c")
+    world.etcd.shut.add("b")
+    catch_up.mark_behind(world.net.nodes["b"].host)
+    with raises(Refused, "reset-silent") as behind:
+        reset(world, *dead)
+    assert behind.value.remedy().startswith("run `keel mesh sync` on b")
 
 
 def test_a_member_with_an_older_log_is_refused(tmp_path):
