@@ -107,7 +107,6 @@ class Operator:
         for trouble in troubles:
             if trouble.code == "disk-space":
                 self._follow(trouble)
-                self._expel_everywhere()  # A full disk has refused the command on that member.
         critical = [trouble for trouble in troubles if trouble.is_critical]
         for trouble in critical:
             self._follow(trouble)
