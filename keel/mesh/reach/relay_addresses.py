@@ -48,7 +48,11 @@ def is_relayed(endpoint: Endpoint | None) -> bool:
     return endpoint is not None and endpoint.host in RELAY_NETWORK
 
 
+def relay_number(endpoint: Endpoint) -> int:
+    return (int(endpoint.host) - int(RELAY_NETWORK.network_address)) >> NUMBER_BITS
+
+
 def relay_of(roster: Roster, endpoint: Endpoint) -> SigningKey | None:
     """Return the relay in a relayed endpoint, or None if no key has that number."""
-    relay = (int(endpoint.host) - int(RELAY_NETWORK.network_address)) >> NUMBER_BITS
+    relay = relay_number(endpoint)
     return next((key for key, number in numbers(roster).items() if number == relay), None)

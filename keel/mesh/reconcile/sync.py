@@ -33,7 +33,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
-from keel.mesh.reach import hint_updates, host_names
+from keel.mesh.reach import hint_updates, host_names, renumbering
 from keel.mesh.reconcile import sync_remedy
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
@@ -328,7 +328,7 @@ def exchange_rosters(
     for number in range(ROUNDS):
         if not requests or deadline.passed(host.clock):
             break
-        asked = host.clock.now()
+        asked, earlier = host.clock.now(), node.roster
         seconds = first_seconds if number == 0 else rpc.TIMEOUT_SECONDS
         answers = rpc.call_all(
             host, node, requests, exchange.ROSTER, exchange.RosterAnswer, timeout_seconds=seconds
@@ -356,6 +356,14 @@ def exchange_rosters(
             node = store.require(host)
             if not known.issuperset(node.roster.entries):
                 known.update(node.roster.entries)
-                reachable = [member for member in others(node) if member.display not in errors]
-                requests = dict.fromkeys(reachable, exchange.first_request(node.roster))
+                requests = _ask_again(node, but=errors)
+        if only is None and renumbering.has_happened(earlier, node.roster):
+            with store.locked_node(host) as node:
+                tunnel.bring_up(host, spec, node)
+            requests = _ask_again(node, but=errors)
     return node, learned, errors
+
+
+def _ask_again(node: Node, *, but: Collection[str]) -> dict[Member, exchange.RosterRequest]:
+    members = [member for member in others(node) if member.display not in but]
+    return dict.fromkeys(members, exchange.first_request(node.roster))

@@ -16,7 +16,8 @@ Invariants:
 (U8) A member may send from one address in the IPv4 range, which this node derives itself.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
@@ -39,7 +40,7 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.node import etcd_proxy, net_settings, pending_change, self_record, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.reach import relay_addresses, spare_port
+from keel.mesh.reach import relay_addresses, renumbering, spare_port
 from keel.mesh.reach.endpoints import direct_endpoints, published_endpoints
 from keel.mesh.wireguard import access_rules, firewall, silent_peers, wgconf
 from keel.outcome import Plan
@@ -227,14 +228,37 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
 
 def _change_peers(host: Host, node: Node, device: WgDevice, peers: Iterable[WgPeer]) -> None:
     """Add, change and remove peers. An error is only logged (U5)."""
-    for change in wgconf.plan_peers(_with_hints(host, node, peers), device.peers):
-        try:
+    changes = wgconf.plan_peers(_with_hints(host, node, peers), device.peers)
+    for change in changes:
+        with _logging_failure(host, device):
             if isinstance(change, WgPeer):
                 host.wireguard.set_peer(device.name, change)
             else:
                 host.wireguard.remove_peer(device.name, change)
-        except KeelError as error:
-            host.console.say(f"Failed to change a peer of {device.name}: {error.summary()}")
+    if changes:
+        removed = {change for change in changes if not isinstance(change, WgPeer)}
+        _keep_relays(host, node, device, removed)
+
+
+def _keep_relays(host: Host, node: Node, device: WgDevice, removed: Collection[WgKey]) -> None:
+    """`device` is from before the changes. Setting an endpoint would add a removed peer again."""
+    numbers = relay_addresses.numbers(node.roster)
+    of_peers = {
+        member.wireguard: numbers[member.key]
+        for member in store.others(node)
+        if member.wireguard is not None and member.wireguard not in removed
+    }
+    for key, endpoint in renumbering.new_endpoints(device.peers, of_peers):
+        with _logging_failure(host, device):
+            host.wireguard.set_endpoint(device.name, key, endpoint)
+
+
+@contextmanager
+def _logging_failure(host: Host, device: WgDevice) -> Iterator[None]:
+    try:
+        yield
+    except KeelError as error:
+        host.console.say(f"Failed to change a peer of {device.name}: {error.summary()}")
 
 
 def _with_hints(host: Host, node: Node, peers: Iterable[WgPeer]) -> Iterator[WgPeer]:
@@ -325,7 +349,12 @@ def merge_records(
         elif merged.added:
             update_peers(host, spec, node)
             ipv4_differs = _ipv4_addresses(spec, node) != _ipv4_addresses(spec, before)
-            if ipv4_differs or _own_number(node) != _own_number(before):
+            number_differs = _own_number(node) != _own_number(before)
+            if (
+                ipv4_differs
+                or number_differs
+                or renumbering.has_happened(before.roster, node.roster)
+            ):
                 units.kick_sync(host)  # The sync updates the addresses, the rules and the names.
     if any(node.roster.entries[record].kind in URGENT for record in merged.added):
         units.kick_tend(host)

@@ -1,0 +1,40 @@
+"""An admission that arrives late changes the relay numbers of the later members."""
+
+import pytest
+
+from keel.mesh.reach import relay_addresses
+from keel.mesh.reach.path_policy import CHECK_SECONDS
+from tests.flow.network.paths_kit import connected, mesh_behind_nat, paths
+
+pytestmark = pytest.mark.lives
+
+
+def number(world, name):
+    node = world.loaded(name)
+    return relay_addresses.numbers(node.roster)[node.key]
+
+
+@pytest.mark.parametrize("relay", ["a", "f"])
+def test_a_relayed_pair_keeps_its_path_without_a_search(tmp_path, relay):
+    """The relay a keeps its number, and the relay f does not."""
+    world = mesh_behind_nat(tmp_path, None, "ab", "")
+    for name, nat in (("c", None), ("d", "random"), ("e", "random"), ("f", None)):
+        world.node(name, mode="cloud", nat=nat)
+    world.net.partition("adef", "bc")
+    if relay == "f":
+        world.net.cut("a", "d")
+    for name, inviter in ("cb", "fa", "df", "ef"):
+        world.net.clock.sleep(5)
+        world.admit(name, inviter, mode="cloud")
+    world.find_paths(seconds=60)
+    assert paths(world, "d", "e") == f"through {relay}"
+    assert [number(world, name) for name in "fde"] == [3, 4, 5]
+
+    world.net.heal()
+    world.sync("a")
+    world.settle()
+
+    assert [number(world, name) for name in "fde"] == [4, 5, 6]
+    assert connected(world, "d", "e")
+    world.find_paths(seconds=CHECK_SECONDS)  # The status shows the findings of the last check.
+    assert paths(world, "d", "e") == f"through {relay}"
