@@ -51,7 +51,8 @@ class ProbeAnswer:
         formation: The ID of the bootstrap or reset that created the member's cluster.
         cluster_id: etcd's ID of that cluster.
         root: The fingerprint of the newest root that the member trusts.
-        intermediate: The serial number of the member's intermediate certificate.
+        intermediate: The serial number of the member's intermediate certificate, unless its root
+            was replaced.
         given_up: The formations that the member has abandoned.
         newest_of_you: The sender's newest self record that the member knows, if requested.
         trusts_you: Whether the sender is a trust root of the member.

@@ -1,6 +1,6 @@
 """Determines which member is the signer, and which root signs, as far as this node knows."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from cryptography import x509
 
@@ -157,6 +157,11 @@ def algorithm(state: State, *, programs: bool = False) -> certs.Algorithm:
     """Return the algorithm for new keys, which is the algorithm of the signing root."""
     root = signing_root(state, programs=programs)
     return certs.Algorithm.P256 if root is None else certs.algorithm_of(root)
+
+
+def trusts_no_root(record: SigningRecord, accepted: Collection[bytes]) -> bool:
+    """Whether an etcd that accepts these issuers has missed the replacement of all its roots."""
+    return not any(root.subject.public_bytes() in accepted for root in roots(record))
 
 
 def roots(record: SigningRecord) -> tuple[x509.Certificate, ...]:

@@ -9,7 +9,8 @@ Invariants:
      offline are not awaited (`before_reset`).
 (U2) From another member, only what a trusted root signed is accepted as evidence.
 (U3) Signing resumes only when every etcd that responds has loaded the signing root. The
-     exception is a root that replaces the others at once: etcd loads it with its new certificates.
+     exceptions are a root that replaces the others at once, and an etcd that trusts only replaced
+     roots. In both cases, etcd needs new certificates before it can restart.
 (U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
      removed last, so the next pass repeats an interrupted catch-up.
 """
@@ -30,7 +31,7 @@ from keel.mesh.etcd.credentials import (
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
-from keel.mesh.etcdstate import Restored, Stage, files
+from keel.mesh.etcdstate import Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
@@ -129,6 +130,8 @@ def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
         try:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
         except EtcdError:  # A stopped etcd loads the root when it starts.
+            continue
+        if record is not None and signer.trusts_no_root(record, accepted):
             continue
         if name not in accepted:
             why = f"etcd on {member.display} has not loaded the signing root yet"

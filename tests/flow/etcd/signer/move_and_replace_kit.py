@@ -40,7 +40,7 @@ def signs_for_all(world, name, names):
     assert signers(world, names) == [name]
     for one in names:
         assert obeyed(world, one) == name
-        assert failed(world, one) == []
+        assert failed(world, one) == [], failed(world, one)
     other = next(one for one in names if one != name)
     host, node = world.host(other), world.loaded(other)
     made = credential_commands.provide(host, node, "haproxy", "haproxy", None)

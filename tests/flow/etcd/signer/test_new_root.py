@@ -12,7 +12,7 @@ from tests.flow.etcd.signer.move_and_replace_kit import (
     signers,
     signs_for_all,
 )
-from tests.flow.growing import grow, three_voters
+from tests.flow.growing import five_voters, grow, the_cluster, three_voters
 from tests.flow.held import failed
 
 REPLACE = "mesh etcd signer replace"
@@ -122,3 +122,26 @@ def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world)
     )
     world.tend("b")  # c is a trust root of b
     assert [obeyed(world, name) for name in "bc"] == ["c", "c"]
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize(("mesh", "survivors"), [(three_voters, "bc"), (five_voters, "bcde")])
+def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path, mesh, survivors):
+    """The members know the dead signer's new root, but have no certificates of that root."""
+    world = mesh(tmp_path)
+    world.net.partition("a", survivors)
+    assert typed(world, "a", "mesh etcd replace-ca-now --confirm a")[0] == 0
+    world.net.heal()
+    for name in survivors:
+        world.sync(name)
+    gone(world)
+    rounds(world, survivors)
+    assert {(*trusted(world, name), issuer(world, name)) for name in survivors} == {(2, 1)}
+
+    wanted(world)
+    run(world, "b", REPLACE)
+    rounds(world, survivors, 4)
+
+    signs_for_all(world, "b", survivors)
+    assert {(issuer(world, name), loaded(world, name)) for name in survivors} == {(3, 2)}
+    assert the_cluster(world).leader
