@@ -14,9 +14,10 @@ from functools import cached_property
 from typing import TypeVar
 
 from keel.errors import PkiRejected, StateCorrupt
-from keel.mesh.etcdpki import crls
+from keel.mesh.etcdpki import bundle, crls
 from keel.mesh.etcdpki.certs import Authority
 from keel.mesh.etcdstate import files
+from keel.mesh.membership.records import SigningRecord
 from keel.mesh.node import clock_check, spec_file, store
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -90,6 +91,14 @@ class State:
             if named and host.files.exists(key) and named.ed25519 == self._own_key():
                 raise StateCorrupt(key.with_name("root.pem"), "missing, although its key exists")
         return authority
+
+    def assuming(self, record: SigningRecord) -> State:
+        """Return the state as it will be once this node follows `record`. Nothing is stored."""
+        assumed = State(self.host, self.node)
+        vars(assumed)["signing_record"] = record
+        if self.roots:  # A node gets its first roots with its first grant.
+            vars(assumed)["roots"] = bundle.from_der(record.roots)
+        return assumed
 
     def _own_key(self) -> SigningKey:
         return self.node.key if "node" in vars(self) else store.own_key(self.host)

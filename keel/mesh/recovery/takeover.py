@@ -18,7 +18,6 @@ from keel.mesh.etcd.signer import export, record as signer_record, succession
 from keel.mesh.etcdstate import signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.records import SigningRecord
 from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
 from keel.mesh.recovery.key import Unlocked
@@ -30,10 +29,9 @@ def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
     """Return whether a member that responds follows a newer signing record than this node (T1).
 
     That is refused, unless this node may make a new root and has no record that it could follow.
-    `again` is the operator's command.
+    `state` is the result of `succession.up_to_date`, and `again` is the operator's command.
     """
-    newer = signer_record.find_newer(state)  # a dry run has not followed that record
-    epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
+    epoch = signer.signer_epoch(state)
     answers = health_probe.probe_capable(state)
     ahead = [member.display for member in answers if answers[member].holder_epoch > epoch]
     if ahead and not (may_make_root and succession.claimant(state) is None):

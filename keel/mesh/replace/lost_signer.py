@@ -11,21 +11,19 @@ from collections.abc import Collection, Sequence
 
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe
-from keel.mesh.etcd.signer import record as signer_record
+from keel.mesh.etcd.signer import succession
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import dsse
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import SignerRecord, SigningRecord
+from keel.mesh.membership.records import SignerRecord
 from keel.mesh.replace import other_ways
 from keel.types import SigningKey
 
 
 def last_signer(state: State) -> SigningKey | None:
     """Return the newest signer that this node knows of, even if that member was removed."""
-    if (newer := signer_record.find_newer(state)) is not None:  # a dry run has not followed it
-        return dsse.reopen(SigningRecord, newer).ed25519
+    state = succession.up_to_date(state)
     # A node without a root cannot verify a claim. It takes no keys either, and only refuses.
     claims = sorted(state.node.roster.bodies(SignerRecord), key=lambda claim: claim.epoch)
     return verified_signer(state) or (claims[-1].ed25519 if claims else None)

@@ -108,8 +108,6 @@ def _release_earlier_run(host: Host, node: Node) -> None:
 def _synchronize(host: Host, spec: Spec, node: Node) -> None:
     node, _, _ = sync.exchange_rosters(host, spec, node)
     invite_cancellation.cancel_needless(host, node, ())
-    if signer_record.find_newer(State(host)) is not None:
-        signer_record.follow(host)  # the signer may have moved since the last tend
 
 
 def _agree(
@@ -256,6 +254,7 @@ def _confirmed_survey(
 
 
 def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
+    signer_record.follow_newer(host)  # The survey has only assumed that record (R1).
     if found.must_wait and found.lost_relay is not None:  # R5
         relay = found.lost_relay.relay
         invites = () if relay.newcomer else (_invite(host, spec, order, found, relay),)

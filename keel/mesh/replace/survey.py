@@ -14,7 +14,13 @@ from keel.mesh.channel.catch_up import is_catching_up
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.credentials import commands as credentials
-from keel.mesh.etcd.signer import catch_up, export, record as signer_record, state as signer_state
+from keel.mesh.etcd.signer import (
+    catch_up,
+    export,
+    record as signer_record,
+    state as signer_state,
+    succession,
+)
 from keel.mesh.etcd.signer.state import SignerState
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import Stage
@@ -137,11 +143,16 @@ def begin(host: Host, order: Order) -> Survey:
     found = Survey(
         node=replace(node, suspended=node.suspended | keys), targets=targets, retry=retry
     )
-    state = State(host, node)
+    state = _state(host, node)
     if not found.have_joined or _needs_repair(state, keys):
         return found
     lost_signer.refuse_silent(state)
     return replace(found, is_finished=True)
+
+
+def _state(host: Host, node: Node) -> State:
+    """The signer may have moved since the last tend."""
+    return succession.up_to_date(State(host, node))
 
 
 def _needs_repair(state: State, removed_keys: Collection[SigningKey]) -> bool:
@@ -181,14 +192,14 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
     except Refused as refusal:
         if refusal.rule != "replace-answers":
             raise
-        signer = lost_signer.last_signer(State(host, node))
+        signer = lost_signer.last_signer(_state(host, node))
         raise other_ways.names_living(refusal, node, found.retry, signer) from None
     unreachable = successor_first.unreachable(host, node, found.survivors)
     lost = successor_first.find(node, found.targets, found.survivors, unreachable)
     found = replace(found, unreachable=unreachable, lost_relay=lost)
     if lost is None:
         return _survey_repairs(host, found, order)
-    if successor_first.may_finish(State(host, node), lost, found.survivors):
+    if successor_first.may_finish(_state(host, node), lost, found.survivors):
         try:
             return _survey_repairs(host, found, order)
         except Refused as refusal:
@@ -207,7 +218,7 @@ def _refuse_without_key(host: Host, found: Survey, order: Order) -> None:
     node = found.node
     if found.keys is not None or node.view.recovery_key is None:
         return
-    state = State(host, node)
+    state = _state(host, node)
     if _signer_is_dead(state, found) and order.read_export is None:
         raise other_ways.without_signer_files(
             node, found.retry, _signer_name(state), needs_reset=False
@@ -221,7 +232,7 @@ def _survey_repairs(host: Host, found: Survey, order: Order) -> Survey:
     found = _find_signer_files(host, found, order)
     _refuse_without_right(found)
     if found.have_joined and not found.needs_reset and not found.takes_over:
-        lost_signer.refuse_silent(State(host, found.node))
+        lost_signer.refuse_silent(_state(host, found.node))
     return replace(found, credentials=_lost_credentials(host, found))
 
 
@@ -230,7 +241,7 @@ def _needs_reset(host: Host, found: Survey) -> bool:
     node = found.node
     if not any(node.was_capable(target.key) for target in found.targets):
         return False
-    state = State(host, node)
+    state = _state(host, node)
     if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):
         _refuse_outside_cluster(state, found.retry)
         return False
@@ -263,7 +274,7 @@ def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
         issued += (
             (line.ed25519, line.name) for line in valid_credentials(ledger, host.clock.now())
         )
-    elif dead and signer_member(State(host, found.node)) not in (
+    elif dead and signer_member(_state(host, found.node)) not in (
         None,
         *_offline(found),
         *found.dead,
@@ -329,7 +340,7 @@ def _signer_name(state: State) -> str:
 
 def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     """If the signer is dead, get its files, and check that this node can sign with them."""
-    state = State(host, found.node)
+    state = _state(host, found.node)
     if not _signer_is_dead(state, found):
         return found
     may_sign = state.roots and self_record.is_capable(host, state.spec)

@@ -38,6 +38,7 @@ from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_chec
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
+from keel.mesh.etcd.signer import record as signer_record, succession
 from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
@@ -104,7 +105,8 @@ def survey(
     again = again or (lambda also: reset_checks.command((*gone, *also)))
     host.console.waiting("Checking which members respond")
     replies = health_probe.ask(host, node, health_probe.capable_others(node))
-    answers = health_probe.answers_in(State(host, node), replies)
+    state = succession.up_to_date(State(host, node))
+    answers = health_probe.answers_in(state, replies)
     leaders = member_list.with_leader(host, node, answers)
     me = next(m for m in node.view.members if m.key == node.key)
     listed = [m for m in node.view.members if m.address in record.members or m == me]
@@ -117,13 +119,13 @@ def survey(
         reset_checks.refuse_behind(listed, replies, again)
         reset_checks.refuse_answers(me, listed, gone, answers, logs, again)
         with_data = {m: log for m, log in logs.items() if log is not None}
-        is_replaced = reset_record.is_replaced(State(host, node))
+        is_replaced = reset_record.is_replaced(state)
         reset_checks.refuse_logs(
             me, with_data, again, has_log=_has_log(host), is_replaced=is_replaced
         )
         if logs.get(me) is not None:
             salvage.refuse_without_room(host)
-        reset_checks.refuse_without_signer(State(host, node), answers, gone)
+        reset_checks.refuse_without_signer(state, answers, gone)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
     sign = (True, "sign-record", "the signer", "have the signer replace the old cluster")
@@ -283,6 +285,7 @@ def _begin(
         raise refusal
     host.begin()
     host.console.say(f"The new cluster may lack the newest writes. {DURING_A_RESET}.")
+    signer_record.follow_newer(host)
     if prepare_signer is not None:
         prepare_signer(host, node)
     was_active = _stop(host)

@@ -93,8 +93,7 @@ def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
     Refused if the epoch would exceed `limit`.
     """
     state = State(host, node)
-    newer = find_newer(state)
-    epoch = signer.signer_epoch(state) if newer is None else dsse.reopen(SigningRecord, newer).epoch
+    epoch = signer.signer_epoch(succession.up_to_date(state))
     if signer.verified_signer(state) in node.view.removed:
         epoch = max([epoch, *_successor_epochs(node, epoch)])
     if epoch >= limit:
@@ -124,7 +123,7 @@ def _successor_epochs(node: Node, accepted: int) -> list[int]:
 
 def root_for_takeover(host: Host, node: Node, state: signer_state.SignerState) -> certs.Authority:
     """Return the root with which this node would sign, given another signer's files."""
-    record = files.load_signing_record(host)
+    record = succession.up_to_date(State(host, node)).signing_record
     for root in files.load_roots(host) if record is None else signer.roots(record):
         number = certs.generation_of(root)
         if number > (record.signs if record else 1):
@@ -148,7 +147,7 @@ def draft_takeover(
     An open rotation continues. If the files lack the new root's key, the rotation is rolled back.
     """
     authority = root_for_takeover(host, node, state)
-    record = files.load_signing_record(host)
+    record = succession.up_to_date(State(host, node)).signing_record
     roots = files.load_roots(host) if record is None else signer.roots(record)
     direction = Direction.FORWARD
     programs = None
@@ -225,6 +224,12 @@ def follow(host: Host, confirmed: Iterable[SignerRecord] = ()) -> StepResult:
         signs = f"{node.name_of(record.ed25519)} signs with root g{record.signs}"
         return done(f"applied signing record {record.epoch}, by which {signs}", is_open=True)
     return _unchanged(record)
+
+
+def follow_newer(host: Host) -> None:
+    """Put the record in force that `succession.up_to_date` has assumed, if there is one."""
+    if find_newer(State(host)) is not None:
+        follow(host)
 
 
 def newest_published(host: Host, node: Node) -> bytes | None:

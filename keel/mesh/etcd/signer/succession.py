@@ -88,6 +88,12 @@ def find_newer(state: State, confirmed: Iterable[SignerRecord] = ()) -> bytes | 
     return None
 
 
+def up_to_date(state: State) -> State:
+    """Return the state with the newest acceptable record, for checks that must change nothing."""
+    newer = find_newer(state)
+    return state if newer is None else state.assuming(dsse.reopen(SigningRecord, newer))
+
+
 def _roots_of(statement: SignerRecord) -> frozenset[Fingerprint]:
     return frozenset(generation.root for generation in statement.generations)
 
