@@ -14,6 +14,7 @@ from keel.mesh.etcd.signer import export as signer_export, move as signer_move
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands, members
+from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring.observing import signer_view
 from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
@@ -102,8 +103,10 @@ def signer(
     if source:
         return _replace(host, absolute(source), passphrase_file)
     if act == "replace":
-        signer_export.begin_new_root(host, store.require(host))
+        direction = signer_export.begin_new_root(host, store.require(host))
         text = "Made this node the signer, and started to distribute a new root certificate."
+        if direction is Direction.NOW:
+            text += f" The old roots are no longer trusted, and {signer_export.OUTAGE}."
         hint = "run `keel mesh etcd rotate-ca --follow` to watch the progress"
         return _report_signer("this node", text, hint)
     return _show(host)

@@ -1,6 +1,6 @@
 """Determines which member is the signer, and which root signs, as far as this node knows."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from cryptography import x509
 
@@ -153,15 +153,19 @@ def signing_issuer(
     return next((root for root in signing if certs.is_issued_by(certificate, root)), None)
 
 
+def serial_in_force(state: State) -> certs.Serial | None:
+    """Return the serial number of this node's intermediate, unless its root was replaced."""
+    if state.intermediate is None:
+        return None
+    certificate = state.intermediate[1].certificate
+    is_trusted = any(root.subject == certificate.issuer for root in state.roots)
+    return certs.serial_of(certificate) if is_trusted else None
+
+
 def algorithm(state: State, *, programs: bool = False) -> certs.Algorithm:
     """Return the algorithm for new keys, which is the algorithm of the signing root."""
     root = signing_root(state, programs=programs)
     return certs.Algorithm.P256 if root is None else certs.algorithm_of(root)
-
-
-def trusts_no_root(record: SigningRecord, accepted: Collection[bytes]) -> bool:
-    """Whether an etcd that accepts these issuers has missed the replacement of all its roots."""
-    return not any(root.subject.public_bytes() in accepted for root in roots(record))
 
 
 def roots(record: SigningRecord) -> tuple[x509.Certificate, ...]:

@@ -34,7 +34,7 @@ from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAns
 from keel.mesh.etcdmsg.credentialmessages import RevokeCredential, SignCredential
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, reservationfile
-from keel.mesh.etcdstate.signer import signer_epoch, signer_of
+from keel.mesh.etcdstate.signer import serial_in_force, signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import call_back
 from keel.mesh.membership.records import (
@@ -146,7 +146,7 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         formation=cluster.formation,
         cluster_id=cluster.cluster_id,
         root=certs.fingerprint(roots[0]) if roots else None,
-        intermediate=_serial_in_force(state),
+        intermediate=serial_in_force(state),
         given_up=cluster.given_up,
         newest_of_you=self_record.newest_of(node, sender) if request.body.of_me else None,
         trusts_you=may_ask(node.trust, sender),
@@ -154,15 +154,6 @@ def _probe(request: Request) -> etcdmsg.ProbeAnswer:
         etcd=health if request.body.of_me else local_status.retested(host, health),
         replacing=savereceived.wants_replacement(host, node.key),
     )
-
-
-def _serial_in_force(state: State) -> certs.Serial | None:
-    """A new signer cannot verify a certificate of a replaced root, and would suspect this node."""
-    if state.intermediate is None:
-        return None
-    certificate = state.intermediate[1].certificate
-    is_trusted = any(root.subject == certificate.issuer for root in state.roots)
-    return certs.serial_of(certificate) if is_trusted else None
 
 
 def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:

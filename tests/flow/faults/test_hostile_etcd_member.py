@@ -6,7 +6,6 @@ import pytest
 
 from keel.cli import status
 from keel.errors import PeerError, Refused
-from keel.mesh import etcd
 from keel.mesh.etcd.ca import enrol, signing, stale_signer
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED
@@ -17,13 +16,13 @@ from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.handlers import dispatch
 from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
 from keel.mesh.node import store
 from keel.mesh.reconcile.start_query import ask_members
 from keel.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
+from tests.flow.answers import lies
 from tests.flow.etcd.ca.revoke_kit import revoke
 from tests.flow.held import says, status_json
 from tests.flow.world import World
@@ -39,24 +38,6 @@ def world(tmp_path):
     made.cluster("abc")
     made.timers(rounds=2)
     return made
-
-
-def lies(world, name, **twists):
-    """Make the member pass its responses of these kinds through the given functions."""
-    node = world.net.nodes[name]
-    handlers = etcd.doors()
-    kinds = dict(handlers.etcd)
-    for kind, twist in twists.items():
-        kinds[kind] = replace(kinds[kind], handle=_twisted(kinds[kind].handle, twist))
-    twisted = replace(handlers, etcd=kinds)
-    node.handler = lambda path, source, body: dispatch.receive(
-        node.host, world.spec(name), twisted, path, source, body
-    )
-
-
-def _twisted(act, twist):
-    assert act is not None
-    return lambda asked: twist(act(asked))
 
 
 def forged(reply, values):

@@ -4,8 +4,8 @@ Invariants:
 (E1) A member reports that it is done only if a TLS handshake shows that its running etcd trusts the
      required roots, and serves a certificate of the signing root. Files alone are no proof.
 (E2) A member restarts etcd, or closes its connections, only when the other voters agree
-     (keel.mesh.etcd.cluster.restart). The exceptions are `replace-ca-now`, and an etcd that trusts
-     only replaced roots. The member then restarts etcd as soon as it has new certificates.
+     (keel.mesh.etcd.cluster.restart). The exception is `replace-ca-now`, where a member restarts
+     etcd as soon as it has certificates of the new root.
 (E3) A rollback needs no restart, because every etcd still trusts the old root. The abandoned root
      stays loaded until the next restart. Its certificates are revoked and its key is removed.
 (E4) A member is not done while the command of one of its programs has yet to succeed.
@@ -32,7 +32,7 @@ from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdmsg import Ask, RotationAnswer, verifygrants
 from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdstate import Stage, files
-from keel.mesh.etcdstate.signer import numbered_root, roots, signer_member, trusts_no_root
+from keel.mesh.etcdstate.signer import numbered_root, roots, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
@@ -155,14 +155,6 @@ def _has_loaded_roots(host: Host, node: Node, record: SigningRecord) -> bool:
     )
 
 
-def _must_switch_at_once(host: Host, node: Node, record: SigningRecord) -> bool:
-    """A new signer's record can follow a `replace-ca-now` that this member has not finished."""
-    if record.direction is Direction.NOW:
-        return True
-    etcd = host.etcd_at(node.address)
-    return trusts_no_root(record, etcd.peer_port_accepts(timeout_seconds=renew.HANDSHAKE_SECONDS))
-
-
 def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     """Do what this member still has to do for the record. Return None when it is done."""
     etcd = host.etcd_at(node.address)
@@ -171,9 +163,9 @@ def _step(host: Host, node: Node, record: SigningRecord) -> Waiting | None:
     try:
         if not _has_loaded_roots(host, node, record):
             waiting = None
-            if not _must_switch_at_once(host, node, record):
+            if record.direction is not Direction.NOW:
                 waiting = _await_turn(host, node, record) or restart.restart(host, node)
-            elif old is None:  # The new certificates have arrived (E2).
+            elif old is None:  # replace-ca-now, and the new certificates have arrived (E2)
                 waiting = restart.restart_now(host)
             if waiting is not None:
                 return waiting

@@ -82,7 +82,7 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
     phase: RotationPhase
     since: datetime  # the time of the signing record
     waits_for: tuple[str, ...] = ()
-    """Members, and then perhaps OPERATOR and the exporters. This message can gain no field."""
+    """Members, and then perhaps OPERATOR and the exporters. Older members reject a new field."""
 
     @property
     def members(self) -> tuple[str, ...]:

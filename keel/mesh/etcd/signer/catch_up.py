@@ -9,8 +9,7 @@ Invariants:
      offline are not awaited (`before_reset`).
 (U2) From another member, only what a trusted root signed is accepted as evidence.
 (U3) Signing resumes only when every etcd that responds has loaded the signing root. The
-     exceptions are a root that replaces the others at once, and an etcd that trusts only replaced
-     roots. In both cases, etcd needs new certificates before it can restart.
+     exception is a root that replaces the others at once: etcd loads it with its new certificates.
 (U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
      removed last, so the next pass repeats an interrupted catch-up.
 """
@@ -31,7 +30,7 @@ from keel.mesh.etcd.credentials import (
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
-from keel.mesh.etcdstate import Restored, Stage, files, signer
+from keel.mesh.etcdstate import Restored, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
@@ -131,8 +130,6 @@ def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
         except EtcdError:  # A stopped etcd loads the root when it starts.
             continue
-        if record is not None and signer.trusts_no_root(record, accepted):
-            continue
         if name not in accepted:
             why = f"etcd on {member.display} has not loaded the signing root yet"
             return Waiting(what=WHAT, waiting_for=member.display, why=why)
@@ -170,9 +167,19 @@ def _recover_credentials(host: Host, node: Node, keys: Collection[SigningKey]) -
     credential_signing.recover_ledger(host, node, programs, client_port.fetch(host, node, keys))
 
 
+def _still_claiming(host: Host, node: Node) -> list[Member]:
+    """A member before 0.9.1 reports its certificate of a replaced root until it has a new one."""
+    doubted = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
+    if not doubted:
+        return []
+    answers = rpc.bodies(ask(host, node, doubted))
+    claiming = stale_signer.claimants(State(host, node), answers)
+    return [member for member in doubted if member in claiming or member not in answers]
+
+
 def _report_unproven(host: Host, node: Node) -> None:
     """Report unproven claims as a failure, although they do not suspend signing."""
-    claimants = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
+    claimants = _still_claiming(host, node)
     if names := list_names(claimants):
         has_key = node.view.recovery_key is not None
         options = ("--stolen", *commands.KEY_OPTION) if has_key else ()

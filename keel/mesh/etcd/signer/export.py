@@ -11,6 +11,8 @@ Invariants:
 (X4) `signer replace` creates a new root only if every other member that can run etcd would accept
      that root: the old signer is removed, and each of those members responds and has this node as
      a trust root. With the recovery key, keel.mesh.recovery.takeover needs no trust roots.
+(X5) If the old signer died before every member had a certificate of its last root, the new root
+     replaces all roots at once. Such a member could not restart etcd to load a second root.
 """
 
 import errno
@@ -35,7 +37,7 @@ from keel.mesh.etcd.signer import (
     state as signer_state,
     succession,
 )
-from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
 from keel.mesh.etcdstate.remedies import trust_signer, unblock_others
 from keel.mesh.etcdstate.state import State
@@ -52,6 +54,7 @@ from keel.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
 EXPORTED_WITHIN = timedelta(days=7)
+OUTAGE = "etcd is unavailable until most members have restarted"
 
 
 class Exported(Struct, frozen=True, kw_only=True):
@@ -197,11 +200,14 @@ def _refuse_outdated(state: State, answers: health_probe.Answers) -> None:
         )
 
 
-def begin_new_root(host: Host, node: Node) -> None:
+def begin_new_root(host: Host, node: Node) -> Direction:
     """Become the signer with a new root, because the old root's key is lost."""
     previous = _require_signer_gone(host, node)
     root = f"g{next_generation(host, node)}"
-    _refuse_unwanted(host, node, previous)
+    answers = _refuse_unwanted(host, node, previous)
+    if behind := _with_replaced_root(State(host, node), answers):  # (X5)
+        _begin_at_once(host, node, behind)
+        return Direction.NOW
     restart = "restart etcd on one member at a time, so that it trusts both roots"
     wait = "wait for you to retire the old root with `keel mesh etcd rotate-ca drop-old`"
     host.begin(
@@ -218,6 +224,31 @@ def begin_new_root(host: Host, node: Node) -> None:
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         signer_record.decide(host, node, signs=number, roots=(new.certificate, old))
     _announce(host)
+    return Direction.FORWARD
+
+
+def _with_replaced_root(state: State, answers: health_probe.Answers) -> list[str]:
+    """Return the members of the cluster that have no certificate of a trusted root."""
+    trusted = bundle.fingerprints(state.roots)
+    names = [
+        member.display
+        for member, answer in answers.items()
+        if answer.stage is Stage.FORMED and not (answer.intermediate and answer.root in trusted)
+    ]
+    if state.cluster.stage is Stage.FORMED and signer.serial_in_force(state) is None:
+        names.append(state.node.name)
+    return sorted(names)
+
+
+def _begin_at_once(host: Host, node: Node, behind: list[str]) -> None:
+    root = f"g{next_generation(host, node, signer_record.SKIPPED_EPOCHS)}"
+    why = f"the certificates of {join_names(behind)} are not from a trusted root"
+    host.begin(
+        (True, "make-root", root, f"create root {root}, and make this node the signer"),
+        (True, "sign", "this node", f"replace all roots and certificates at once, because {why}"),
+        (True, "restart", "every etcd", f"restart every etcd. {OUTAGE}"),
+    )
+    replace_root_now(host)
 
 
 def replace_root_now(host: Host) -> None:
@@ -251,7 +282,7 @@ def next_generation(host: Host, node: Node, skip: int = 0) -> int:
     return max((epoch + skip, *trusted))
 
 
-def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> None:
+def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> health_probe.Answers:
     """Refuse until the other members would accept a new root in place of this signer's (X4)."""
     removed.refuse_removed(host, node)
     state = State(host, node)
@@ -262,7 +293,7 @@ def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> None:
     offline = [member for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:
-        return
+        return answers
     is_formed = state.cluster.stage is not Stage.IDLE
     # Some members may need the new root before they can serve.
     lacks_quorum = is_formed and not member_list.with_leader(host, node, answers)

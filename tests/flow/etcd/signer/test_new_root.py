@@ -3,6 +3,10 @@
 import pytest
 
 from keel.errors import Refused
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import files
+from keel.record_types import replace
+from tests.flow.answers import lies
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted
 from tests.flow.etcd.signer.move_and_replace_kit import (
@@ -124,11 +128,8 @@ def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world)
     assert [obeyed(world, name) for name in "bc"] == ["c", "c"]
 
 
-@pytest.mark.lives
-@pytest.mark.parametrize(("mesh", "survivors"), [(three_voters, "bc"), (five_voters, "bcde")])
-def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path, mesh, survivors):
+def dies_while_it_replaces_the_root(world, survivors):
     """The members know the dead signer's new root, but have no certificates of that root."""
-    world = mesh(tmp_path)
     world.net.partition("a", survivors)
     assert typed(world, "a", "mesh etcd replace-ca-now --confirm a")[0] == 0
     world.net.heal()
@@ -137,11 +138,32 @@ def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path,
     gone(world)
     rounds(world, survivors)
     assert {(*trusted(world, name), issuer(world, name)) for name in survivors} == {(2, 1)}
-
     wanted(world)
-    run(world, "b", REPLACE)
-    rounds(world, survivors, 4)
 
+
+@pytest.mark.lives
+@pytest.mark.parametrize(("mesh", "survivors"), [(three_voters, "bc"), (five_voters, "bcde")])
+def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path, mesh, survivors):
+    world = mesh(tmp_path)
+    dies_while_it_replaces_the_root(world, survivors)
+    for line in (f"{REPLACE} --dry-run", REPLACE):
+        assert "etcd is unavailable until" in " ".join(typed(world, "b", line)[1].split())
+    rounds(world, survivors, 4)
     signs_for_all(world, "b", survivors)
-    assert {(issuer(world, name), loaded(world, name)) for name in survivors} == {(3, 2)}
+    (root,) = trusted(world, "b")
+    assert {(issuer(world, name), loaded(world, name)) for name in survivors} == {(root, 1)}
     assert the_cluster(world).leader
+
+
+@pytest.mark.lives
+def test_an_older_member_is_not_suspected_for_its_unfinished_replacement(tmp_path):
+    def with_any_serial(reply):
+        _, granted = files.load_intermediate(world.host("c"))
+        return replace(reply, intermediate=certs.serial_of(granted.certificate))
+
+    world = three_voters(tmp_path)
+    lies(world, "c", probe=with_any_serial)
+    dies_while_it_replaces_the_root(world, "bc")
+    assert typed(world, "b", REPLACE)[0] == 0
+    rounds(world, "cb", 4)
+    signs_for_all(world, "b", "bc")
