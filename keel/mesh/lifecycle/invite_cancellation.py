@@ -78,6 +78,11 @@ def cancel_needless(host: Host, node: Node, responding: Collection[members.Membe
                 host.console.say(f"Cancelled invite {state.invite}, because {reason}.")
 
 
+def needed(host: Host, node: Node) -> tuple[InviteState, ...]:
+    """Return the invites that `cancel_needless` would keep if no member responded."""
+    return tuple(one for one in files.load_invites(host) if _why_needless(node, one, ()) is None)
+
+
 def has_lost_name(node: Node, state: InviteState) -> bool:
     """Whether another machine has joined with the name of this unfinished join (X2)."""
     claim = state.claim

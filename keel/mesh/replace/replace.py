@@ -106,8 +106,8 @@ def _release_earlier_run(host: Host, node: Node) -> None:
 
 
 def _synchronize(host: Host, spec: Spec, node: Node) -> None:
-    node, _, _ = sync.exchange_rosters(host, spec, node)
-    invite_cancellation.cancel_needless(host, node, ())
+    """Only exchange records, and leave the rest of a sync's work to the sync (R1)."""
+    sync.exchange_rosters(host, spec, node, only=store.others(node))
 
 
 def _agree(
@@ -254,7 +254,9 @@ def _confirmed_survey(
 
 
 def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
-    signer_record.follow_newer(host)  # The survey has only assumed that record (R1).
+    # The survey has only assumed these two changes (R1).
+    signer_record.follow_newer(host)
+    invite_cancellation.cancel_needless(host, found.node, ())
     if found.must_wait and found.lost_relay is not None:  # R5
         relay = found.lost_relay.relay
         invites = () if relay.newcomer else (_invite(host, spec, order, found, relay),)

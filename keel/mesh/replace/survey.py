@@ -26,8 +26,7 @@ from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.signer import signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.invite.files import load_invites
-from keel.mesh.lifecycle import inviter
+from keel.mesh.lifecycle import invite_cancellation, inviter
 from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy
@@ -127,7 +126,7 @@ def begin(host: Host, order: Order) -> Survey:
     node = store.require(host)
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
-    invites, now = load_invites(host), host.clock.now()
+    invites, now = invite_cancellation.needed(host, node), host.clock.now()
     has_key, has_export = order.key_file is not None, order.read_export is not None
     retry = Retry(view=node.view, dead=(), has_key=has_key, has_export=has_export)
     try:
@@ -192,7 +191,7 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
     except Refused as refusal:
         if refusal.rule != "replace-answers":
             raise
-        signer = lost_signer.last_signer(_state(host, node))
+        signer = lost_signer.last_signer(State(host, node))
         raise other_ways.names_living(refusal, node, found.retry, signer) from None
     unreachable = successor_first.unreachable(host, node, found.survivors)
     lost = successor_first.find(node, found.targets, found.survivors, unreachable)
@@ -268,18 +267,16 @@ def _needs_reset(host: Host, found: Survey) -> bool:
 def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
     """Read the signer's ledger, or else ask the signer. An offline signer gives an empty list."""
     dead = {member.key: member.name for member in found.dead if member.capable}
+    signer = signer_member(_state(host, found.node))
     issued: list[tuple[SigningKey, str | None]] = []
     if found.signer_files is not None:
         ledger = signer_state.ledger_of(host, found.signer_files)
         issued += (
             (line.ed25519, line.name) for line in valid_credentials(ledger, host.clock.now())
         )
-    elif dead and signer_member(_state(host, found.node)) not in (
-        None,
-        *_offline(found),
-        *found.dead,
-    ):
-        issued += ((one.member, one.name) for one in credentials.ask_list(host, found.node)[0])
+    elif dead and signer not in (None, *_offline(found), *found.dead):
+        listed, _ = credentials.ask_list(host, found.node, signer)
+        issued += ((one.member, one.name) for one in listed)
     return tuple(sorted({(dead[key], name) for key, name in issued if key in dead and name}))
 
 

@@ -14,8 +14,8 @@ def number(world, name):
     return relay_addresses.numbers(node.roster)[node.key]
 
 
-@pytest.mark.parametrize("relay", ["a", "f"])
-def test_a_relayed_pair_keeps_its_path_without_a_search(tmp_path, relay):
+@pytest.mark.parametrize(("relay", "first_to_sync"), ["aa", "ab", "fa"])
+def test_a_relayed_pair_keeps_its_path_without_a_search(tmp_path, relay, first_to_sync):
     """The relay a keeps its number, and the relay f does not."""
     world = mesh_behind_nat(tmp_path, None, "ab", "")
     for name, nat in (("c", None), ("d", "random"), ("e", "random"), ("f", None)):
@@ -31,7 +31,9 @@ def test_a_relayed_pair_keeps_its_path_without_a_search(tmp_path, relay):
     assert [number(world, name) for name in "fde"] == [3, 4, 5]
 
     world.net.heal()
-    world.sync("a")
+    world.sync(first_to_sync)
+    # systemd ignores the start of a unit that is running.
+    world.kicks = [kick for kick in world.kicks if kick.args[0].name != first_to_sync]
     world.settle()
 
     assert [number(world, name) for name in "fde"] == [4, 5, 6]

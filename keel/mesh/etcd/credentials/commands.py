@@ -17,6 +17,7 @@ from keel.mesh.etcdmsg.credentialmessages import LIST, CredentialsAnswer, Issued
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
 from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Waiting
@@ -244,9 +245,13 @@ def _load_note(host: Host, name: str, enrol: Enrol) -> files.CredentialNote:
     return note
 
 
-def ask_list(host: Host, node: Node) -> tuple[tuple[IssuedCredential, ...], str]:
+def ask_list(
+    host: Host, node: Node, signer: Member | None = None
+) -> tuple[tuple[IssuedCredential, ...], str]:
     """Return the signer's list of certificates, and the reason if the list is not available."""
-    answer = credentials.ask_signer(host, node, "the full list", LIST, Ask(), CredentialsAnswer)
+    answer = credentials.ask_signer(
+        host, node, "the full list", LIST, Ask(), CredentialsAnswer, signer=signer
+    )
     return ((), answer.text) if isinstance(answer, Waiting) else (answer.credentials, "")
 
 

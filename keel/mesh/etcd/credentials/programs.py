@@ -34,6 +34,7 @@ from keel.mesh.etcdpki.profile import BACKDATED, CertificateKind
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
 from keel.mesh.node import launcher, set_aside
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
@@ -173,11 +174,18 @@ def describe(name: str | None) -> str:
 
 
 def ask_signer(
-    host: Host, node: Node, what: str, kind: str, body: object, answer: type[T]
+    host: Host,
+    node: Node,
+    what: str,
+    kind: str,
+    body: object,
+    answer: type[T],
+    *,
+    signer: Member | None = None,
 ) -> T | Waiting:
     """Send a request to the signer, which may be this node. A temporary failure returns Waiting."""
     state = State(host, node)
-    signer = signer_member(state)
+    signer = signer or signer_member(state)
     if signer is None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
     if signer.key == node.key:
