@@ -352,7 +352,7 @@ def _save_membership(
 def _keeps_admission(host: Host, before: Node, records: Roster, token: Token) -> bool:
     """Whether a node that the inviter does not know has another admitter (N6).
 
-    The node then keeps its name too. A node that has never been confirmed does not insist on that.
+    The node then keeps its name too. An unconfirmed node is refused if its name is taken.
     """
     view = members.view(records)
     me = view.by_key(before.key)

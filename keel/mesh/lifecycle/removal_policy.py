@@ -154,7 +154,7 @@ def is_done(view: RemovalView, means: Means) -> bool:
     return view.blocked and (means is Means.BLOCK or view.voted)
 
 
-def plan(view: RemovalView, means: Means, next_leader: str = "") -> Plan:
+def plan(view: RemovalView, means: Means, next_leader: str = "", *, tells: bool = False) -> Plan:
     name = view.name
     is_peer = not view.blocked
     transfer = f"transfer the leadership of etcd to {next_leader}"
@@ -165,12 +165,15 @@ def plan(view: RemovalView, means: Means, next_leader: str = "") -> Plan:
         (is_peer, "arm-window", name, start_timer),
         (is_peer, "drop-peer", name, f"disconnect this node from {name}"),
         (is_peer, "confirm", name, confirm),
-        plan_confirmed(view, means),
+        plan_confirmed(view, means, tells=tells),
     )
 
 
-def plan_confirmed(view: RemovalView, means: Means) -> Plan:
-    """Return the steps that follow the confirmation of the pending change."""
+def plan_confirmed(view: RemovalView, means: Means, *, tells: bool) -> Plan:
+    """Return the steps that follow the confirmation of the pending change.
+
+    `tells` says whether the member itself gets a notice (keel.mesh.lifecycle.removal_notice).
+    """
     name = view.name
     signs = means is Means.REMOVAL
     votes = means is Means.VOTE
@@ -181,7 +184,7 @@ def plan_confirmed(view: RemovalView, means: Means) -> Plan:
         block += f" ({view.admitter} has)" if view.admitter else ""
         block += f". To remove {name}, add `--key FILE`" if view.has_recovery_key else ""
     notify = f"send the {'vote' if votes else 'removal'} to the other members"
-    if signs and (view.right is Right.RECOVERY_KEY or not view.blocked):
+    if signs and tells:
         notify += f", and to {name} if it is running"
     return Plan.of(
         (signs, "sign-removal", name, remove),

@@ -141,7 +141,8 @@ def remove(
     if mode is not Mode.LOST and not silence.was_silent(asking, member.address):
         endpoint = removal_notice.endpoint_of(host, spec, node, member, with_key=bool(recovery))
         removing = replace(removing, endpoint=endpoint)
-    plan = removal_policy.plan(view, means, successor.display if successor else "")
+    next_leader = successor.display if successor else ""
+    plan = removal_policy.plan(view, means, next_leader, tells=removing.endpoint is not None)
     host.begin(plan)
     if means is Means.BLOCK and confirm_block is not None and confirm_block(view, plan):
         successor = check()  # The question may have waited for hours.
@@ -264,7 +265,7 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     view = _observe(host, node, member, Mode.PLAIN, with_key=removing.record is not None)
     right_is_gone = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
     means = Means.BLOCK if right_is_gone else removing.means
-    return removal_policy.plan_confirmed(view, means)
+    return removal_policy.plan_confirmed(view, means, tells=removing.endpoint is not None)
 
 
 def _observe(host: Host, node: Node, member: Member, mode: Mode, *, with_key: bool) -> RemovalView:

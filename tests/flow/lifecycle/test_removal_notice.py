@@ -85,6 +85,13 @@ def test_a_removal_that_the_operator_confirms_is_told_only_then(fresh):
     assert fresh.loaded("b").is_removed
 
 
+def test_a_member_that_is_called_lost_gets_no_notice(world):
+    assert "to d if it is running" in typed(world, "a", "mesh remove d --dry-run")[1]
+    world.net.partition("abc", "d")
+    assert "to d if" not in typed(world, "a", "mesh remove d --lost --confirm d --dry-run")[1]
+    assert not remove(world, "a", "d --lost --confirm d")
+
+
 def test_a_stolen_member_is_not_told(world):
     assert not remove(world, "b", f"d --stolen --confirm d --key {key(world)}")
     assert not world.loaded("d").is_removed
