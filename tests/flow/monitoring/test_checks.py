@@ -294,11 +294,11 @@ def test_two_restarts_of_a_service_are_no_alert(world):
 
 
 def test_the_other_members_count_a_critical_check_but_raise_no_alert(world):
-    put_check(world, "echo 'no `rm` here'; exit 2")
+    put_check(world, "echo 'no `rm` on this node'; exit 2")
     results(world)
     status, text, _ = typed(world, "b", "mesh status --check")
     assert (status, text.partition(" 2 of 2")[0]) == (Exit.DONE, "Critical on a.")
-    assert "a reports: the check db has the state critical: no 'rm' here" in text
+    assert "a reports: the check db has the state critical: no 'rm' on a" in text
     found = document(world, "b", "mesh status")[1]
     assert (found["verdict"]["health"], found["warnings"]) == ("warning", [])
     assert [one["code"] for one in found["problems_elsewhere"]] == ["member-critical"]

@@ -28,6 +28,13 @@ def test_a_clock_that_is_weeks_ahead_explains_the_warnings_about_certificates(wo
     assert seen_by_a["remedy"] == "run `timedatectl set-ntp true` on b"
 
 
+def test_one_other_clock_does_not_explain_an_expiry(world):
+    world.off("c")
+    world.net.nodes["b"].clock.wrong_by = timedelta(days=23)
+    causes = {one["code"]: one["caused_by"] for one in warned(world, "b")}
+    assert (causes["clock-off"], causes["certificate-ends"]) == (None, None)
+
+
 def test_of_two_clocks_neither_is_blamed(fresh):
     fresh.mesh("ab", mode="cloud")
     fresh.net.nodes["b"].clock.wrong_by = timedelta(hours=3)

@@ -152,7 +152,7 @@ CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
     When.MEMBER_IS_LOST_RELAY: _is_lost_relay,
     When.MEMBER_IS_DEAD_NAMESAKE: _is_dead_namesake,
     When.MEMBER_IS_AWAITED: _is_awaited,
-    When.OWN_CLOCK_IS_OUTVOTED: lambda _, seen: clock_warnings.is_outvoted(seen.mesh),
+    When.OWN_CLOCK_IS_OUTVOTED: lambda _, seen: clock_warnings.is_proven_wrong(seen.mesh),
     When.OWN_CLOCK_STOPS_TASK: _clock_stops_task,
     When.SUCCESSOR_IS_UNVERIFIED: lambda _, seen: seen.was_signer(),
     When.LOST_DATA_COSTS_QUORUM: _lost_data_costs_quorum,

@@ -37,6 +37,11 @@ def is_outvoted(mesh: MeshReport) -> bool:
     return is_majority(sum(abs(offset) >= clock_skew.LIMIT for offset in offsets), of=len(offsets))
 
 
+def is_proven_wrong(mesh: MeshReport) -> bool:
+    """Of two clocks that differ, either may be wrong."""
+    return is_outvoted(mesh) and len(_offsets(mesh)) > 1
+
+
 def _offsets(mesh: MeshReport) -> list[timedelta]:
     return [report.clock_offset for report in mesh.members if report.clock_offset is not None]
 
