@@ -193,7 +193,7 @@ def diff(host: Host) -> Report:
     applicable = apply_flow.differences(host)
     fixed = apply_flow.fixed_differences(host, spec_file.read_strict(host))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
-    # Beside the setting that has outdated them, etcd's files would look damaged.
+    # Hide etcd's files if a listed setting explains why they differ.
     is_explained = any(row["name"] in etcd_settings.NAMES for row in rows)
     shown = [row for row in rows if not (is_explained and row["name"] in ETCD_FILES)]
     return report(

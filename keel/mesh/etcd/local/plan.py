@@ -348,7 +348,7 @@ def _until_quorum(view: MemberView) -> Waiting:
         why = "keel first checks for up to a minute whether a reset has replaced this cluster"
         return Waiting(what=A_LEADER, waiting_for="the other members of the mesh", why=why)
     if view.unit.checking:
-        why = "keel is checking whether etcd may start, for a minute if no other member responds"
+        why = "keel is checking whether etcd may start. That takes a minute if no member responds"
         return Waiting(what=A_LEADER, waiting_for="the start guard", why=why)
     why = "etcd serves requests once a majority of its members are connected"
     return Waiting(what=A_LEADER, waiting_for=names, why=why)

@@ -5,8 +5,8 @@ that stops the writes of all members. So the smallest quota limits the cluster, 
 
 Invariants:
 (Q1) A member whose spec has no quota gets the median of the members' quotas, or the larger of two
-     medians. A quota counts only as far from the default as some spec goes. So a deleted value does
-     not last, and a raised value lowers no other member's quota.
+     medians. Each quota is clamped to the range of the default and the stated quotas. So a deleted
+     value does not last, and a raised value lowers no other member's quota.
 (Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
      because the database may grow before etcd's next start.
 (Q3) A member whose own quota was deleted inherits no less than the default. Otherwise the first

@@ -18,8 +18,9 @@ _NO_VOTERS: Links = {
 """Why this node may lack a quorum, without which etcd does not even finish its start."""
 _WRONG_CLOCK: Links = {Code.CLOCK_OFF: When.OWN_CLOCK_IS_OUTVOTED}
 _MORE_MEMORY = (
-    "add memory to every voter, or let the programs write smaller values, because etcd keeps its"
-    " recent writes in memory. See etcd-memory-high in docs/trouble.md"
+    "add memory to every voter, and raise any MemoryMax= of etcd.service. Or let the programs write"
+    " smaller values, because etcd keeps its recent writes in memory."
+    " See etcd-memory-high in docs/trouble.md"
 )
 
 ENTRIES: Mapping[Code, Entry] = {
