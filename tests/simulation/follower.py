@@ -40,7 +40,8 @@ class Follower:
         self._desk = desk
         self._safety = safety
         self._depth = 0
-        self.joins = Joins(site, desk, self._leave_if_told)
+        self._freed_disks = 0
+        self.joins = Joins(site, desk, self._after_failed_join)
         self.attempts = []
         """The commands of this turn, because many warnings have the same hint."""
 
@@ -106,7 +107,7 @@ class Follower:
 
     def _attempt(self, machine, line):
         successes = sum(one.result.status == Exit.DONE for one in self._site.history)
-        return judge.Attempt(machine, line, successes)
+        return judge.Attempt(machine, line, successes + self._freed_disks)
 
     def _try(self, advice, machine, line, refused, *, is_fresh):
         if placeholder := re.search(r"\b[A-Z]{3,}\b", line):
@@ -178,6 +179,7 @@ class Follower:
         if line.startswith("rm "):
             Path(line.removeprefix("rm ")).unlink(missing_ok=True)
         elif line.startswith("df -h"):
+            self._freed_disks += self._site.nodes[machine].machine.free < space.ROOMY_BYTES
             space.make_room(self._site, machine)
         elif line.startswith(hints.SET_QUOTA):
             space.set_quota(self._site, machine, line.split()[-1])
@@ -193,10 +195,12 @@ class Follower:
             self.joins.invite_and_join(machine, inviter)
             self._site.wait(60)
 
-    def _leave_if_told(self, machine, result):
+    def _after_failed_join(self, machine, result):
         """The other hints of a join ask for a new token, which the next turn brings."""
         hint = hints.in_data(result.document) or hints.in_text(result.hint)
-        self.follow(machine, [advice for advice in hint if advice.line.startswith("mesh leave")])
+        if result.rule != "inviter-removed":
+            hint = [advice for advice in hint if advice.line.startswith("mesh leave")]
+        self.follow(machine, hint)
 
     def _move_to_new_mesh(self, machine, lines):
         """The last way out for a mesh without a recovery key. The old machines are erased."""

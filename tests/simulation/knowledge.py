@@ -64,7 +64,7 @@ class Knowledge:
             Case.STOLEN: lambda machine: machine in site.stolen,
             Case.UNERASED: lambda _: False,  # The operator owns all machines.
             Case.RUNNING: lambda machine: machine in site.running_members(),
-            Case.TRUSTED: lambda machine: machine in site.running_members(),
+            Case.TRUSTED: lambda machine: machine in site.in_mesh() and machine not in site.stolen,
             Case.MOVED: self._has_moved,
             Case.UNLISTED: self._omits_source,
             Case.UNKNOWN: self._is_unknown,

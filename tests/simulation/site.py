@@ -225,7 +225,8 @@ class Site:
             return None
         plain, _, digits = name.partition("~")
         machines = {node.key: machine for machine in self.nodes if (node := self.node_of(machine))}
-        for key in (*(member.key for member in here.view.members), *here.view.removed):
+        void = machines if digits else ()  # Such a key was admitted by a stolen member.
+        for key in (*(member.key for member in here.view.members), *here.view.removed, *void):
             if key.startswith(digits) and members.name_of(here.roster, key) == plain:
                 return machines.get(key)
         return None

@@ -15,6 +15,7 @@ Invariants:
      genesis of the token's mesh, and makes this node a member.
 (N4) The membership is on disk, the genesis last, before the confirmation is sent. The pending join
      is deleted only after the inviter has answered the confirmation, or at the operator's request.
+     A node that was a member before also deletes it if the inviter is no member.
 (N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
 (N6) A key gets no second admitter (keel.mesh.lifecycle.join_confirmation). A node that is in the
      mesh shows the inviter its admission. Any other node takes new keys for another inviter.
@@ -57,11 +58,13 @@ from keel.mesh.wireguard import access_checks, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Deadline, Host, WgPeer
 from keel.record_types import replace
+from keel.remedy import Case, run, when
 from keel.spec.model import Spec
 from keel.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
 TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.
+INVITER_REMOVED = "inviter-removed"
 _NO_STEPS = Plan()
 
 
@@ -152,9 +155,11 @@ def confirm(
     if node.key in node.view.removed:  # The inviter may have missed that removal (N6).
         raise removed.refusal(host)
     member = node.view.by_key(inviter)
+    if member is None and node.me is not None and not _is_first_join(host, node.mesh):
+        raise _abandon_reconnection(host, node, inviter)
     if member is None:
         raise Refused(
-            "inviter-removed",
+            INVITER_REMOVED,
             f"cannot finish the join: the inviter, {node.name_of(inviter)}, is not a member",
             "run `keel mesh leave` on this node, then join with an invite from another member",
         )
@@ -163,6 +168,23 @@ def confirm(
     with store.locked(host):
         host.files.remove(host.paths.pending_join(node.mesh))
     return Joined(node=node, inviter=member, etcd=etcd)
+
+
+def _abandon_reconnection(host: Host, node: Node, inviter: SigningKey) -> Refused:
+    """A member needs no confirmation, and its pending join would stop every sync (N4)."""
+    with store.locked(host):
+        host.files.remove(host.paths.pending_join(node.mesh))
+    name = node.name_of(inviter)
+    return Refused(
+        INVITER_REMOVED,
+        f"cannot use the token: the inviter, {name}, is no longer a member, and does not know that."
+        " This node is still a member",
+        when(Case.TRUSTED, [name], run("keel mesh invite"), run("keel mesh join", on=name)),
+    )
+
+
+def _is_first_join(host: Host, mesh: MeshId) -> bool:
+    return all(map(host.files.exists, _pending_keys(host, mesh)))
 
 
 def _confirmation(node: Node, inviter: Member) -> Iterator[Hello]:
@@ -358,8 +380,7 @@ def _keeps_admission(host: Host, before: Node, records: Roster, token: Token) ->
     me = view.by_key(before.key)
     if me is None or me.remover == token.inviter:
         return before.key in view.removed
-    is_first_join = all(map(host.files.exists, _pending_keys(host, token.mesh)))
-    if is_first_join and not view.has_own_name(me):
+    if _is_first_join(host, token.mesh) and not view.has_own_name(me):
         host.files.write(host.paths.told_removed, b"")  # So no sync confirms this join.
         raise Refused(
             "join-name",

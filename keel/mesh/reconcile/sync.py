@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from keel.errors import KeelError, PeerError
+from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, catch_up, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
@@ -304,6 +304,10 @@ def _finish_join(host: Host, node: Node) -> None:
         joiner.confirm(host, pending.inviter, pending.admitted.etcd, deadline=deadline)
     except PeerError as error:
         host.console.say(f"This node's join is not confirmed yet: {error.summary()}")
+    except Refused as refusal:
+        if load_pending_join(host, node.mesh) is not None:
+            raise
+        host.console.say(f"Discarded an interrupted join: {refusal.summary()}.")
 
 
 def exchange_rosters(

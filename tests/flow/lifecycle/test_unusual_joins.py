@@ -16,6 +16,7 @@ from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline
 from tests.flow.arranged import given
+from tests.flow.commands import typed
 from tests.flow.faults.kill import tolerate
 from tests.flow.lifecycle.unusual_joins_kit import three_members_and_one_outside
 from tests.flow.world import World
@@ -198,6 +199,16 @@ def test_an_unconfirmed_join_is_refused_after_its_inviter_has_left(world):
         store.merge_into(host, node, world.loaded("a").roster.raws.values())
     with raises(Refused, "inviter-removed"):
         world.sync("d")
+
+
+def test_a_member_survives_the_token_of_an_inviter_that_has_missed_its_removal(world):
+    world.net.partition("ab", "c")
+    assert typed(world, "a", "mesh remove c")[0] == 0
+    world.net.heal()
+    with raises(Refused, "inviter-removed"):
+        world.join("b", world.invite("c"))
+    assert load_pending_join(world.host("b"), world.loaded("b").mesh) is None
+    assert world.sync("b").value.reached == ("a",)
 
 
 def test_a_token_of_a_member_that_left_gets_no_response(world):
