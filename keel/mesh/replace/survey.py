@@ -244,7 +244,8 @@ def _needs_reset(host: Host, found: Survey) -> bool:
     if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):
         _refuse_outside_cluster(state, found.retry)
         return False
-    surveyed = reset.survey(host, node, [member.key for member in found.dead], found.retry.command)
+    dead = [member.key for member in found.dead]
+    surveyed = reset.survey(host, node, dead, found.retry.command, assumed=state)
     refusal = surveyed.refusal
     if refusal is None:
         return True

@@ -172,4 +172,6 @@ def test_a_wrong_command_line_is_a_usage_error(fresh, arguments, problem):
 def test_a_disk_without_room_for_the_reset_is_refused_before_any_change(tmp_path):
     world = two_dead(tmp_path)
     world.net.nodes["c"].machine.free = 1 << 20
-    assert refused(world, "c", f"mesh replace a b --key {key(world)}")["rule"] == "reset-no-room"
+    error = refused(world, "c", f"mesh replace a b --key {key(world)}")
+    assert error["rule"] == "reset-no-room"
+    assert error["next"][-1]["command"] == "keel mesh replace a b --key FILE"

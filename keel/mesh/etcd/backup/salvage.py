@@ -23,6 +23,7 @@ from keel.mesh.etcd.backup import raft_log, snapshots
 from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.ports import Host
+from keel.remedy import Remedy, run
 from keel.types import EtcdClusterId
 
 _LOG = "member/wal"
@@ -135,8 +136,11 @@ def _working_copy(host: Host, source: Path) -> Iterator[Path]:
         host.files.remove(target)
 
 
-def refuse_without_room(host: Host) -> None:
-    """The disk must hold the working copy, the snapshot and the new data at the same time."""
+def refuse_without_room(host: Host, again: str = "") -> None:
+    """The disk must hold the working copy, the snapshot and the new data at the same time.
+
+    `again` is the operator's command, if the caller knows it.
+    """
     log = host.paths.etcd_log
     sizes = [host.snapshots.size(log / name) for name in host.files.names(log)]
     database = host.snapshots.size(host.paths.etcd_data / _DATABASE)
@@ -147,5 +151,8 @@ def refuse_without_room(host: Host) -> None:
         raise Refused(
             "reset-no-room",
             f"the reset needs {wanted >> 20} MB in {directory}, but only {free >> 20} MB are free",
-            f"free some space (see `df -h {directory}`) or enlarge the disk, then retry",
+            Remedy.of(
+                run(f"df -h {directory}", "and free some space, or enlarge the disk"),
+                run(again, "again") if again else "then run the same command again",
+            ),
         )

@@ -38,7 +38,6 @@ from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_chec
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
-from keel.mesh.etcd.signer import record as signer_record, succession
 from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
@@ -91,9 +90,16 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 def survey(
-    host: Host, node: Node, dead: Sequence[str], again: reset_checks.Again | None = None
+    host: Host,
+    node: Node,
+    dead: Sequence[str],
+    again: reset_checks.Again | None = None,
+    assumed: State | None = None,
 ) -> Survey:
-    """Compare the members' logs, and plan the reset. Nothing is changed."""
+    """Compare the members' logs, and plan the reset. Nothing is changed.
+
+    `assumed` has a signing record that the caller will put in force before the reset.
+    """
     removed.refuse_removed(host, node)
     if _in_progress(host, node) is not None:
         return Survey(plan=SWITCH)
@@ -105,7 +111,7 @@ def survey(
     again = again or (lambda also: reset_checks.command((*gone, *also)))
     host.console.waiting("Checking which members respond")
     replies = health_probe.ask(host, node, health_probe.capable_others(node))
-    state = succession.up_to_date(State(host, node))
+    state = assumed or State(host, node)
     answers = health_probe.answers_in(state, replies)
     leaders = member_list.with_leader(host, node, answers)
     me = next(m for m in node.view.members if m.key == node.key)
@@ -124,7 +130,7 @@ def survey(
             me, with_data, again, has_log=_has_log(host), is_replaced=is_replaced
         )
         if logs.get(me) is not None:
-            salvage.refuse_without_room(host)
+            salvage.refuse_without_room(host, again(()))
         reset_checks.refuse_without_signer(state, answers, gone)
     except Refused as refusal:
         return Survey(states=states, logs=logs, refusal=refusal)
@@ -285,7 +291,6 @@ def _begin(
         raise refusal
     host.begin()
     host.console.say(f"The new cluster may lack the newest writes. {DURING_A_RESET}.")
-    signer_record.follow_newer(host)
     if prepare_signer is not None:
         prepare_signer(host, node)
     was_active = _stop(host)
