@@ -25,6 +25,7 @@ Invariants:
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator
+from datetime import datetime
 from functools import cache, partial
 from ipaddress import IPv6Address
 
@@ -33,6 +34,7 @@ from msgspec import Struct, field
 from keel.errors import KeelError, Refused, after_change, taking_back
 from keel.mesh.channel import broadcast, exchange, rpc, silence
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer
+from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import leadership, member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import signer
@@ -129,15 +131,15 @@ def remove(
     commit_confirm.refuse_pending(host)
     asking = silence.remembering(host)
 
-    def check() -> Member | None:
-        """Return the voter that is to take over the leadership."""
+    def check() -> tuple[datetime | None, Member | None]:
+        """Return the new snapshot, and the voter that is to take over the leadership."""
         with _offering_stolen(view):
-            check_quorum(asking, node, member, consent)
+            taken = check_quorum(asking, node, member, consent)
         if means is Means.REMOVAL or view.blocked:
-            return None
-        return leadership.successor_for_block(host, spec, node, member)
+            return taken, None
+        return taken, leadership.successor_for_block(host, spec, node, member)
 
-    successor = check()
+    snapshot, successor = check()
     if mode is not Mode.LOST and not silence.was_silent(asking, member.address):
         endpoint = removal_notice.endpoint_of(host, spec, node, member, with_key=bool(recovery))
         removing = replace(removing, endpoint=endpoint)
@@ -145,11 +147,12 @@ def remove(
     plan = removal_policy.plan(view, means, next_leader, tells=removing.endpoint is not None)
     host.begin(plan)
     if means is Means.BLOCK and confirm_block is not None and confirm_block(view, plan):
-        successor = check()  # The question may have waited for hours.
+        snapshot, successor = check()  # The question may have waited for hours.
     if successor is not None:
         _transfer_leadership(host, node, successor)
     # With that consent, the check has already removed the member from etcd.
-    with after_change(changed=consent is not None and consent.one_voter):
+    has_left_etcd = consent is not None and consent.one_voter
+    with daily.dropped_if_refused(host, snapshot), after_change(changed=has_left_etcd):
         if not view.blocked:
             again = f"{command} --confirm {typed}" if typed else command
             with _explaining_undo(view, reached_through(host, spec, node, member.key), again):

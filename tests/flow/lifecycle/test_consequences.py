@@ -2,6 +2,7 @@
 
 import pytest
 
+from keel.mesh.etcd.backup import snapshots
 from keel.mesh.node import store
 from keel.types import LOCALHOST
 from tests.cli.typed import Typed, piped, streams
@@ -10,7 +11,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import five_voters, four_voters, voters
 from tests.flow.lifecycle.stolen_kit import stolen_line, succeed
 from tests.flow.replace.relay_kit import behind_nat, pass_time
-from tests.flow.replace.replace_kit import key, three
+from tests.flow.replace.replace_kit import create_key, key, three
 from tests.flow.world import World
 
 world = given(three)
@@ -189,3 +190,16 @@ def test_the_only_relay_names_the_members_that_it_cuts_off_and_is_not_called_sto
     assert "warning: without a, b and c can no longer reach each other" in shown
     pass_time(world, 4)
     assert not speaks_of_theft(world, "b")
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize("has_snapshot", [True, False])
+def test_an_undone_removal_keeps_its_snapshot_only_if_there_is_no_other(tmp_path, has_snapshot):
+    world = create_key(behind_nat(tmp_path))
+    host = world.host("b")
+    host.files.remove(host.paths.snapshots)
+    earlier = [snapshots.take(host)] if has_snapshot else []
+    status, error = document(world, "b", f"mesh remove a --key {key(world)} --confirm a")
+    assert (status, error["rule"]) == (3, "window-unconfirmed")
+    (kept,) = snapshots.stored(host)
+    assert (kept.taken in earlier) == has_snapshot

@@ -9,10 +9,11 @@ retried at once, and cause a warning only if they go on for some minutes.
 """
 
 import contextlib
+from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from keel import codec
-from keel.errors import DiskTrouble, EtcdError, KeelError, ProcFailed, Refused
+from keel.errors import DiskTrouble, EtcdError, Exit, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import copies, retention, snapshots
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import Stage, files
@@ -173,13 +174,13 @@ def take_scheduled(host: Host, spec: Spec) -> datetime:
     return taken
 
 
-def before_change(host: Host) -> None:
+def before_change(host: Host) -> datetime | None:
     """Try to take a snapshot before a risky change, such as a removal or an upgrade.
 
     A failure is only reported, because the change may be the fix for the cause of that failure.
     """
     if files.load_cluster(host).stage is not Stage.FORMED:
-        return
+        return None
     try:
         taken = snapshots.take(host, timeout_seconds=120.0)
     except KeelError as error:
@@ -188,8 +189,21 @@ def before_change(host: Host) -> None:
             f"Continuing without a new snapshot of etcd: {error.summary()}."
             f" {_describe_newest(newest)}."
         )
-    else:
-        host.console.say(f"Saved etcd's data to {snapshots.path(host, taken)} before the change.")
+        return None
+    host.console.say(f"Saved etcd's data to {snapshots.path(host, taken)} before the change.")
+    return taken
+
+
+@contextlib.contextmanager
+def dropped_if_refused(host: Host, taken: datetime | None) -> Iterator[None]:
+    """Delete the result of `before_change` if the change is refused, or is undone at once."""
+    try:
+        yield
+    except Refused as refusal:
+        if taken is not None and refusal.exit is Exit.REFUSED:
+            with contextlib.suppress(KeelError):  # The next daily snapshot prunes the file.
+                snapshots.take_back(host, taken)
+        raise
 
 
 def _describe_newest(newest: datetime | None) -> str:

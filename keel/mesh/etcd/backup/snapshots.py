@@ -2,7 +2,8 @@
 
 Invariants:
 (S1) A snapshot gets its final name only when it is complete, verified and durable.
-(S2) The newest snapshot is never deleted before a new snapshot has its final name.
+(S2) The newest snapshot is never deleted before a new snapshot has its final name. Only a
+     refused command deletes the snapshot that it has added.
 (S3) A snapshot that a restore needs, or that undoes the last restore, is never deleted.
 (S4) Pruning never deletes the newest snapshot of an earlier cluster, because the operator may be
      about to restore it.
@@ -43,6 +44,7 @@ from keel.spec.model import Backup
 from keel.types import LOCALHOST, EtcdClusterId
 
 SAVE_SECONDS = 3600.0  # enough to copy etcd's largest database (8 GB) on a slow disk
+TAKE_BACK_SECONDS = 5.0
 NAME = re.compile(r"(\d{8}T\d{6}Z)(\..*)")
 DATA = ".db"
 NOTE = ".json"
@@ -123,6 +125,15 @@ def take(
         deletable = _deletable(host, status)  # the new snapshot may be unreadable (S8)
         _delete(host, [snapshot for snapshot in over_limit if snapshot in deletable])
         return taken
+
+
+def take_back(host: Host, taken: datetime) -> None:
+    """Delete a snapshot that this command has just taken, unless it is the only one (S2)."""
+    with locked(host, TAKE_BACK_SECONDS):
+        own = [one for one in _deletable(host, etcd_status(host)) if one.taken == taken]
+        if own and len(stored(host)) > 1:
+            _delete(host, own)
+            host.console.say(f"Deleted {path(host, taken)}, because the change did not take place.")
 
 
 def _deletion_steps(host: Host, old: Sequence[Snapshot], purpose: str) -> list[Row]:

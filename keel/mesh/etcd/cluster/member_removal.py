@@ -15,7 +15,7 @@ Invariants:
 """
 
 from collections.abc import Callable, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -70,18 +70,18 @@ def check_removal(
     command: str,
     warn: Callable[[str], None],
     means: Means = Means.REMOVAL,
-) -> None:
+) -> datetime | None:
     """Refuse a removal that endangers the quorum. Otherwise warn of its cost, and take a snapshot.
 
     One of two voters has left etcd's list when this function returns (R3). `command` is the
-    operator's command without the override options.
+    operator's command without the override options. Returns the time of the snapshot.
     """
     state = State(host, node)
     override = override or Override()
     if means is Means.BLOCK and not _in_cluster(state):
-        return
+        return None
     if not (node.was_capable(subject.key) or subject.address in recorded(state)):
-        return
+        return None
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
     if impact is QuorumImpact.ONE_VOTER and means is not Means.REMOVAL:
@@ -97,15 +97,17 @@ def check_removal(
         )
     quorum_policy.refuse(impact, members, subject.address, override, command=command)
     if means is Means.BLOCK and impact is QuorumImpact.OPEN:
-        return
+        return None
     if impact is QuorumImpact.NO_QUORUM and means is not Means.BLOCK and not override.end_cluster:
         _refuse_concurrent(host, node, members, subject)
     for warning in quorum_policy.warnings(impact, members, subject.address):
         warn(warning)
-    if impact is not QuorumImpact.NOT_LISTED and not host.dry_run:
-        daily.before_change(host)
-        if impact is QuorumImpact.ONE_VOTER:
-            _remove_one_of_two(host, members, subject)
+    if impact is QuorumImpact.NOT_LISTED or host.dry_run:
+        return None
+    snapshot = daily.before_change(host)
+    if impact is QuorumImpact.ONE_VOTER:
+        _remove_one_of_two(host, members, subject)
+    return snapshot
 
 
 def leave_last_of_two(host: Host, node: Node) -> None:
