@@ -11,6 +11,7 @@ import contextlib
 import json
 import subprocess
 from functools import partial
+from pathlib import Path
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -25,6 +26,7 @@ FAMILY = "ipv4"
 
 EVERYONE = A, B, C = names(3)
 LAYOUTS = {A: past.LINKS, B: past.MOUNTS, C: past.ONLY_DATA_LINKED}
+MANUAL = Path(__file__).parents[2] / "docs" / "upkeep.md"
 UNUSABLE = "disk-unusable"
 OLD_LIBRARY = "import cryptography; print(cryptography.__file__)"
 UPDATE_PROGRAMS = """
@@ -70,7 +72,7 @@ def run(lab: Lab, report: Report) -> None:
         expect_well(lab, report, f"the mount on {name}")
     needrestart(lab, report)
     recover(lab, report)
-    for step in (other_user_id, read_only, no_inodes, hanging_share):
+    for step in (move_by_manual, other_user_id, read_only, no_inodes, hanging_share):
         step(lab, report)
         expect_well(lab, report, step.__name__)
     last_survivor(lab, report, key)
@@ -110,6 +112,16 @@ def recover(lab: Lab, report: Report) -> None:
         lab.exec(name, etcdcluster.without_passes("sh", "-euc", lose))
         hints.expect_raised(lab, report, name, "etcd-down").type("keel mesh etcd recover")
         expect_well(lab, report, f"the recovery of {name}")
+
+
+def move_by_manual(lab: Lab, report: Report) -> None:
+    back = f"rm /var/lib/keel-etcd; mv {past.DISK}/keel-etcd /var/lib"
+    etcdcluster.restart_around(lab, C, back)
+    etcdcluster.wait_for_voters(lab, [C])
+    section = MANUAL.read_text().split("### A data disk\n")[1]
+    lab.exec(C, ["sh", "-euc", section.split("```\n")[1]])
+    target = lab.exec(C, ["realpath", "-e", "/var/lib/keel-etcd/data/member"]).stdout
+    report.expect(target.startswith(past.DISK), "the manual's commands move the data of a voter")
 
 
 def other_user_id(lab: Lab, report: Report) -> None:

@@ -19,6 +19,7 @@ A, B, C = EVERYONE = names(3)
 DROP_IN = "/etc/systemd/system/etcd.service.d/99-local.conf"
 RESET_COUNT = "systemctl reset-failed etcd"
 SAMPLES = 8
+TRUNCATE = "truncate -s 12288 /var/lib/keel-etcd/data/member/snap/db"
 DAMAGE = """\
 db=/var/lib/keel-etcd/data/member/snap/db
 dd if=/dev/zero of=$db bs=4096 seek=2 count=$(($(stat -c %s $db) / 4096 - 2)) conv=notrunc"""
@@ -26,7 +27,7 @@ dd if=/dev/zero of=$db bs=4096 seek=2 count=$(($(stat -c %s $db) / 4096 - 2)) co
 
 def run(lab: Lab, report: Report) -> None:
     lab.exec(C, ["sysctl", "-q", "net.ipv6.conf.lo.disable_ipv6=1"])
-    for step in (first_start, refused_by_guard, refused_by_systemd, damaged_database):
+    for step in (first_start, refused_by_guard, refused_by_systemd, damaged_database, truncated):
         step(lab, report)
         etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "repaired")
@@ -63,6 +64,14 @@ def refused_by_systemd(lab: Lab, report: Report) -> None:
 def damaged_database(lab: Lab, report: Report) -> None:
     etcdcluster.restart_around(lab, C, f"{RESET_COUNT}; {DAMAGE}")
     expect_reason(lab, report, "its data is damaged")
+    hints.expect_raised(lab, report, C, "etcd-down").type("keel mesh etcd recover", answer=C)
+
+
+def truncated(lab: Lab, report: Report) -> None:
+    etcdcluster.restart_around(lab, C, f"{RESET_COUNT}; {TRUNCATE}")
+    expect_reason(lab, report, "its data is damaged")
+    tend = lab.exec(C, ["keel", "mesh", "etcd", "tend", "--json"], check=False).stdout
+    report.expect("keel mesh etcd recover" in tend, "the tend names the recovery too")
     hints.expect_raised(lab, report, C, "etcd-down").type("keel mesh etcd recover", answer=C)
 
 

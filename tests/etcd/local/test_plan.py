@@ -277,3 +277,10 @@ def test_a_unit_is_not_checked_for_overrides_before_keels_drop_in_is_written():
     off = replace(FORMED, running=None, drop_in_current=False, unit=replace(NO_GUARD, active=False))
     steps = [step.action for step in decide(off, NOW).steps]
     assert steps == [Action.WRITE_DROP_IN, Action.START_ETCD]
+
+
+def test_a_serving_member_with_another_marker_is_not_sent_to_a_recovery_that_it_would_refuse():
+    with raises(Refused, "etcd-data-foreign") as caught:
+        decide(replace(FORMED, marker=Marker(formation=F1, attempt=0)), NOW)
+    assert "unmount" in caught.value.remedy()
+    assert "recover" not in caught.value.remedy()

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from keel.foreign_text import as_text
+from keel.mesh.etcd.local.plan import DAMAGED
 from keel.ports import Host, UnitState
 from keel.ports.units import UnitFailure
 from keel.unit_names import ETCD_UNIT
@@ -69,7 +70,7 @@ def explain(lines: Sequence[str]) -> str:
     if error := _after(GUARD_ERROR, lines):
         return f'the start guard reports "{error}", with the hint "{_after(GUARD_HINT, lines)}"'
     if fatal := next(filter(None, map(_fatal_error, lines)), None):
-        cause = "its data is damaged" if _shows_damage(fatal) else EXITS
+        cause = DAMAGED if _shows_damage(fatal) or _is_truncated(lines) else EXITS
         return f'{cause}, and etcd reports "{as_text(fatal)}"'
     if of_systemd := _after(f"{ETCD_UNIT}: ", [line for line in lines if _is_failure(line)]):
         return f'{EXITS}, and systemd reports "{of_systemd}"'
@@ -94,6 +95,11 @@ def _fatal_error(line: str) -> str | None:
         if entry["level"] in ("fatal", "panic") or entry["msg"] == "failed to verify flags":
             return ": ".join(str(entry[field]) for field in ("msg", "error") if field in entry)
     return None
+
+
+def _is_truncated(lines: Sequence[str]) -> bool:
+    """etcd maps its database into memory, so a read past the end of that file is a fault."""
+    return "fatal error: fault" in lines and any("go.etcd.io/bbolt" in line for line in lines)
 
 
 def _shows_damage(error: str) -> bool:

@@ -54,6 +54,11 @@ UNMARKED = (
     " and run `keel mesh etcd tend`"
 )
 """This hint is cautious, because the data may be a voter's healthy and most recent data."""
+HIDDEN = (
+    "etcd is still serving. If a disk was mounted on /var/lib/keel-etcd since etcd started, unmount"
+    " that disk, because it hides the current data. Otherwise restore marker.json. Then run"
+    " `keel mesh etcd tend`"
+)
 
 A_LEADER = "the startup of etcd"
 """What is waiting after the unit was started, until etcd responds and has a leader."""
@@ -79,6 +84,8 @@ MASKED = Waiting(
 
 FIX_FAILURE = "fix the cause that `journalctl -u etcd` shows. etcd then starts automatically"
 """The remedy while etcd.service keeps failing."""
+DAMAGED = "its data is damaged"
+REPLACE_DAMAGED = "run `keel mesh etcd recover` to copy the data from the other members"
 
 STALLED = Waiting(
     what="this node's etcd",
@@ -200,7 +207,8 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
         return (delay,)
     if why := view.unit.failure:
         what = "this node's etcd"
-        return (Waiting(what=what, waiting_for="the operator", why=why, remedy=FIX_FAILURE),)
+        remedy = REPLACE_DAMAGED if why.startswith(DAMAGED) else FIX_FAILURE
+        return (Waiting(what=what, waiting_for="the operator", why=why, remedy=remedy),)
     if view.running is None:
         return (_until_quorum(view),)
     if view.running.cluster_id != view.cluster.cluster_id:
@@ -213,7 +221,7 @@ def _serving_blocker(view: MemberView) -> tuple[Waiting, ...]:
 
 
 def is_failing(waiting: Iterable[Waiting]) -> bool:
-    return any(wait.remedy == FIX_FAILURE for wait in waiting)
+    return any(wait.remedy in (FIX_FAILURE, REPLACE_DAMAGED) for wait in waiting)
 
 
 def _unit_problem(view: MemberView) -> tuple[Waiting, ...]:
@@ -253,7 +261,7 @@ def _data_steps(view: MemberView) -> list[Step]:
             raise Refused(
                 "etcd-data-foreign",
                 f"cannot use the etcd data in /var/lib/keel-etcd: its marker.json {fault}",
-                UNMARKED,
+                HIDDEN if serving else UNMARKED,
             )
         return [_step(Action.SET_DATA_ASIDE)]
     if formed and view.stopped_as_corrupt:

@@ -5,6 +5,7 @@ keel.mesh.monitoring.deciding.disaster_advice selects them, and states their inv
 
 from collections.abc import Collection
 
+from keel.mesh.etcd.local.plan import DAMAGED
 from keel.mesh.etcdstate import remedies
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import find, join_names
@@ -219,8 +220,9 @@ def restore_or_recover(seen: Situation) -> Remedy:
     return Remedy.of(IF_MISPLACED, when(Case.DATA_LOST, [seen.node.name], recover))
 
 
-def recover_if_damaged(_: Situation) -> Remedy:
-    look = "fix the cause that `journalctl -u etcd` shows"
+def recover_if_damaged(seen: Situation) -> Remedy:
+    is_known = f": {DAMAGED}" in seen.warning.text
+    look = "" if is_known else "fix the cause that `journalctl -u etcd` shows"
     return Remedy.of(look, when(Case.DATA_DAMAGED, (), run(RECOVER)))
 
 

@@ -107,7 +107,7 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_VOTER_SILENT: warning(
         "etcd on {subject} {detail}",
         "run `keel mesh status` on {subject}, and follow its hints. `journalctl -u etcd` on"
-        " {subject} shows etcd's errors",
+        " {subject} shows etcd's errors. If those commands hang, check the disk of {subject}",
         explained_by={Code.SIGNER_MOVED: When.SUCCESSOR_IS_UNVERIFIED},
     ),
     Code.ETCD_VOTERS_APART: warning(

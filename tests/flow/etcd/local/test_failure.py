@@ -36,6 +36,8 @@ def has_failed(world, name, *output, result="exit-code", seconds_ago=3):
     {
         "the guard": (["keel: error: no", "keel: hint: do", EXITED], '"no", with the hint "do"'),
         "a panic": ([logged("warn", "slow"), FREE_PAGES, EXITED], "its data is damaged, and etcd"),
+        "a truncated file": (["fatal error: fault", "go.etcd.io/bbolt.(*DB)"], "data is damaged"),
+        "another fault": (["fatal error: fault", "runtime.gcDrain()"], "exits after every start"),
         "an intact database": (
             [logged("panic", "failed to open database", error="permission denied")],
             'every start, and etcd reports "failed to open database: permission denied"',
@@ -83,6 +85,7 @@ def test_the_status_and_the_tend_give_the_reason(world, result, expected):
     assert expected in world.tend_step("c", "etcd").text
     down = next(one for one in warned(world, "c") if one["code"] == "etcd-down")
     assert expected in down["text"]
+    assert down["remedy"].startswith("fix the cause") == (result == "oom-kill")
 
 
 @pytest.mark.lives
