@@ -70,8 +70,10 @@ def damaged_database(lab: Lab, report: Report) -> None:
 def truncated(lab: Lab, report: Report) -> None:
     etcdcluster.restart_around(lab, C, f"{RESET_COUNT}; {TRUNCATE}")
     expect_reason(lab, report, "its data is damaged")
-    tend = lab.exec(C, ["keel", "mesh", "etcd", "tend", "--json"], check=False).stdout
-    report.expect("keel mesh etcd recover" in tend, "the tend names the recovery too")
+    tend = lab.exec(C, ["keel", "mesh", "etcd", "tend"], check=False).stderr
+    report.expect(
+        "keel mesh etcd recover" in " ".join(tend.split()), "the tend names the recovery too"
+    )
     hints.expect_raised(lab, report, C, "etcd-down").type("keel mesh etcd recover", answer=C)
 
 

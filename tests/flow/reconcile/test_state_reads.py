@@ -78,6 +78,11 @@ LOCAL_ETCD = {
     "status reports what the step `updates` recorded": "etcd-package.json",
     "both the disk's age and status depend on a clone": "self-signed.json",
 }
+UNAPPLIED = {
+    "the advice about unapplied edits reads the spec as `keel diff` does": "spec.yaml .spec.json",
+    "that advice compares etcd's wanted and loaded settings": "50-keel.conf etcd-loaded.json",
+    "the wanted quota depends on the data": "etcd-outgrown.json space-sample.json",
+}
 SYNC = {
     "the time is stored only if the clock is confirmed": "clock.json",
     "under the lock, before a copy is written": "spec.yaml .spec.json genesis trust.json",
@@ -93,7 +98,7 @@ SYNC = {
 READ_AGAIN = {
     tend_without_status: TEND,
     tend_with_status: TEND | STATUS | LOCAL_ETCD,
-    full_status: STATUS | {"both the node and the spec depend on it": "window.json"},
+    full_status: STATUS | UNAPPLIED | {"both the node and the spec depend on it": "window.json"},
     sync: SYNC,
 }
 """For each kind of pass: a reason, and the files that are read once more for it."""

@@ -107,7 +107,7 @@ def test_a_vote_on_a_lost_signer_names_replace(world):
 def test_the_hints_after_a_block_remove_the_member(mesh, name):
     status, _, notes = typed(mesh, "b", f"mesh remove {name}")
     assert status == Exit.HERE_ONLY
-    assert ("on a, or" in notes[-1]) == (name == "c")
+    assert notes[-1].endswith("` on a") == (name == "c")
     assert f"`keel mesh remove {name} --key FILE`" in notes[-1]
     type_first(mesh, "b", hint_of(mesh, "b", "member-blocked"), "mesh remove")
     assert name not in members_at(mesh, "b")

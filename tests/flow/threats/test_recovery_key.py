@@ -151,10 +151,11 @@ def test_a_member_can_displace_the_key_removals_that_it_signed():
 
 def test_the_key_removes_the_member_and_its_keys_for_good(world):
     deliver(world, "c", "b", [admit_key(world, "c", "r")])
+    votes = outvote(world, "c", "ab")  # An honest c signs nothing once it knows of its removal.
     for name in "cr":
         run(world, "b", f"mesh remove {name} --key {key_file(world)}")
     assert not is_peer(world, "c", of="a")
-    keep(world, "a", outvote(world, "c", "ab"))
+    keep(world, "a", votes)
     assert members_at(world, "a") == ["a", "b"]
 
 

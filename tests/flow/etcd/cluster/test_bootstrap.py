@@ -50,6 +50,7 @@ def test_of_two_concurrent_joiners_one_bootstraps_and_the_other_becomes_a_learne
     while_answering(world, "a", path, lambda: world.join("d", world.tokens["d"]))
     world.join("c", world.tokens["c"])
     world.rest("a", "b", "c")
+    world.net.clock.sleep(7)  # etcd adds no member in its first five seconds.
     world.timers()
     (cluster,) = world.etcd.births()
     assert len(cluster.voters()) == 3
