@@ -2,5 +2,5 @@
 
 # The version is a constant, because importlib.metadata would cost 20 ms at every start.
 VERSION = "0.9.1"
-BUILT = "2027-01-01T02:00:00+00:00"
+BUILT = "2027-01-01T17:00:00+00:00"
 """The time when this version was packaged. A clock that shows an earlier time is wrong."""

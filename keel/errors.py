@@ -319,9 +319,8 @@ class PortTaken(KeelError):
             f"UDP port {port} is already in use",
             f"find the program with `ss -lunp 'sport = :{port}'`, or the WireGuard interface with"
             " `wg show all listen-port`, and stop it. Otherwise, set"
-            " network.wireguard.port in /etc/keel/spec.yaml to a free port, and change the port in"
-            " the firewall and in any endpoints of the spec. On a member of a mesh, a new port also"
-            " needs `keel spec apply`. Then run the failed command again",
+            " network.wireguard.port in /etc/keel/spec.yaml to a free port, and update the firewall"
+            " and any endpoints. A member then needs `keel spec apply`. Repeat the failed command",
         )
 
 

@@ -64,7 +64,6 @@ from keel.types import Endpoint, MeshId, SigningKey
 
 CONFIRM_SECONDS = 60.0
 TRY_SECONDS = 15.0  # A confirmation that is repeated later gets one attempt.
-INVITER_REMOVED = "inviter-removed"
 _NO_STEPS = Plan()
 
 
@@ -159,7 +158,7 @@ def confirm(
         raise _abandon_reconnection(host, node, inviter)
     if member is None:
         raise Refused(
-            INVITER_REMOVED,
+            "inviter-removed",
             f"cannot finish the join: the inviter, {node.name_of(inviter)}, is not a member",
             "run `keel mesh leave` on this node, then join with an invite from another member",
         )
@@ -176,7 +175,7 @@ def _abandon_reconnection(host: Host, node: Node, inviter: SigningKey) -> Refuse
         host.files.remove(host.paths.pending_join(node.mesh))
     name = node.name_of(inviter)
     return Refused(
-        INVITER_REMOVED,
+        "inviter-removed",
         f"cannot use the token: the inviter, {name}, is no longer a member, and does not know that."
         " This node is still a member",
         when(Case.TRUSTED, [name], run("keel mesh invite"), run("keel mesh join", on=name)),

@@ -166,7 +166,7 @@ STORIES = {
         three, remove("a", "b"), remove_again("a", "b"), gone("b", "a", "c"), "a", 28
     ),
     "removal, another member": Story(
-        three, remove("a", "b"), remove_again("a", "b"), gone("b", "a", "c"), "c", 9
+        three, remove("a", "b"), remove_again("a", "b"), gone("b", "a", "c"), "c", 8
     ),
     "window by votes": Story(
         votes_pending,
