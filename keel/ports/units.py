@@ -55,7 +55,8 @@ class Units(Protocol):
 
     def start(self, *units: str, block: bool = True) -> None: ...
 
-    def stop(self, unit: str) -> None: ...
+    def stop(self, unit: str) -> None:
+        """Stop the unit. A service is then inactive, even if it had failed."""
 
     def restart(self, unit: str, *, block: bool = True) -> None: ...
 

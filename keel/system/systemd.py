@@ -50,6 +50,9 @@ class Systemd:
 
     def stop(self, unit: str) -> None:
         self._systemctl("stop", "--", unit)
+        if unit.endswith(".service"):
+            # A service that is stopped during its start stays "failed", and the system "degraded".
+            self._systemctl("reset-failed", "--", unit, check=False)  # status 1: not loaded
 
     def restart(self, unit: str, *, block: bool = True) -> None:
         wait = [] if block else ["--no-block"]

@@ -33,6 +33,8 @@ SHIPPED = (
     "/usr/share/keel/overlays/etcd",
 )
 REMOVE_ALL = 'APT::AutoRemove { RecommendsImportant "false"; SuggestsImportant "false"; };\n'
+FAILING_STOP = "[Service]\nExecStopPost=/bin/false\nRestart=no\n"
+"""Without this drop-in, it depends on the timing whether a removed etcd ends as a failed unit."""
 HIGHER = "9:1"
 NEWER = "3.6.5-1"
 TUNNEL = "keel-wireguard@keel7.service"
@@ -75,7 +77,10 @@ def uninstall_a_mesh(lab: Lab, report: Report) -> None:
     report.expect("not encrypted, in /var/lib/keel-etcd" in purged, "the purge names etcd's data")
     mesh.wait_until_whole(lab, (A, B))
     lab.wait(lambda: has_two_voters(lab), PATIENCE_SECONDS, "c's removal from etcd")
+    lab.put(B, "/run/systemd/system/etcd.service.d/failing.conf", FAILING_STOP)
+    lab.exec(B, ["systemctl", "daemon-reload"])
     uninstall.follow_manual(lab, B, "--one-voter")
+    lab.exec(B, ["rm", "-r", "/run/systemd/system/etcd.service.d"])
     uninstall.follow_manual(lab, A)
     changed = {name: sorted(uninstall.inventory(lab, name) ^ before[name]) for name in everyone}
     report.expect(

@@ -2,6 +2,7 @@
 
 from email import message_from_bytes
 
+from keel.ports import Completed
 from keel.system.notifiers import Notifiers
 from keel.system.systemd import Systemd
 from keel.system.wireguard import WireGuardTools
@@ -29,6 +30,13 @@ def test_a_unit_is_changed_by_one_systemctl_command(act, command):
     proc = FakeProc()
     act(Systemd(proc))
     assert [call.argv for call in proc.calls] == [("systemctl", *command.split())]
+
+
+def test_a_stopped_service_does_not_stay_failed():
+    proc = FakeProc()
+    proc.answers["systemctl", "reset-failed"] = Completed(returncode=1, stdout=b"", stderr=b"")
+    Systemd(proc).stop("a.service")
+    assert [call.argv[1] for call in proc.calls] == ["stop", "reset-failed"]
 
 
 def test_a_peer_is_removed_by_its_key():
