@@ -241,7 +241,8 @@ class FakeUnits:
         finally:
             found.starting = False
         if not went:
-            found.active, found.failed = False, went is False
+            # A pass may have stopped and masked the unit during its start.
+            found.active, found.failed = False, went is False and not found.masked
 
     def _stop(self, unit: str) -> None:
         found = self.unit(unit)

@@ -250,7 +250,7 @@ class Site:
         """Run every timer that is due once, and let the time pass."""
         self._run_timers()
         self.clock.leap(max(0.0, seconds - PLAYED_SECONDS))
-        if self.has_nat():
+        if self.has_nat() or len(set(self.moves)) > 1:  # Two moved machines need a relay too.
             self.find_paths(min(seconds, PLAYED_SECONDS))
         else:
             self.clock.sleep(min(seconds, PLAYED_SECONDS))
