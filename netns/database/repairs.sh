@@ -9,6 +9,10 @@ failed_rewind() {
     as_postgres pg_ctl promote -D "$copy"
     sql 'insert into orders values (2); checkpoint' --port 5433
 
+    echo '{"keel_promotion": {}, "keel_passed_over": {"a": true}}' | install -m 644 /dev/stdin /tmp/patroni/config
+    fails_with 'not rewound' as_postgres sh /tmp/rewind -D "$data" --source-server port=5433
+    echo '{"keel_promotion": {}}' >/tmp/patroni/config
+
     # A rewind that has changed nothing leaves the data usable.
     fails_with 'connection to server' as_postgres sh /tmp/rewind -D "$data" --source-server port=5434
     as_postgres sh /tmp/rewind --check

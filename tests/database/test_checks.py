@@ -16,7 +16,7 @@ def check_commits(tmp_path, *, waits=0, receives=False, standbys="ANY 1 (*)", fr
     def query(statement):
         now = host.monotonic()
         answers = {
-            "synchronous_standby_names": [(standbys, "on")],
+            "current_setting('synchronous_commit')": [(standbys, "on")],
             "flush_lsn": [("b", now if receives else 0)],
             "SyncRep": [(2, now), *([(1, "an hour ago")] if now < waits else [])],
             "max_connections": [(free,)],

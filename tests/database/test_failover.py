@@ -5,6 +5,7 @@ import random
 import pytest
 
 from keel_postgresql.failover import cli, guard
+from keel_postgresql.host import Reply
 from tests.database.fakes.cluster import Cluster
 
 
@@ -134,6 +135,7 @@ def test_the_last_primary_yields_if_its_disk_has_gone_back_in_time(cluster):
 def test_five_hosts_need_four_positions(tmp_path):
     cluster = Cluster(tmp_path, "abcde")
     primary, confirming, candidate, *_ = cluster.nodes
+    primary.run_timer()
     # The last run of the playbook has left out the candidate.
     (candidate.host.layout.library / "hosts").write_text("a\nb\nc\n")
     cluster.commit(primary, confirming)
@@ -208,6 +210,37 @@ def test_the_timer_deposes_no_host_that_has_just_won(cluster):
     cluster.clock.on_sleep.append(lambda: cluster.leader or cluster.elect(winner))
     other.run_timer()
     assert cluster.promotions == ["b"]
+
+
+def test_the_timer_deposes_no_host_that_wins_after_its_survey(cluster):
+    primary, winner, other = cluster.nodes
+    primary.power_off()
+    cluster.follow()
+    other.host.gateway = lambda request: cluster.elect(winner) and cluster.transact(request)
+    other.run_timer()
+    assert cluster.promotions == ["b"]
+
+
+@pytest.mark.parametrize("reply", [Reply(status=0), Reply(status=200, body="{}")])
+def test_no_promotion_happens_while_the_former_primary_could_take_the_lock(cluster, reply):
+    cluster.nodes[0].power_off()
+    cluster.nodes[1].host.gateway = lambda _: reply
+    assert not cluster.elect(cluster.nodes[1])
+
+
+@pytest.mark.parametrize(
+    ("away", "state", "promotions"), [(1, "running", ["b"]), (1, "unknown", []), (2, "running", [])]
+)
+def test_a_full_primary_stays_if_the_guard_would_refuse(tmp_path, away, state, promotions):
+    cluster = Cluster(tmp_path, "abcde")
+    primary = cluster.nodes[0]
+    for node in cluster.nodes[-away:]:
+        node.power_off()
+    primary.set_free(0)
+    primary.state = state
+    primary.run_timer()
+    assert cluster.promotions == promotions
+    assert cluster.leader.is_primary
 
 
 def test_a_full_primary_hands_over_once(cluster):

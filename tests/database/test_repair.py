@@ -4,10 +4,12 @@ import os
 
 import pytest
 
-from keel_postgresql.host import DAY, HOUR, Done
+from keel_postgresql.failover import cli as failover
+from keel_postgresql.host import DAY, HOUR, Done, Failure, Reply
 from keel_postgresql.repair import transfer
 from tests.database.fakes.cluster import Cluster
 
+FROM_A = ["--pgdata=keel", "--dbname=host=fd00::a"]
 UNTIL_COPY = 8
 """The passes after which a stuck standby is copied."""
 
@@ -116,8 +118,82 @@ def test_a_copy_of_a_slow_candidate_does_not_confirm_that_candidate(cluster):
     primary.power_off()
     cluster.clock.on_sleep.append(lambda: is_copying(broken) and broken.finish_copy())
     assert not cluster.elect(slow)
-    assert not cluster.elect(broken)
-    assert broken.state == "running"
+    assert is_copying(broken)
+
+
+def test_a_host_with_old_data_is_no_witness(cluster):
+    primary, other, repaired = cluster.nodes
+    (repaired.host.layout.old_data / "earlier/data").mkdir(parents=True)
+    primary.power_off()
+    assert not cluster.elect(other)
+    assert not cluster.elect(repaired)
+
+
+@pytest.mark.parametrize("fault", ["a former primary is named", "the primary cannot be asked"])
+def test_no_copy_begins_from_a_source_that_may_lack_commits(cluster, fault):
+    primary, successor, empty = cluster.nodes
+    if fault == "a former primary is named":
+        assert cluster.elect(successor)
+    else:
+        primary.passwords["replicator"] = "changed"
+    assert transfer.main(empty.host, FROM_A) == 1
+    assert empty.host.calls == []
+
+
+def pass_over_b(cluster):
+    primary, confirming, forced = cluster.nodes
+    cluster.commit(primary, confirming)
+    confirming.write_files()
+    for node in (primary, confirming):
+        node.power_off()
+    failover.main(forced.host, ["consent"])
+    assert cluster.elect(forced)
+    primary.lose_data()
+    for node in (primary, confirming):
+        node.power_on()
+    primary.finish_copy()
+    forced.run_timer()
+    return confirming, forced
+
+
+def test_the_commits_that_a_forced_promotion_has_left_behind_are_never_deleted(cluster):
+    returned, primary = pass_over_b(cluster)
+    with pytest.raises(Failure, match="not rewound"):
+        failover.main(returned.host, ["may-rewind"])
+    returned.run_timer(UNTIL_COPY)
+    returned.finish_copy()
+    cluster.clock.now += 400 * DAY
+    for node in (primary, returned):
+        node.run_timer()
+    (kept,) = returned.host.layout.old_data.glob("*/passed-over/commits")
+    assert (kept.read_text(), returned.commits) == ("commit1 commit2", ["commit1"])
+    assert failover.main(returned.host, ["may-rewind"]) == 0
+
+
+def test_those_commits_are_not_given_up_if_they_cannot_be_put_aside(cluster):
+    returned, _ = pass_over_b(cluster)
+    (returned.host.layout.data / "pg_tblspc/16384").touch()
+    returned.run_timer(2 * UNTIL_COPY)
+    assert not is_copying(returned)
+    assert "may have commits that the primary lacks" in returned.host.said[-1]
+
+
+def test_the_old_data_stays_if_the_reply_to_the_order_is_lost(cluster):
+    _, other, broken = cluster.nodes
+    other.power_off()
+    broken.damage()
+    api = broken.host.api
+
+    def losing_replies(address, method, path, body):
+        if path != "/reinitialize":
+            return api(address, method, path, body)
+        if not is_copying(broken):
+            broken.lose_data()
+        return Reply(status=0)
+
+    broken.host.api = losing_replies
+    broken.run_timer(UNTIL_COPY)
+    assert kept_commits(broken) == ["commit1"]
 
 
 def test_no_data_is_replaced_from_a_host_that_waits_for_its_promotion(cluster):
@@ -189,7 +265,7 @@ def attempts_within_an_hour(node, error):
     node.host.programs["pg_basebackup"] = lambda _: Done(status=1, errors=error)
     end = node.host.time() + HOUR
     while node.host.time() < end:
-        assert transfer.main(node.host, ["--pgdata=keel"]) == 1
+        assert transfer.main(node.host, FROM_A) == 1
         node.host.sleep(2)
     return len(node.host.calls)
 
@@ -219,5 +295,5 @@ def test_no_transfer_begins_until_an_obstacle_is_gone(cluster, obstacle):
     cluster.clock.on_sleep.append(cure)
     node.host.programs["pg_basebackup"] = lambda _: Done()
     begun = cluster.clock.now
-    assert [transfer.main(node.host, []) for _ in range(2)] == [1, 0]
+    assert [transfer.main(node.host, FROM_A) for _ in range(2)] == [1, 0]
     assert cluster.clock.now - begun < 60

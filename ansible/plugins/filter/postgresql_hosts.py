@@ -1,12 +1,9 @@
 """Decides about the database's hosts, from what the role has read on them. Pure.
 
-Invariants:
+Invariant:
 (H1) The local port accepts a bridge's network only if no other interface has a part of it.
-(H2) A standby is offered for promotion only if the database cannot get a primary by itself.
 """
 
-import json
-from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv4Interface, IPv4Network
 from itertools import count
@@ -14,7 +11,6 @@ from typing import Any
 
 Document = Mapping[str, Any]
 
-PATRONI_PREFIX = "/service/keel/"
 USUAL_PORT = 5000
 
 
@@ -57,59 +53,6 @@ def shared_sites(status: Document, names: Sequence[str]) -> list[list[str]]:
     return [group for group in groups if len(group) > 1]
 
 
-def stranded_standbys(listing: str, has_data: Mapping[str, bool], hosts: int) -> list[str]:
-    """Return the hosts of this run that have the database, if none of them will be promoted.
-
-    `listing` is etcdctl's JSON with Patroni's keys, or is empty if they are unknown. `has_data`
-    covers the hosts of this run. Another host counts if its Patroni is registered in etcd.
-    `hosts` is the number of all hosts.
-    """
-    keys = {
-        b64decode(pair["key"]).decode().removeprefix(PATRONI_PREFIX): b64decode(
-            pair.get("value", "")
-        ).decode()
-        for pair in json.loads(listing or "{}").get("kvs", ())
-    }
-    sync = _document(keys, "sync")
-    registered = {key.removeprefix("members/") for key in keys if key.startswith("members/")}
-    survivors = {name for name, found in has_data.items() if found}
-    available = survivors | (registered - set(has_data))
-    # A host that has the lock may still wait for its promotion.
-    is_promoted = _document(keys, f"members/{keys.get('leader')}").get("role") != "replica"
-    if not sync.get("leader") or (keys.get("leader") in available and is_promoted):
-        return []
-    promotion = _document(keys, "config").get("keel_promotion", {})
-    if _last_timeline_is_lost(keys, promotion, available):
-        return sorted(survivors)
-    # The guard needs all hosts but one. A new host reports once it has copied the candidate, which
-    # proves nothing about a host that is only away.
-    is_one_away = len(registered | set(has_data)) < hosts
-    if is_one_away and len(available) < hosts - 1 and promotion.get("name") not in available:
-        return sorted(survivors)
-    if sync["leader"] in available or len(available) >= hosts - 1:
-        return []
-    # (H2) Patroni gives the lock to one of any `quorum` + 1 of the listed standbys.
-    standbys = set((sync.get("sync_standby") or "").split(","))
-    return [] if len(standbys & available) > (sync.get("quorum") or 0) else sorted(survivors)
-
-
-def _document(keys: Mapping[str, str], key: str) -> Document:
-    return dict(json.loads(keys.get(key) or "{}"))
-
-
-def _last_timeline_is_lost(
-    keys: Mapping[str, str], promotion: Document, available: set[str]
-) -> bool:
-    """Return whether the last primary has died before any of these hosts could follow it."""
-    history = json.loads(keys.get("history") or "[]")
-    # The history's last row begins with the timeline that has ended.
-    last = history[-1][0] + 1 if history else 0
-    if promotion.get("name") not in available:
-        last = max(last, promotion.get("timeline", 0))
-    timelines = [_document(keys, f"members/{name}").get("timeline") for name in available]
-    return bool(last) and all(one and one < last for one in timelines)
-
-
 class FilterModule:
     def filters(self) -> dict[str, Callable[..., Any]]:
         return {
@@ -117,5 +60,4 @@ class FilterModule:
             "postgresql_open_bridges": open_bridges,
             "postgresql_servers": servers,
             "postgresql_shared_sites": shared_sites,
-            "postgresql_stranded_standbys": stranded_standbys,
         }

@@ -16,7 +16,7 @@ Document = Mapping[str, Any]
 
 RECORD = "keel"
 """The key in Patroni's settings that says what the last run has written. Patroni ignores it."""
-STATE = ("pause", "keel_promotion")
+STATE = ("pause", "keel_promotion", "keel_hosts", "keel_passed_over")
 """The keys in Patroni's settings that are no settings, and that a new cluster does not need."""
 NAME_BYTES = 63  # PostgreSQL silently truncates a longer name.
 ON = ("on", "true", "yes", "1")

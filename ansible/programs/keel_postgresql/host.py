@@ -1,7 +1,7 @@
 """The effects of all programs, as one Protocol.
 
-system.py is the only adapter, and tests/database/fakes has the fakes. The programs read and write
-files directly, but only at the paths of `Host.layout`.
+The package `system` is the only adapter, and tests/database/fakes has the fakes. The programs read
+and write files directly, but only at the paths of `Host.layout`.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ class Done:
 
 @dataclass(frozen=True, kw_only=True)
 class Reply:
-    """A reply of Patroni's API."""
+    """A reply of Patroni's API, or of etcd's."""
 
     status: int
-    """0 means that Patroni has not responded."""
+    """0 means that the server has not responded."""
     body: str = ""
 
 
@@ -154,6 +154,9 @@ class Host(Protocol):
         seconds: float,
     ) -> Reply:
         """Send a request to `HOST:PORT`. `body` is sent as JSON, and `account` is USER:PASSWORD."""
+
+    def etcd(self, address: str, path: str, body: object, *, seconds: float) -> Reply:
+        """Send JSON to etcd's gateway at `HOST:PORT`, with Patroni's certificate."""
 
     def read_yaml(self, path: Path) -> Any: ...
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 LIBRARY = "/usr/local/lib/keel-postgresql"
 CONFIG = "/etc/patroni/config.yml"
+CREDENTIALS = "/etc/keel/credentials/patroni"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any
 
-from .host import Host
+from .host import Failure, Host
 from .layout import CONFIG
 
 PATRONICTL = f"patronictl -c {CONFIG}"
@@ -19,6 +19,8 @@ ORDER_SECONDS = 40
 """Patroni answers an order for a failover only when that failover has ended."""
 
 Document = dict[str, Any]
+History = list[list[Any]]
+"""Each row begins with a timeline that has ended."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,6 +37,8 @@ class Config:
     api_account: Account
     superuser: Account
     replicator: Account
+    etcd_members: tuple[str, ...]
+    """Each as HOST:PORT."""
     has_archive: bool
     """Whether a standby can read the backups' archive."""
 
@@ -67,6 +71,7 @@ def read_config(host: Host) -> Config:
         api_account=account(found["restapi"]["authentication"]),
         superuser=account(accounts["superuser"]),
         replicator=account(accounts["replication"]),
+        etcd_members=tuple(found.get("etcd3", {}).get("hosts", ())),
         has_archive="recovery_conf" in found["postgresql"],
     )
 
@@ -86,6 +91,15 @@ def document(host: Host, api: str, path: str, *, seconds: float = SECONDS) -> Do
     return {}
 
 
+def history(host: Host, api: str) -> History:
+    """Raises Failure."""
+    reply = host.patroni(api, "GET", "/history", seconds=SECONDS)
+    if reply.status == HTTPStatus.OK:
+        with suppress(ValueError):
+            return list(json.loads(reply.body))
+    raise Failure("Patroni's history in etcd cannot be read")
+
+
 def has_lock(host: Host, api: str, *, seconds: float = SECONDS) -> bool:
     """Return whether that Patroni has the lock. Its server may not be promoted yet."""
     return host.patroni(api, "GET", "/primary", seconds=seconds).status == HTTPStatus.OK
@@ -103,15 +117,16 @@ def leader_among(members: Iterable[Member]) -> str | None:
     return next((one.name for one in members if one.role == "leader"), None)
 
 
-def order(host: Host, config: Config, method: str, path: str, body: Document | None = None) -> str:
-    """Give this host's Patroni an order. Return its objection, or an empty text."""
+def order(host: Host, config: Config, method: str, path: str, body: Document | None = None) -> None:
+    """Give this host's Patroni an order. Raises Failure with its objection."""
     account = f"{config.api_account.user}:{config.api_account.password}"
     reply = host.patroni(
         config.api, method, path, body=body, account=account, seconds=ORDER_SECONDS
     )
     if reply.status == HTTPStatus.OK:
-        return ""
+        return
     if reply.status == 0:
-        return "Patroni does not respond"
-    is_plain = reply.body and not reply.body.startswith("<")
-    return reply.body.strip() if is_plain else f"Patroni responds with the status {reply.status}"
+        raise Failure("Patroni does not respond")
+    if reply.body and not reply.body.startswith("<"):
+        raise Failure(reply.body.strip())
+    raise Failure(f"Patroni responds with the status {reply.status}")

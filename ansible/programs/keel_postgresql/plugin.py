@@ -10,10 +10,10 @@ OK, WARNING, CRITICAL, UNKNOWN = range(4)
 
 
 class Problem(Exception):
-    """What is wrong, and the command that helps."""
+    """What is wrong, and the command that helps, unless the text names that already."""
 
-    def __init__(self, state: int, text: str, hint: str) -> None:
-        super().__init__(f"{text}. Hint: {hint}")
+    def __init__(self, state: int, text: str, hint: str = "") -> None:
+        super().__init__(f"{text}. Hint: {hint}" if hint else text)
         self.state = state
         self.text = text
         self.hint = hint

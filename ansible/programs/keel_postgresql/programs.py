@@ -15,7 +15,7 @@ from .system import System
 
 PROGRAMS = {
     # The operator's commands, in /usr/local/sbin.
-    "keel-postgresql-backup": "backup.cli",
+    "keel-postgresql-backup": "backup.entry",
     "keel-postgresql-import": "imports.cli",
     # What the checks, the units and Patroni run, in /usr/local/lib/keel-postgresql.
     "cluster_health.py": "health.cluster",
@@ -33,6 +33,7 @@ PLAYBOOK_PROGRAMS = {
     "write-files": "setup.files",
     "describe-host": "setup.description",
     "describe-versions": "setup.versions",
+    "find-stranded": "failover.survivors",
     "check-parameters": "setup.parameters",
     "check-access-rules": "setup.access_rules",
     "write-pgpass": "setup.pgpass",

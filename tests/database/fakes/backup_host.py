@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from keel_postgresql.backup import cli, paths, state
+from keel_postgresql.backup import entry, paths, state
 from keel_postgresql.host import Done, Failure, Reply
 
 from .host import Call, Clock, FakeHost, Query, no_server
@@ -131,7 +131,7 @@ class BackupHost:
         outer = host.user, host.said
         host.user, host.said = user, []
         try:
-            status = cli.main(host, arguments)
+            status = entry.main(host, arguments)
         except (Failure, OSError) as failure:
             host.say(str(failure))
             status = 1

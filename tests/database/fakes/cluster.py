@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shutil
+from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,6 +18,7 @@ from typing import Any
 from keel_postgresql import timer
 from keel_postgresql.failover import cli as failover
 from keel_postgresql.host import MB, Done, Process, Reply, Row, SqlError
+from keel_postgresql.repair import transfer
 from tests.database.fakes.host import Call, Clock, FakeHost, Query, no_server
 
 RECORD_BYTES = 256
@@ -55,7 +57,8 @@ class Node:
         host.server = partial(cluster.connect, self)
         host.api = partial(cluster.request, self)
         host.programs |= {"mountpoint": lambda _: Done(status=32), "sync": lambda _: Done()}
-        host.programs["cp"] = _link_tree
+        host.programs |= {"cp": _link_tree, "pg_basebackup": lambda _: Done()}
+        host.gateway = cluster.transact
 
     def write_files(self) -> None:
         data = self.host.layout.data
@@ -108,9 +111,16 @@ class Node:
         self.write_files()
         self.state = "start failed"
 
+    def lose_data(self) -> None:
+        shutil.rmtree(self.host.layout.data)
+        self.state, self.log = "creating replica", [Record(1, "initdb")]
+
     def finish_copy(self) -> None:
+        """Let Patroni try to copy the host that has the lock."""
         assert self.state == "creating replica"
         assert self.cluster.leader
+        if transfer.main(self.host, [f"--dbname=host={self.cluster.leader.host.address}"]) != 0:
+            return
         self.log, self.state = list(self.cluster.leader.log), "running"
         self.write_files()
         self.cluster.follow()
@@ -197,6 +207,7 @@ class Cluster:
         """The host with the lock."""
         self.nodes[0].is_primary = True
         self.settings: dict[str, Any] = {"ttl": 42}
+        self.history: list[list[Any]] = []
         self.is_paused = False
         self.takes_settings = True
         self.megabytes = 1000
@@ -272,15 +283,27 @@ class Cluster:
         if method == "GET":
             return self._get(node, path)
         if (method, path) == ("PATCH", "/config") and self.takes_settings:
-            self.settings |= body
+            self.settings = _patched(self.settings, body)
         elif (method, path) == ("POST", "/failover"):
             self.elect(next(one for one in self.nodes if one.name == body["candidate"]))
         elif (method, path) == ("POST", "/reinitialize") and self.leader not in (None, node):
-            shutil.rmtree(node.host.layout.data)
-            node.state, node.log = "creating replica", [Record(1, "initdb")]
+            node.lose_data()
         else:
             return Reply(status=503, body="Service Unavailable")
         return Reply(status=200)
+
+    def transact(self, transaction: Any) -> Reply:
+        (condition,), (step,) = transaction["compare"], transaction["success"]
+        assert b64decode(condition["key"]) == b"/service/keel/leader"
+        holder = b64decode(condition["value"]).decode() if condition["target"] == "VALUE" else None
+        if holder != (self.leader.name if self.leader else None):
+            return Reply(status=200, body="{}")
+        value = json.loads(b64decode(step["request_put"]["value"]))
+        if b64decode(step["request_put"]["key"]) == b"/service/keel/history":
+            self.history = value
+        else:
+            self.elect(next(one for one in self.nodes if one.name == value["member"]))
+        return Reply(status=200, body='{"succeeded": true}')
 
     def _get(self, node: Node, path: str) -> Reply:
         members = [
@@ -298,11 +321,21 @@ class Cluster:
             "/primary": node.status(),
             "/cluster": {"members": members},
             "/config": self.settings,
-            "/failsafe": dict.fromkeys((one.name for one in self.nodes), "http://"),
+            "/history": self.history,
+            # Whoever has the lock writes the present members into this key.
+            "/failsafe": dict.fromkeys((one["name"] for one in members), "http://"),
         }
         # Patroni confirms /primary as soon as it has the lock.
         status = 503 if path == "/primary" and node is not self.leader else 200
         return Reply(status=status, body=json.dumps(documents[path]))
+
+
+def _patched(settings: dict[str, Any], patch: dict[str, Any]) -> dict[str, Any]:
+    merged = settings | patch
+    for name, value in patch.items():
+        if isinstance(value, dict) and name in settings:
+            merged[name] = _patched(settings[name], value)
+    return {name: value for name, value in merged.items() if value is not None}
 
 
 def _text(offset: int) -> str:

@@ -92,6 +92,8 @@ class FakeHost:
         """The programs by their file's name."""
         self.server: Server = no_server
         self.api: Api = lambda *_: Reply(status=0)
+        self.gateway: Callable[[Any], Reply] = lambda _: Reply(status=0)
+        """Takes a transaction of etcd."""
         self.running: list[Process] = []
         self.space = Disk(total=100_000 * MB, free=80_000 * MB)
         self.user = "root"
@@ -112,6 +114,7 @@ class FakeHost:
         server = {"authentication": accounts, **postgresql}
         self.layout.config.parent.mkdir(parents=True, exist_ok=True)
         config = {"name": self.name, "restapi": api, "postgresql": server}
+        config["etcd3"] = {"hosts": ["dead.keel:2379", f"{self.name}.keel:2379"]}
         self.layout.config.write_text(json.dumps(config))
 
     # --- Programs
@@ -192,6 +195,10 @@ class FakeHost:
         if method != "GET" and account != "patroni:password of patroni":
             return Reply(status=401, body="no auth header received")
         return self.api(address, method, path, body)
+
+    def etcd(self, address: str, path: str, body: object, *, seconds: float) -> Reply:
+        assert path == "/v3/kv/txn"
+        return Reply(status=0) if address.startswith("dead.") else self.gateway(body)
 
     def read_yaml(self, path: Path) -> Any:
         return json.loads(path.read_text())

@@ -3,8 +3,6 @@
 Invariants:
 * Only the primary with Patroni's lock makes a backup, or completes the archive.
 * A primary counts only the backups of its own history.
-* A new primary compares the archive with its own history, so it finds a gap without help from the
-  host that has left the gap.
 * Backups expire only after a new one without damaged pages.
 * A lost backup leaves pgBackRest's list only through a backup that records the loss.
 * Only the playbook initializes a repository. A directory that has lost its mount stays empty.
@@ -12,12 +10,11 @@ Invariants:
 
 from __future__ import annotations
 
-import contextlib
 import fcntl
 
 from keel_postgresql.host import HOUR, Failure, Host
 
-from . import archive, leadership, losses, pages, paths, pgbackrest, policy, server, state
+from . import completion, leadership, losses, pages, paths, pgbackrest, policy, server, state
 from .paths import PROGRAM
 from .pgbackrest import Backup
 from .server import NEEDS_RESTART, NEEDS_STANDBY
@@ -59,7 +56,8 @@ def tend(host: Host, *, at_once: bool, force: bool = False, full: bool = False) 
             raise Failure(NEEDS_RESTART)
         if force and server.awaits_standby(host):
             raise Failure(NEEDS_STANDBY)
-        if not at_once and not has_work(known, segment, state.last_gap(host), host.time()):
+        is_due = at_once or has_work(known, segment, state.last_gap(host), host.time())
+        if not is_due and (known.error or not needs_recheck(host, known, segment)):
             return
         try:
             work(host, known, segment, force=force, full=full)
@@ -69,6 +67,13 @@ def tend(host: Host, *, at_once: bool, force: bool = False, full: bool = False) 
             raise
         finally:
             known.store(host)
+
+
+def needs_recheck(host: Host, known: Known, segment: str | None) -> bool:
+    """While archiving fails, its own check reports the repository."""
+    if not segment or paths.failed(host).exists():
+        return False
+    return completion.is_recheck_due(known, segment, host.time())
 
 
 def has_work(known: Known, segment: str | None, gap: float, now: float) -> bool:
@@ -107,11 +112,16 @@ def work(host: Host, known: Known, segment: str | None, *, force: bool, full: bo
     if not segment or not server.archives(host):
         return
     if backups and segment[:8] != known.compared_timeline:
-        send_inherited(host, backups[-1], segment)
+        completion.send_inherited(host, backups[-1], segment)
     if server.awaits_standby(host):
         return
-    if backups and segment[:8] != known.compared_timeline:
-        complete_archive(host, backups[-1], segment)
+    if segment[:8] != known.compared_timeline:
+        if backups:
+            completion.complete_archive(host, backups[-1], segment)
+        known.settled_before = ""
+        completion.note_sent(host, known, segment)
+    elif backups and needs_recheck(host, known, segment):
+        completion.recheck(host, known, backups[-1], segment)
     known.compared_timeline = segment[:8]
     known.store(host)
     if force or policy.is_due(known.newest_start, state.last_gap(host), host.time()):
@@ -186,49 +196,6 @@ def expire(host: Host) -> None:
         count = policy.full_backups_to_keep(found.catalog.backups, days)
         options = ["--repo1-retention-full-type=count", f"--repo1-retention-full={count}"]
     pgbackrest.run(host, "expire", *options, seconds=None, watch=leadership.guard(host))
-
-
-def send_inherited(host: Host, backup: Backup, segment: str) -> None:
-    """Send the former primary's last segments, which are the likely gap.
-
-    PostgreSQL never archives the segments that it has received as a standby, even if the former
-    primary has died before it could archive them. complete_archive() covers whatever fails here,
-    but needs a standby, and over SFTP its listing costs a round trip for each file.
-    """
-    held_back = {name[:8] for name in server.waiting_files(host) if name.endswith(".history")}
-    inherited = [
-        name
-        for name in policy.needed_files(backup, segment, server.own_history(host, segment))
-        if name[:8] not in {segment[:8], *held_back}
-        and not name.endswith(".history")
-        and (host.layout.wal / name).exists()
-    ]
-    with contextlib.suppress(Failure):
-        while inherited and send(host, inherited.pop()):
-            state.note_gap(host)
-
-
-def complete_archive(host: Host, backup: Backup, segment: str) -> None:
-    """Note a gap since this backup, and send the missing files that this host still has."""
-    history = server.own_history(host, segment)
-    # The queue is read first, so that a file that leaves it meanwhile is found in the archive.
-    waiting = server.waiting_files(host)
-    is_archived = archive.lookup(host)
-    for name in policy.needed_files(backup, segment, history):
-        if name in waiting or is_archived(name):
-            continue
-        state.note_gap(host)
-        if (host.layout.wal / name).exists():
-            send(host, name)
-
-
-def send(host: Host, name: str) -> bool:
-    """Archive a file of this host's log, and return whether the archive lacked that file."""
-    output = pgbackrest.run(host, "archive-push", "--no-archive-async", host.layout.wal / name)
-    if "already exists" in output:
-        return False
-    host.say(f"Archived {name}, which the former primary had left.")
-    return True
 
 
 def flush(host: Host) -> None:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
+from keel_postgresql import plugin
 from keel_postgresql.host import MB, Failure, Host
-from keel_postgresql.plugin import OK, UNKNOWN
 
 from . import (
     backups,
@@ -25,8 +24,6 @@ from . import (
 )
 from .paths import PROGRAM
 from .times import shown
-
-NEED_ROOT = ("configure", "restore", "test")
 
 
 def parser() -> argparse.ArgumentParser:
@@ -87,9 +84,7 @@ def backup(host: Host, arguments: argparse.Namespace) -> None:
         host, at_once=not arguments.if_due, force=not arguments.if_due, full=arguments.full
     )
     if not arguments.if_due:
-        state, text = checks.CHECKS["pages"](host)
-        if state != OK:
-            raise Failure(text)
+        checks.damaged_pages(host)
 
 
 def recover(host: Host, arguments: argparse.Namespace) -> None:
@@ -102,15 +97,6 @@ def fetch(host: Host, arguments: argparse.Namespace) -> None:
     except Failure as failure:
         # The restore reads its errors from the server's log.
         raise Failure(f"ERROR: {failure}") from None
-
-
-def check(host: Host, name: str) -> int:
-    try:
-        state, text = checks.CHECKS[name](host)
-    except (Failure, OSError) as failure:
-        state, text = UNKNOWN, str(failure)
-    host.say(text)
-    return state
 
 
 def restore_for_test(host: Host, arguments: argparse.Namespace) -> None:
@@ -137,20 +123,9 @@ COMMANDS: dict[str, Callable[[Host, argparse.Namespace], None]] = {
 }
 
 
-def main(host: Host, arguments: Sequence[str]) -> int:
-    """Run a command, and return its exit status. Raises Failure."""
-    given = parser().parse_args(arguments)
-    os.umask(0o022)
-    if not host.is_root() and given.command not in ("recover", "fetch"):
-        raise Failure(f"{PROGRAM} must run as root.")
-    if given.command != "configure" and not paths.config(host).exists():
-        raise Failure(
-            "This host has no repository for backups. Hint: set postgresql_backup_repository, and "
-            "run the playbook keel.cluster.postgresql."
-        )
-    if given.command not in NEED_ROOT:
-        host.become_postgres()
-    if given.command == "check":
-        return check(host, given.name)
-    COMMANDS[given.command](host, given)
-    return 0
+def run(host: Host, given: argparse.Namespace) -> None:
+    """Raises Failure."""
+    try:
+        COMMANDS[given.command](host, given)
+    except plugin.Problem as problem:
+        raise Failure(str(problem)) from None

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from keel_postgresql.host import DAY, Failure, Host
-from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING
+from keel_postgresql.plugin import CRITICAL, OK, UNKNOWN, WARNING, Problem
 
-from . import checks, losses, restore, state, verify
+from . import checks, restore, state, verify
 from .state import Known
 
 
@@ -22,8 +22,8 @@ def conclude(host: Host, kind: str, status: int, text: str) -> None:
     host.become_postgres()
     state.store(host, f"{kind}.json", {"time": host.time(), "state": status, "text": text})
     # The loss is not part of the stored result, because its report may end before the next one.
-    if kind == "verify" and (lost := losses.noted(host)):
-        status, text = checks.judge_losses(lost)
+    if kind == "verify":
+        checks.require_no_losses(host)
     if status != OK:
         raise Failure(text)
     host.say(text)
@@ -46,11 +46,13 @@ def restore_for_test(host: Host, *, if_due: bool) -> None:
 
 
 def verify_repository(host: Host, *, if_due: bool) -> None:
-    if if_due and not is_due(host, "verify", repeats=(UNKNOWN,)):
+    if if_due and not is_due(host, "verify", repeats=(UNKNOWN, CRITICAL)):
         return
     host.say("Reading every file of the repository. That may take hours.")
     try:
-        status, text = verify.examine(host)
+        status, text = OK, verify.examine(host)
+    except Problem as problem:
+        status, text = problem.state, str(problem)
     except Failure as failure:
         status, text = UNKNOWN, f"The repository could not be read to the end. {failure}"
     conclude(host, "verify", status, text)

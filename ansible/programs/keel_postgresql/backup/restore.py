@@ -22,6 +22,7 @@ from pathlib import Path
 
 from keel_postgresql.health import extensions
 from keel_postgresql.host import MB, Failure, Host
+from keel_postgresql.plugin import Problem
 from keel_postgresql.setup import objects
 
 from . import archive, commands, losses, paths, pgbackrest, policy, server, state, times, transfer
@@ -135,8 +136,10 @@ def recover(host: Host, name: str, target: datetime | None) -> str:
     # After a disaster, a part of the data is better than a refusal.
     if backup.has_damaged_pages:
         report.append("Warning: that backup has damaged pages, and no sound one leads that far.")
-    if problem := extensions.problem(host, directory):
-        report.append(f"Warning: {problem}.")
+    try:
+        require_extensions(host, directory)
+    except Failure as failure:
+        report.append(f"Warning: {failure}.")
     return " ".join(report)
 
 
@@ -172,10 +175,16 @@ def download(
     transfer.repeat(host, lambda: pgbackrest.run(host, "restore", *options, seconds=None), arrived)
 
 
+def require_extensions(host: Host, directory: Path) -> None:
+    try:
+        extensions.judge(host, directory)
+    except (Problem, Failure) as objection:
+        raise Failure(" ".join(str(objection).split())) from None
+
+
 def require_readable(host: Host, directory: Path) -> None:
     """Read every table and B-tree index. This changes the copy, so it is only for the test."""
-    if problem := extensions.problem(host, directory):
-        raise Failure(problem)
+    require_extensions(host, directory)
     # A database may have settings of its own, which override the server's.
     settings = "-c default_transaction_read_only=off -c event_triggers=off"
     settings += " -c statement_timeout=0 -c transaction_timeout=0 -c role=none"

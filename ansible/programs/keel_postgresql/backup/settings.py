@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from keel_postgresql import durable
 from keel_postgresql.host import Failure, Host
 
 from . import commands, losses, paths, pgbackrest
@@ -263,14 +264,12 @@ def write(host: Host, path: Path, content: str) -> None:
     path.parent.mkdir(exist_ok=True)
     with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".", delete=False) as draft:
         draft.write(content)
-        draft.flush()
-        os.fsync(draft.fileno())
     if path.parent == paths.checks(host):
         os.chmod(draft.name, 0o700)
     else:
         host.give_to_postgres(Path(draft.name), only_group=True)
         os.chmod(draft.name, 0o640)
-    os.replace(draft.name, path)
+    durable.replace(Path(draft.name), path)
 
 
 def configure(host: Host, variables: Variables, *, dry_run: bool) -> bool:

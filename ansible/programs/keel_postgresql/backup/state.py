@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from keel_postgresql import durable
 from keel_postgresql.host import Host
 
 from . import paths
@@ -21,6 +22,11 @@ class Known:
     newest_start: float = 0
     newest_is_damaged: bool = False
     compared_timeline: str = ""
+    sent_before: str = ""
+    """At the time `sent_at`, the archiver had reported success for all files before this name."""
+    sent_at: float = 0
+    settled_before: str = ""
+    """The archive still had all files before this name, some minutes after their success."""
     backup_failed_at: float = 0
     must_expire: bool = False
     error: str = ""
@@ -44,13 +50,14 @@ def load(host: Host, name: str) -> dict[str, Any]:
 def store(host: Host, name: str, record: dict[str, Any]) -> None:
     draft = paths.state(host) / f"{name}.new"
     draft.write_text(json.dumps(record))
-    draft.replace(paths.state(host) / name)
+    durable.replace(draft, paths.state(host) / name)
 
 
 def note_gap(host: Host) -> None:
     now = host.time()
     paths.gap(host).touch()
     os.utime(paths.gap(host), (now, now))
+    durable.sync(paths.gap(host), paths.state(host))
 
 
 def last_gap(host: Host) -> float:

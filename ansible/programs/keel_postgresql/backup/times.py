@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
-from zoneinfo import ZoneInfo, available_timezones
 
 from keel_postgresql.host import Failure
 
@@ -60,6 +59,8 @@ def moment_of(text: str) -> datetime | None:
 
 def in_named_zone(local: datetime, name: str) -> datetime | None:
     """Resolve an abbreviation such as CET. Some, such as CST, belong to several zones."""
+    from zoneinfo import ZoneInfo, available_timezones  # The checks import this module too.
+
     # `fold` selects the second occurrence of the hour that the end of summer time repeats.
     moments = (
         local.replace(tzinfo=ZoneInfo(zone), fold=fold)

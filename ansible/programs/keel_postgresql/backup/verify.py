@@ -12,11 +12,11 @@ import re
 from itertools import pairwise
 
 from keel_postgresql.host import Failure, Host
-from keel_postgresql.plugin import OK, WARNING
+from keel_postgresql.plugin import CRITICAL, WARNING, Problem
 
 from . import archive, commands, losses, pgbackrest, policy, transfer
-from .checks import Result
 from .paths import PROGRAM
+from .pgbackrest import Catalog
 from .times import shown
 
 FINDING = re.compile(r"INFO: (?:invalid (?:checksum|size|result)|file missing) '?([^\s:']+)")
@@ -25,8 +25,9 @@ BAD_BACKUP = re.compile(r"backup: (\S+), status: (?:invalid|manifest missing)")
 OPTIONS = ("--verbose", "--output=text", "--log-level-console=info", transfer.NO_OWN_RETRY)
 
 
-def examine(host: Host) -> Result:
-    """Judge the files that exist, and note the lost backups. Raises Failure."""
+def examine(host: Host) -> str:
+    """Judge the files that exist, and note the lost backups. Raises Problem and Failure."""
+    before = transfer.repeat(host, lambda: pgbackrest.catalog(host))
     if damaged := transfer.repeat(host, lambda: damaged_parts(host)):
         # On a dead SFTP connection, pgBackRest reports files as missing.
         confirmed = set(transfer.repeat(host, lambda: damaged_parts(host)))
@@ -36,14 +37,16 @@ def examine(host: Host) -> Result:
     damaged = [part for part in damaged if part not in lost]
     if damaged:
         more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""
-        return WARNING, (
-            f"The repository has damage in {damaged[-1]}{more}, so some times cannot be restored. "
-            f"Hint: check the storage, and run `{PROGRAM} backup --full` on the primary."
+        raise Problem(
+            WARNING,
+            f"The repository has damage in {damaged[-1]}{more}, so some times cannot be restored",
+            f"check the storage, and run `{PROGRAM} backup --full` on the primary.",
         )
+    transfer.repeat(host, lambda: require_newest_log(host, before))
     if lost:
-        return OK, "The backups that were not lost have no damage."
+        return "The backups that were not lost have no damage."
     remarks = transfer.repeat(host, lambda: gaps(host))
-    return OK, " ".join(["Every file in the repository is sound.", *remarks])
+    return " ".join(["Every file in the repository is sound.", *remarks])
 
 
 def damaged_parts(host: Host) -> list[str]:
@@ -72,6 +75,27 @@ def damaged_parts(host: Host) -> list[str]:
     if found and not set(before.backups) <= set(pgbackrest.catalog(host).backups):
         raise Failure("A backup has expired while it was read.")
     return list(found)
+
+
+def require_newest_log(host: Host, before: Catalog) -> None:
+    """Raise Problem if log is missing behind the newest backup.
+
+    The archiver sends several segments at once, so only those from `before` the verification count.
+    """
+    end, backups = before.last_segment, pgbackrest.catalog(host).backups
+    if not end:
+        return
+    timeline = int(end[:8], 16)
+    history = archive.read_histories(host).get(timeline, ())
+    leading = [one for one in backups if policy.descends(timeline, history, one)]
+    needed = policy.needed_files(leading[-1], end, history) if leading else ()
+    is_archived = archive.lookup(host)
+    if missing := next((name for name in needed if not is_archived(name)), None):
+        raise Problem(
+            CRITICAL,
+            f"The archive lacks {missing}, so no restore reaches the newest commits",
+            f"run `{PROGRAM} backup` on the primary, and then `{PROGRAM} verify` here.",
+        )
 
 
 def gaps(host: Host) -> list[str]:

@@ -1,17 +1,50 @@
 """The commands for Patroni, for another host, and for the playbook.
 
-guard       succeeds if this host may be promoted
-has-room    succeeds if this host has enough room to take over
-consent     lets this host be promoted once, although it may lack commits
+guard               succeeds if this host may be promoted
+may-rewind          succeeds if a rewind of this host discards no acknowledged commit
+has-room            succeeds if this host has enough room to take over
+consent             lets this host be promoted once, although it may lack commits
+keep-hosts NAME...  removes all other hosts from the list, unless their Patroni runs
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
-from keel_postgresql import room
+from keel_postgresql import patroni, room
 from keel_postgresql.failover import guard, record
-from keel_postgresql.host import Failure, Host
+from keel_postgresql.host import Failure, Host, SqlError
+from keel_postgresql.repair.primary import find_healthy
+from keel_postgresql.retry import repeat
+
+RECORD_ATTEMPTS = 5
+"""Patroni does not repeat a failed rewind, so a short outage of etcd would cost a whole copy."""
+
+
+def require_rewindable(host: Host) -> None:
+    config = patroni.read_config(host)
+    known = repeat(host, lambda: record.read(host, config.api), attempts=RECORD_ATTEMPTS, pause=2)
+    if config.name in known.passed_over:
+        raise Failure(
+            "This host is not rewound, because it may have commits that postgresql_promote has left"
+            " behind. postgresql-repair keeps its data, and makes a new copy."
+        )
+
+
+def keep_hosts(host: Host, names: Collection[str]) -> None:
+    """Raises Failure and SqlError."""
+    config = patroni.read_config(host)
+    known = record.read(host, config.api)
+    record.add_hosts(host, config, known, ())
+    running = {one.name for one in patroni.members(host, config)}
+    if not (gone := known.hosts.difference(names, running)):
+        return
+    shown = ", ".join(sorted(gone))
+    primary = find_healthy(host, config)
+    if primary is None or not primary.current_standbys() & (known.hosts - gone):  # (L2)
+        raise Failure(f"A promotion still waits for {shown}, until a standby has caught up.")
+    record.remove_hosts(host, config, gone)
+    host.say(f"A promotion no longer waits for {shown}.")
 
 
 def main(host: Host, arguments: Sequence[str]) -> int:
@@ -19,10 +52,17 @@ def main(host: Host, arguments: Sequence[str]) -> int:
     match list(arguments):
         case ["guard"]:
             return 0 if guard.allows_promotion(host) else 1
+        case ["may-rewind"]:
+            require_rewindable(host)
         case ["has-room"]:
             return 0 if room.can_take_over(host) else 1
         case ["consent"]:
             record.consent(host).touch()
-            return 0
+        case ["keep-hosts", *names] if names:
+            try:
+                keep_hosts(host, names)
+            except SqlError as error:
+                raise Failure(f"The primary cannot be asked: {error}") from None
         case _:
-            raise Failure("The command must be guard, has-room or consent.")
+            raise Failure("The command must be guard, may-rewind, has-room, consent or keep-hosts.")
+    return 0

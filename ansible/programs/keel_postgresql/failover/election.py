@@ -8,10 +8,9 @@ the rule allows. The guard still decides.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 from keel_postgresql import patroni, timer_state as state
-from keel_postgresql.failover import guard, handover, record, survey
+from keel_postgresql.failover import guard, handover, keys, record, rule, survey
 from keel_postgresql.failover.rule import Answer, Promotion
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.patroni import Config, Document, Member
@@ -32,25 +31,27 @@ def stand_for_election(host: Host, config: Config) -> None:
     members = patroni.members(host, config)
     if not is_vacant(members):
         return
-    found, _ = survey.take(host, config, members)
-    if found.was_primary:
-        # Patroni elects the last primary by itself. If it does not, the record may be an old one.
-        found = replace(found, last=None)
-    verdict = guard.judge(host, found)
+    found, _ = survey.take(host, config, members, record.read(host, config.api))
+    # Patroni elects the last primary by itself. If it does not, the record may be an old one.
+    verdict = guard.judge(host, rule.not_alone(found))
     if verdict.answer is not Answer.YES:
         state.say(host, TOPIC, f"There is no primary. This host waits, because {verdict.reason}.")
-    # The order would depose a host that has got the lock during the survey.
-    elif is_vacant(patroni.members(host, config)):
+    elif keys.request_promotion(host, config):
         line = f"There is no primary. This host asks for its promotion, because {verdict.reason}."
         state.say(host, TOPIC, line)
-        patroni.order(host, config, "POST", "/failover", {"candidate": config.name})
 
 
-def complete_record(host: Host, config: Config, timeline: int) -> None:
-    """Record a primary that the guard has not promoted, such as the first one."""
-    last, own = record.read(host, config), Promotion(name=config.name, timeline=timeline)
-    if last is None or (last != own and last.timeline <= timeline):
-        record.write(host, config, own)
+def complete_record(host: Host, config: Config, status: Document) -> None:
+    """Record a primary that the guard has not promoted, and the hosts that stream from it."""
+    known = record.read(host, config.api)
+    last, own = known.last, Promotion(name=config.name, timeline=status["timeline"])
+    if last is None or (last != own and last.timeline <= own.timeline):
+        record.note_promotion(host, config, own)
+    rows = status.get("replication", [])
+    names = {row["application_name"] for row in rows if row["state"] == "streaming"}
+    if not names <= known.hosts:  # Any other client of the replication is no member.
+        names &= {one.name for one in patroni.members(host, config)}
+    record.note_followers(host, config, known, {config.name, *names})
 
 
 def take_step(host: Host, config: Config, status: Document) -> None:
@@ -63,7 +64,7 @@ def take_step(host: Host, config: Config, status: Document) -> None:
     state.forget(host, TOPIC)
     handover.hand_over_if_full(host, config)
     if is_primary and patroni.has_lock(host, config.api):
-        complete_record(host, config, status["timeline"])
+        complete_record(host, config, status)
     # A standby also streams from a host that still waits for its promotion.
     if record.consent(host).exists() and find_healthy(host, config):
         record.consent(host).unlink()

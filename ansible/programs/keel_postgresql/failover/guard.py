@@ -5,13 +5,13 @@ a refusal, Patroni releases the lock, and leaves the next election to the other 
 
 Invariants:
 * A promotion is recorded before it is allowed, and only by the host that has the lock.
-* The operator's consent allows one promotion.
+* The operator's consent allows one promotion. The hosts that it passes over keep their data.
 """
 
 from __future__ import annotations
 
 from keel_postgresql import patroni, room
-from keel_postgresql.failover import record, rule, survey
+from keel_postgresql.failover import keys, record, rule, survey
 from keel_postgresql.failover.rule import Answer, Promotion, Survey, Verdict
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.patroni import Config
@@ -40,11 +40,15 @@ def attempt(host: Host, config: Config) -> tuple[Verdict, bool]:
     members = patroni.members(host, config)
     if patroni.leader_among(members) != config.name:
         raise Failure("etcd does not show that this host has the lock")
-    found, errors = survey.take(host, config, members)
+    known = record.read(host, config.api)
+    found, errors = survey.take(host, config, members, known)
     verdict = judge(host, found)
     if verdict.answer is Answer.YES:
-        timeline = found.own.position.timeline + 1
-        record.write(host, config, Promotion(name=config.name, timeline=timeline))
+        is_forced = rule.decide(found).answer is not Answer.YES
+        passed_over = known.hosts - {config.name, *found.witnesses} if is_forced else ()
+        promotion = Promotion(name=config.name, timeline=found.own.position.timeline + 1)
+        record.note_promotion(host, config, promotion, passed_over=passed_over)
+        keys.end_timeline(host, config, found.own.position)
         record.consent(host).unlink(missing_ok=True)
     elif errors:
         verdict = Verdict(verdict.answer, f"{verdict.reason} ({'; '.join(errors)})")

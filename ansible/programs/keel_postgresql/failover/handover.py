@@ -7,15 +7,18 @@ Invariants:
 * The role moves only to a standby that has room. If no standby has room, the role stays.
 * A host hands over at most once an hour, so a workload that fills every disk cannot make the roles
   circle.
-* The successor passes the same guard as after any failover.
+* The successor passes the same guard as after any failover. If that guard would refuse, the role
+  stays.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from keel_postgresql import patroni, room, timer_state as state
-from keel_postgresql.failover import survey
-from keel_postgresql.failover.rule import Position
-from keel_postgresql.host import HOUR, Host, SqlError
+from keel_postgresql.failover import record, rule, survey
+from keel_postgresql.failover.rule import Impasse
+from keel_postgresql.host import HOUR, Failure, Host, SqlError
 from keel_postgresql.layout import LIBRARY
 from keel_postgresql.patroni import Config
 
@@ -26,17 +29,22 @@ REQUIRE_ROOM = f"copy (select where false) to program '{LIBRARY}/failover has-ro
 TOPIC = "handover"
 
 
-def standbys_with_room(host: Host, config: Config) -> dict[str, Position]:
-    found = {}
+def choose_successor(host: Host, config: Config) -> str:
+    """Return the standby with room that has the most log. Raises Failure and Impasse."""
+    reports, with_room = [], {}
     for peer in survey.running_peers(config, patroni.members(host, config)):
-        try:
-            with survey.connect_to_peer(host, config, peer) as session:
-                session.query(REQUIRE_ROOM)
-                report = survey.read_report(host, session, peer.name, config.address)
-        except SqlError:
-            continue
-        found[peer.name] = report.position
-    return found
+        with suppress(SqlError), survey.connect_to_peer(host, config, peer) as session:
+            report = survey.read_report(host, session, peer.name, config.address)
+            reports.append(report)
+            session.query(REQUIRE_ROOM)
+            with_room[peer.name] = report.position
+    if not with_room:
+        raise Failure("no standby that responds has room")
+    with suppress(SqlError):  # A full server may be unable to report to the guard too.
+        reports.append(survey.read_own_report(host, config))
+    witnesses = dict.fromkeys(one.name for one in reports if not one.has_old_data)
+    rule.foresee(witnesses, record.read(host, config.api).hosts)
+    return max(with_room, key=lambda name: with_room[name])
 
 
 def is_full_with_lock(host: Host, config: Config) -> bool:
@@ -55,16 +63,18 @@ def hand_over_if_full(host: Host, config: Config) -> None:
     if last is not None and host.monotonic() - last < HOUR:
         state.say(host, TOPIC, stays.format("it has already handed over within the last hour"))
         return
-    positions = standbys_with_room(host, config)
-    if not positions:
-        state.say(host, TOPIC, stays.format("no standby that responds has room"))
+    try:
+        successor = choose_successor(host, config)
+    except (Failure, Impasse) as obstacle:
+        state.say(host, TOPIC, stays.format(obstacle))
         return
-    successor = max(positions, key=lambda name: positions[name])
     state.say(host, TOPIC, f"This primary's disk is full. Handing over to {successor}.")
-    # A switchover would require a standby of the quorum, which the standbys may have left.
-    objection = patroni.order(host, config, "POST", "/failover", {"candidate": successor})
-    # After 20 s, Patroni reports an unknown status, and goes on with the handover.
-    if objection and "status unknown" not in objection:
-        state.say(host, TOPIC, f"The handover has failed, and will be repeated: {objection}")
-    else:
-        state.store(host, state.HANDED_OVER, host.monotonic())
+    try:
+        # A switchover would require a standby of the quorum, which the standbys may have left.
+        patroni.order(host, config, "POST", "/failover", {"candidate": successor})
+    except Failure as objection:
+        # After 20 s, Patroni reports an unknown status, and goes on with the handover.
+        if "status unknown" not in str(objection):
+            state.say(host, TOPIC, f"The handover has failed, and will be repeated: {objection}")
+            return
+    state.store(host, state.HANDED_OVER, host.monotonic())

@@ -1,38 +1,102 @@
-"""The record of the last promotion, and the operator's consent to the next one.
+"""What the hosts must know about each other after a failure, and the operator's consent.
 
-The record is a part of Patroni's settings in etcd, which Patroni stores and ignores. Patroni's own
-key `history` is written only some seconds after a promotion.
+The record is a part of Patroni's settings in etcd, which Patroni stores and ignores.
+
+Invariants:
+(L1) The list has every host that may have the only second copy of a commit. A new host enters the
+     list after its copy, and before its server starts.
+(L2) A host leaves the list only after a standby that stays has received all of the primary's log.
 """
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from collections.abc import Collection
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from keel_postgresql import patroni
 from keel_postgresql.failover.rule import Promotion
 from keel_postgresql.host import Failure, Host
-from keel_postgresql.patroni import Config
+from keel_postgresql.patroni import Config, Document, History
 
-KEY = "keel_promotion"
+PROMOTION = "keel_promotion"
+# These sets are mappings, because Patroni merges the changes of a mapping, but replaces a list.
+HOSTS = "keel_hosts"
+PASSED_OVER = "keel_passed_over"
 
 
-def read(host: Host, config: Config) -> Promotion | None:
-    """Raises Failure."""
-    settings = patroni.document(host, config.api, "/config")
+@dataclass(frozen=True, kw_only=True)
+class Record:
+    last: Promotion | None
+    hosts: frozenset[str]
+    is_list_stored: bool
+    passed_over: frozenset[str]
+    """The hosts that may have commits which the operator's consent has left behind."""
+
+
+def parse(host: Host, settings: Document, *, history: History, failsafe: Collection[str]) -> Record:
+    """`history` and `failsafe` stand in for the parts that an earlier release has not recorded."""
+    last = None
+    match settings.get(PROMOTION), history:
+        case {"name": str(name), "timeline": int(timeline)}, _:
+            last = Promotion(name=name, timeline=timeline)
+        case _, [*_, [int(ended), *_]]:
+            last = Promotion(name="the last primary", timeline=ended + 1)
+    return Record(
+        last=last,
+        hosts=frozenset(settings.get(HOSTS) or max(failsafe, _hosts_of_last_run(host), key=len)),
+        is_list_stored=bool(settings.get(HOSTS)),
+        passed_over=frozenset(settings.get(PASSED_OVER) or ()),
+    )
+
+
+def _hosts_of_last_run(host: Host) -> list[str]:
+    path = host.layout.library / "hosts"
+    return path.read_text().split() if path.exists() else []
+
+
+def read(host: Host, api: str, *, seconds: float = patroni.SECONDS) -> Record:
+    """Ask any host's Patroni. Raises Failure."""
+    settings = patroni.document(host, api, "/config", seconds=seconds)
     if not settings:
         raise Failure("Patroni's settings in etcd cannot be read")
-    match settings.get(KEY):
-        case {"name": str(name), "timeline": int(timeline)}:
-            return Promotion(name=name, timeline=timeline)
-        case _:
-            return None
+    history = [] if PROMOTION in settings else patroni.history(host, api)
+    failsafe = {} if settings.get(HOSTS) else patroni.document(host, api, "/failsafe")
+    return parse(host, settings, history=history, failsafe=failsafe)
 
 
-def write(host: Host, config: Config, promotion: Promotion) -> None:
+def note_promotion(
+    host: Host, config: Config, promotion: Promotion, *, passed_over: Collection[str] = ()
+) -> None:
     """Raises Failure."""
-    if objection := patroni.order(host, config, "PATCH", "/config", {KEY: asdict(promotion)}):
-        raise Failure(f"the promotion cannot be recorded in etcd: {objection}")
+    more = {PASSED_OVER: dict.fromkeys(sorted(passed_over), True)} if passed_over else {}
+    _change(host, config, {PROMOTION: asdict(promotion), **more})
+
+
+def add_hosts(host: Host, config: Config, current: Record, names: Collection[str]) -> None:
+    """Raises Failure."""
+    missing = set(names) - current.hosts if current.is_list_stored else {*names, *current.hosts}
+    if missing:
+        _change(host, config, {HOSTS: dict.fromkeys(sorted(missing), True)})
+
+
+def remove_hosts(host: Host, config: Config, names: Collection[str]) -> None:
+    """The list must be stored, and the caller keeps (L2). Raises Failure."""
+    _change(host, config, {HOSTS: dict.fromkeys(names)})
+
+
+def note_followers(host: Host, config: Config, current: Record, names: Collection[str]) -> None:
+    """These hosts have no log beyond the primary's history. Raises Failure."""
+    add_hosts(host, config, current, names)
+    if returned := current.passed_over.intersection(names):
+        _change(host, config, {PASSED_OVER: dict.fromkeys(returned)})
+
+
+def _change(host: Host, config: Config, patch: Document) -> None:
+    try:
+        patroni.order(host, config, "PATCH", "/config", patch)
+    except Failure as objection:
+        raise Failure(f"the record in etcd cannot be changed: {objection}") from None
 
 
 def consent(host: Host) -> Path:

@@ -14,12 +14,17 @@ Invariants:
      of an earlier timeline is promoted.
 (F4) The host of the last promotion needs no other host, because nobody has been promoted since. It
      still yields to a host that is ahead, because its disk or etcd may have gone back in time.
+
+The rule relies on three facts. tests/database/search loses commits without any one of them:
+* Only hosts confirm commits (synchronous_standby_names in the role's defaults).
+* An empty host copies only a promoted primary (repair/transfer.py).
+* A former primary cannot take the lock after a promotion was allowed (keys.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 
@@ -67,6 +72,15 @@ class Survey:
     def was_primary(self) -> bool:
         return self.last == Promotion(name=self.own.name, timeline=self.own.position.timeline)
 
+    @property
+    def witnesses(self) -> list[str]:
+        """The hosts that have no log that the candidate lacks, and cannot get any (F2)."""
+        own = self.own
+        # The candidate may stream up to its promotion, and keeps all that it confirms until then.
+        names = [] if own.has_old_data else [own.name]
+        names += [one.name for one in self.others if one.position <= own.position and one.is_final]
+        return sorted(names)
+
 
 class Answer(Enum):
     YES = auto()
@@ -81,6 +95,10 @@ class Verdict:
     """Completes a sentence after `because`."""
 
 
+class Impasse(Exception):
+    """No host would be promoted. The text completes a sentence after `because`."""
+
+
 def decide(survey: Survey) -> Verdict:
     own = survey.own
     if own.is_replaying:
@@ -91,12 +109,9 @@ def decide(survey: Survey) -> Verdict:
     if (last := survey.last) and _may_exist(last, own, behind):  # (F3)
         reason = f"{last.name} may have commits of timeline {last.timeline}, and has not reported"
         return yields if ahead else Verdict(Answer.NOT_YET, reason)
-    # The candidate may stream up to its promotion, and keeps all that it confirms until then.
-    voters = [] if own.has_old_data else [own.name]
-    voters += [one.name for one in behind if one.is_final]  # (F2)
-    needed = survey.hosts - 1
-    if len(voters) >= needed:  # (F1)
-        return Verdict(Answer.YES, f"it has all the log of {' and '.join(sorted(voters))}")
+    witnesses, needed = survey.witnesses, survey.hosts - 1
+    if len(witnesses) >= needed:  # (F1)
+        return Verdict(Answer.YES, f"it has all the log of {' and '.join(witnesses)}")
     if ahead and 1 + len(behind) < needed:
         return yields
     if survey.was_primary and not ahead:  # (F4)
@@ -104,8 +119,41 @@ def decide(survey: Survey) -> Verdict:
     return Verdict(
         Answer.NOT_YET,
         f"it needs the final position of {needed} of the {survey.hosts} hosts,"
-        f" and has only that of {' and '.join(sorted(voters)) or 'none'}",
+        f" and has only that of {' and '.join(witnesses) or 'none'}",
     )
+
+
+def foresee(
+    timelines: Mapping[str, int | None],
+    hosts: Collection[str],
+    last: Promotion | None = None,
+    *,
+    may_lead_alone: bool = False,
+) -> None:
+    """Raise Impasse if the guard will allow none of these hosts, even once all of them report.
+
+    `timelines` has None for a timeline that is not known. `may_lead_alone` admits (F4).
+    """
+    newest = last.timeline if last else 1
+    reports = [
+        Report(name=name, position=Position(timeline or newest, 0))
+        for name, timeline in timelines.items()
+    ]
+    everyone = {*hosts, *timelines}
+    for own in reports:
+        others = [one for one in reports if one is not own]
+        survey = Survey(own=own, others=others, hosts=len(everyone), last=last)
+        if decide(survey if may_lead_alone else not_alone(survey)).answer is Answer.YES:
+            return
+    if last and reports and all(_may_exist(last, own, reports) for own in reports):
+        raise Impasse(f"only {last.name} can have the commits of timeline {last.timeline}")
+    missing = sorted(everyone - set(timelines))
+    raise Impasse(f"a promotion needs {len(missing) - 1} more of the hosts {', '.join(missing)}")
+
+
+def not_alone(survey: Survey) -> Survey:
+    """Return the survey without the last primary's privilege (F4)."""
+    return replace(survey, last=None) if survey.was_primary else survey
 
 
 def _may_exist(last: Promotion, own: Report, behind: Sequence[Report]) -> bool:

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 
-from keel_postgresql import patroni, sql
-from keel_postgresql.failover import record
+from keel_postgresql import sql
+from keel_postgresql.failover.record import Record
 from keel_postgresql.failover.rule import Position, Report, Survey
 from keel_postgresql.host import Host, Session, SqlError
 from keel_postgresql.patroni import Config, Member
@@ -60,15 +59,17 @@ def read_report(host: Host, session: Session, name: str, candidate: str) -> Repo
     )
 
 
-def count_hosts(host: Host, config: Config, members: Sequence[Member]) -> int:
-    """The inventory's list is too short on a host that the last run has left out."""
-    listed = (host.layout.library / "hosts").read_text().split()
-    known_to_last_primary = patroni.document(host, config.api, "/failsafe")
-    return max(len(listed), len({*known_to_last_primary, *(one.name for one in members)}))
+def read_own_report(host: Host, config: Config) -> Report:
+    """Raises SqlError."""
+    with host.connect(seconds=20, host=str(host.layout.sockets), **KEYWORDS) as session:
+        return read_report(host, session, config.name, config.address)
 
 
-def take(host: Host, config: Config, members: Sequence[Member]) -> tuple[Survey, list[str]]:
-    """Return the survey, and why hosts have not reported. Raises SqlError and Failure."""
+def take(
+    host: Host, config: Config, members: Sequence[Member], known: Record
+) -> tuple[Survey, list[str]]:
+    """Return the survey, and why hosts have not reported. Raises SqlError."""
+    from concurrent.futures import ThreadPoolExecutor  # An idle pass of the timer needs none.
 
     def ask(peer: Member) -> Report | str:
         try:
@@ -77,16 +78,15 @@ def take(host: Host, config: Config, members: Sequence[Member]) -> tuple[Survey,
         except SqlError as error:
             return f"{peer.name}: {' '.join(str(error).split())}"
 
-    last = record.read(host, config)
+    peers = running_peers(config, members)
     with ThreadPoolExecutor(max_workers=16) as pool:
-        replies = list(pool.map(ask, running_peers(config, members)))
+        replies = list(pool.map(ask, peers))
     # This host is asked last, because it may still receive the log that the others have reported.
-    with host.connect(seconds=20, host=str(host.layout.sockets), **KEYWORDS) as session:
-        own = read_report(host, session, config.name, config.address)
+    own = read_own_report(host, config)
     survey = Survey(
         own=own,
         others=[one for one in replies if isinstance(one, Report)],
-        hosts=count_hosts(host, config, members),
-        last=last,
+        hosts=len({*known.hosts, config.name, *(one.name for one in peers)}),
+        last=known.last,
     )
     return survey, [one for one in replies if isinstance(one, str)]

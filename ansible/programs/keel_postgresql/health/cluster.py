@@ -14,6 +14,7 @@ Invariants:
 (H2) A standby counts only if it responds now, and the primary sends to it now. Patroni's list
      shows a dead host as streaming until its key expires.
 (H3) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no other.
+(H4) No gate approves a switchover that the guard would refuse for a lack of hosts.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from keel_postgresql import patroni, plugin, room
+from keel_postgresql.failover import record, rule
+from keel_postgresql.failover.rule import Impasse
 from keel_postgresql.host import MB, Failure, Host
 from keel_postgresql.patroni import PATRONICTL
 from keel_postgresql.plugin import CRITICAL, UNKNOWN, WARNING, Problem
@@ -151,7 +154,28 @@ def check_works(cluster: Cluster, quorum: Collection[str], name: str) -> str:
     raise standby_problems({name: {}, **cluster}).get(name, outside)
 
 
-def check_spare(cluster: Cluster, quorum: Collection[str], name: str) -> str:
+def running_timelines(cluster: Cluster) -> dict[str, int | None]:
+    """Return the hosts whose servers could report to the guard."""
+    running = (name for name, status in cluster.items() if status.get("state") == "running")
+    return {name: cluster[name].get("timeline") for name in running}
+
+
+def require_switchover(cluster: Cluster, hosts: Collection[str], primary: str) -> None:
+    """(H4). After a switchover, the former primary reports as a standby."""
+    try:
+        rule.foresee(running_timelines(cluster), hosts)
+    except Impasse as impasse:
+        raise Problem(
+            WARNING,
+            f"The primary {primary} cannot hand over, because {impasse}",
+            "start those hosts. Or remove them from the inventory, and run the playbook"
+            " `postgresql`",
+        ) from None
+
+
+def check_spare(
+    cluster: Cluster, quorum: Collection[str], name: str, hosts: Collection[str] = ()
+) -> str:
     others = working_hosts(cluster, quorum) - {name}
     if len(others) < 2:
         raise Problem(
@@ -161,15 +185,19 @@ def check_spare(cluster: Cluster, quorum: Collection[str], name: str) -> str:
             f"run `{PATRONICTL} list`, and `journalctl -u patroni` on each host that is missing "
             "or not streaming",
         )
+    if name == find_primary(cluster):
+        require_switchover(cluster, hosts, name)
     return f"The database can spare {name}"
 
 
-def check_successor(cluster: Cluster, quorum: Collection[str], name: str) -> str:
+def check_successor(
+    cluster: Cluster, quorum: Collection[str], name: str, hosts: Collection[str] = ()
+) -> str:
     primary = find_primary(cluster)
     if name == primary:
         return f"{name} is the primary"
     check_works(cluster, quorum, name)
-    check_spare(cluster, quorum, primary)
+    check_spare(cluster, quorum, primary, hosts)
     return f"{name} can take over"
 
 
@@ -193,10 +221,31 @@ def listed_members(host: Host) -> Any:
     return json.loads(done.output or "[]")
 
 
+def require_election(host: Host, cluster: Cluster) -> None:
+    """Raise Problem if there is no primary, and the hosts that run cannot elect one."""
+    timelines = running_timelines(cluster)
+    if not timelines or any(cluster[name].get("role") == "primary" for name in cluster):
+        return
+    try:
+        known = record.read(host, patroni.api_of(f"{min(timelines)}.keel"), seconds=3)
+        rule.foresee(timelines, known.hosts, known.last, may_lead_alone=True)
+    except Failure:
+        return  # Without etcd, the check still reports the missing primary.
+    except Impasse as impasse:
+        raise Problem(
+            CRITICAL,
+            f"There is no primary, because {impasse}",
+            "start the machine and its Patroni. If its data is lost, run the playbook"
+            " `postgresql`, which offers to promote a survivor",
+        ) from None
+
+
 def run_check(host: Host, question: str, names: Sequence[str]) -> str:
     check = {"primary": check_primary, "standbys": check_standbys}[question]
+    cluster = ask_all(host, {name: f"{name}.keel" for name in names})  # H1
     try:
-        return check(ask_all(host, {name: f"{name}.keel" for name in names}))  # H1
+        require_election(host, cluster)
+        return check(cluster)
     except Problem as problem:
         if not room.is_full(host):
             raise
@@ -208,10 +257,15 @@ def judge(host: Host, question: str, *names: str) -> str:
     if names:
         return run_check(host, question, names)
     members = listed_members(host)
-    cluster = ask_all(host, {one["Member"]: one["Host"] for one in members})
+    addresses = {one["Member"]: one["Host"] for one in members}
+    cluster = ask_all(host, addresses)
     quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]
-    questions = {"works": check_works, "spare": check_spare, "successor": check_successor}
-    return questions[question](cluster, quorum, patroni.read_config(host).name)
+    name = patroni.read_config(host).name
+    if question == "works":
+        return check_works(cluster, quorum, name)
+    hosts = record.read(host, patroni.api_of(addresses[find_primary(cluster)])).hosts
+    check = {"spare": check_spare, "successor": check_successor}[question]
+    return check(cluster, quorum, name, hosts)
 
 
 def main(host: Host, arguments: Sequence[str]) -> int:

@@ -14,8 +14,11 @@ SETTINGS = (
     "select current_setting('synchronous_standby_names'), current_setting('synchronous_commit')"
 )
 CONFIRMED = """select application_name, flush_lsn from pg_stat_replication
-    where sync_state in ('quorum', 'sync') and state = 'streaming'"""
-WAITING = "select pid, query_start from pg_stat_activity where wait_event = 'SyncRep'"
+    where sync_state in ('quorum', 'sync') and state = 'streaming'
+        and not starts_with(current_setting('synchronous_standby_names'), 'ANY 99 ')"""
+"""With the hosts' default for that setting, every client has the state, and none can confirm."""
+# A procedure makes many commits within one statement, so only the transaction identifies a commit.
+WAITING = "select pid, backend_xid, query_start from pg_stat_activity where wait_event = 'SyncRep'"
 DATABASE_LEVELS = """select quote_ident(datname), lower(split_part(setting, '=', 2))
     from pg_db_role_setting join pg_database on setdatabase = pg_database.oid,
         unnest(setconfig) as setting

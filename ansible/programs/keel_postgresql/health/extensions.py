@@ -47,15 +47,6 @@ def judge(host: Host, sockets: Path) -> str:
     return "This host has every extension that the databases use"
 
 
-def problem(host: Host, sockets: Path) -> str:
-    """Return what the check objects to in this server, or an empty text."""
-    try:
-        judge(host, sockets)
-    except (Problem, Failure) as objection:
-        return " ".join(str(objection).split())
-    return ""
-
-
 def main(host: Host, arguments: Sequence[str]) -> int:
     """The argument is the directory with the server's socket."""
     host.become_postgres()

@@ -15,9 +15,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from keel_postgresql import patroni, sql
+from keel_postgresql import patroni, plugin, sql
 from keel_postgresql.host import Failure, Host, SqlError
-from keel_postgresql.plugin import OK, UNKNOWN, WARNING
+from keel_postgresql.plugin import UNKNOWN, WARNING, Problem
 
 MANUAL = "docs/postgresql-import.md"
 PACKAGE_LISTS = "/var/lib/dpkg/info"
@@ -170,23 +170,22 @@ def describe(host: Host) -> dict[str, Any]:
     return facts | {"restart": list(dict.fromkeys([*pending_settings(host, status), *replaced]))}
 
 
-def report(host: Host, form: str) -> tuple[int, str]:
+def judge(host: Host, form: str) -> str:
+    """Raises Problem."""
     try:
         facts = describe(host)
     except (Failure, SqlError) as error:
-        text = " ".join(str(error).split())
-        return UNKNOWN, f"{text} Hint: run `apt-get check` and `journalctl -u patroni`"
+        hint = "run `apt-get check` and `journalctl -u patroni`"
+        raise Problem(UNKNOWN, str(error).removesuffix("."), hint) from None
     if form == "json":
-        return OK, json.dumps(facts)
+        return json.dumps(facts)
     if waiting := summary(facts):
         command = "ansible-playbook -i inventory.yml keel.cluster.postgresql_update"
-        return WARNING, f"{waiting}. Hint: run `{command}` on your laptop"
+        raise Problem(WARNING, waiting, f"run `{command}` on your laptop")
     if facts["unmaintained"]:
-        return WARNING, f"{facts['unmaintained']}. Hint: move to a new cluster, as {MANUAL} shows"
-    return OK, "No update and no restart waits"
+        raise Problem(WARNING, facts["unmaintained"], f"move to a new cluster, as {MANUAL} shows")
+    return "No update and no restart waits"
 
 
 def main(host: Host, arguments: Sequence[str]) -> int:
-    state, line = report(host, arguments[0])
-    host.say(line)
-    return state
+    return plugin.report(host, lambda: judge(host, arguments[0]))

@@ -3,7 +3,8 @@
 Invariants:
 (R1) A standby counts as stuck only while it has made no progress under one healthy primary.
 (R2) The old data is given up only if another standby has all that the primary has, or if that data
-     is an unfinished copy. Otherwise it stays beside the new copy.
+     is an unfinished copy. Otherwise it stays beside the new copy. It also stays if a forced
+     promotion has passed over this host, because the primary may then lack commits.
 (R3) A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
      Patroni itself repeats a transfer that fails, at the pace of transfer.py.
 """
@@ -74,7 +75,9 @@ def next_step(stalled_seconds: float, *, has_control_file: bool) -> Step:
     return Step.READ_ARCHIVE if stalled_seconds > ARCHIVE_SECONDS else Step.WAIT
 
 
-def keeps_old_data(room: Room, *, copies: int, can_link: bool, is_redundant: bool) -> bool:
+def keeps_old_data(
+    room: Room, *, copies: int, can_link: bool, is_redundant: bool, is_passed_over: bool = False
+) -> bool:
     """Return whether the old data stays beside a new copy. Raises Refusal."""
     if copies >= MAX_COPIES:  # (R3)
         raise Refusal(f"this host has already needed {copies} copies")
@@ -82,8 +85,11 @@ def keeps_old_data(room: Room, *, copies: int, can_link: bool, is_redundant: boo
     if room.free + room.old_data < needed:
         text = f"a copy needs {needed // MB} MB, and the disk has no room for that"
         raise Refusal(text, "make room")
-    if is_redundant:  # (R2)
+    if is_redundant and not is_passed_over:  # (R2)
         return False
     if not can_link or room.free < needed:
-        raise Refusal("no other standby streams, and the old data cannot stay beside a copy")
+        why = "no other standby streams"
+        if is_passed_over:
+            why = "this host may have commits that the primary lacks"
+        raise Refusal(f"{why}, and the old data cannot stay beside a copy")
     return True

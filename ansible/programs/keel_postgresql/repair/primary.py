@@ -46,17 +46,15 @@ class Primary:
     def size(self) -> int:
         return int(self.query("select pg_tablespace_size('pg_default')")[0][0])
 
-    def missing_directories(self) -> Refusal | None:
-        """Return why this host cannot have the primary's tablespaces, if that is so."""
+    def require_directories(self) -> None:
+        """Raise Refusal if this host cannot have the primary's tablespaces."""
         places = [place for (place,) in self.query(TABLESPACES)]
-        missing = [place for place in places if not self.host.layout.path(place).is_dir()]
-        if not missing:
-            return None
-        paths = shlex.join(missing)
-        return Refusal(
-            f"this host lacks the directory of a tablespace: {paths}",
-            f"run `install -d -o postgres -g postgres -m 700 {paths}`",
-        )
+        if missing := [place for place in places if not self.host.layout.path(place).is_dir()]:
+            paths = shlex.join(missing)
+            raise Refusal(
+                f"this host lacks the directory of a tablespace: {paths}",
+                f"run `install -d -o postgres -g postgres -m 700 {paths}`",
+            )
 
 
 def find_healthy(host: Host, config: Config) -> Primary | None:

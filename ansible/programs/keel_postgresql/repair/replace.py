@@ -4,6 +4,7 @@ Invariants:
 * Patroni replaces the data. It refuses that on the leader, and during a rewind or another copy.
 * Old data is deleted only while the primary and a standby have all commits, or if that data is an
   unfinished copy.
+* Only the operator deletes the data of a host that postgresql_promote has passed over.
 """
 
 from __future__ import annotations
@@ -11,16 +12,21 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from keel_postgresql import patroni, timer_state as state
-from keel_postgresql.host import Host
+from keel_postgresql.failover import record
+from keel_postgresql.host import Failure, Host
 from keel_postgresql.patroni import Config
 from keel_postgresql.repair import policy
 from keel_postgresql.repair.policy import Refusal, Room
 from keel_postgresql.repair.primary import Primary, find_healthy
+from keel_postgresql.retry import repeat
 
 TOPIC = "repair"
+PASSED_OVER = "passed-over"
+MAY_COPY = (None, "stopping", "creating replica")
 REINIT_ATTEMPTS = 20
 """Patroni objects during each of its attempts to start the server."""
 
@@ -50,46 +56,55 @@ def is_unfinished_copy(data: Path) -> bool:
     return (data / "backup_label").exists() and not any(data.glob("global/pg_control*"))
 
 
-def link_files(host: Host, target: Path) -> str:
-    """Give each file a second name, which needs no room. Return the error, or an empty text."""
+def link_files(host: Host, target: Path) -> None:
+    """Give each file a second name, which needs no room. Raises Failure."""
     done = host.run("cp", "--archive", "--link", host.layout.data, target, seconds=None)
+    if done.status != 0:
+        raise Failure(f"cp failed: {done.errors[:200]}")
     # A sync of all file systems would also wait for a repository that hangs.
     host.run("sync", "--file-system", host.layout.data, seconds=None)
-    return f"cp failed: {done.errors[:200]}" if done.status else ""
 
 
-def reinitialize(host: Host, config: Config) -> str:
-    """Ask Patroni for a new copy. Return its objection, or an empty text."""
-    for _ in range(REINIT_ATTEMPTS):
-        objection = patroni.order(host, config, "POST", "/reinitialize")
-        if not objection:
-            break
-        host.sleep(0.3)
-    return objection
+def reinitialize(host: Host, config: Config) -> None:
+    """Ask Patroni for a new copy. Raises Failure."""
+    order = partial(patroni.order, host, config, "POST", "/reinitialize")
+    repeat(host, order, attempts=REINIT_ATTEMPTS, pause=0.3)
 
 
 def copy_database(host: Host, primary: Primary) -> bool:
-    """Let Patroni replace the data, and return whether it has begun. Raises Refusal."""
+    """Let Patroni replace the data, and return whether it has begun. Raises Refusal and Failure."""
     data, log = host.layout.data, host.layout.wal
     if data.is_symlink() or log.is_symlink() or is_mounted(host, log):
         raise Refusal("a copy would move the data or pg_wal to another place")
     standbys = primary.current_standbys()
     if primary.config.name in standbys:
         return False
+    is_worthless = is_unfinished_copy(data)
+    passed_over = record.read(host, primary.config.api).passed_over
+    is_passed_over = primary.config.name in passed_over and not is_worthless
     keeps = policy.keeps_old_data(
         measure_room(host, primary),
         copies=len(list(host.layout.old_data.glob("*"))),
         can_link=can_link(host),
-        is_redundant=bool(standbys) or is_unfinished_copy(data),
+        is_redundant=bool(standbys) or is_worthless,
+        is_passed_over=is_passed_over,
     )
-    record = host.layout.old_data / f"{datetime.fromtimestamp(host.time(), UTC):%Y-%m-%dT%H%M%SZ}"
-    record.mkdir(mode=0o700, parents=True)
-    objection = link_files(host, record / "data") if keeps else ""
-    if objection := objection or reinitialize(host, primary.config):
-        shutil.rmtree(record)
+    place = host.layout.old_data / f"{datetime.fromtimestamp(host.time(), UTC):%Y-%m-%dT%H%M%SZ}"
+    place.mkdir(mode=0o700, parents=True)
+    try:
+        if keeps:
+            link_files(host, place / (PASSED_OVER if is_passed_over else "data"))
+        reinitialize(host, primary.config)
+    except Failure as objection:
+        # Patroni may have obeyed an order whose reply was lost.
+        status = patroni.document(host, primary.config.api, "/patroni")
+        if not keeps or status.get("state") not in MAY_COPY:
+            shutil.rmtree(place)
         state.say(host, TOPIC, f"The copy is postponed: {objection}")
         return False
-    fate = f"stays in {record}" if keeps else "is deleted, because no commit depends on it"
+    fate = f"stays in {place}" if keeps else "is deleted, because no commit depends on it"
+    if is_passed_over:
+        fate += " until you delete it, because it may have commits that the primary lacks"
     state.say(
         host,
         TOPIC,
@@ -112,6 +127,6 @@ def delete_old_data(host: Host, config: Config) -> None:
 
 def forget_old_copies(host: Host) -> None:
     """Let the copies of more than a week ago stop counting. This host works."""
-    for record in host.layout.old_data.glob("*"):
-        if host.time() - record.stat().st_mtime > policy.KEEP_SECONDS and not any(record.iterdir()):
-            record.rmdir()
+    for place in host.layout.old_data.glob("*"):
+        if host.time() - place.stat().st_mtime > policy.KEEP_SECONDS and not any(place.iterdir()):
+            place.rmdir()

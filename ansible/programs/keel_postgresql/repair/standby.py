@@ -11,7 +11,7 @@ import re
 from dataclasses import asdict
 
 from keel_postgresql import patroni, timer_state as state
-from keel_postgresql.host import MB, Host, Process, SqlError
+from keel_postgresql.host import MB, Failure, Host, Process, SqlError
 from keel_postgresql.patroni import PATRONICTL, Config, Document
 from keel_postgresql.repair import policy, replace
 from keel_postgresql.repair.policy import Refusal, Stall, Step
@@ -70,7 +70,7 @@ def end_repair(host: Host) -> None:
 
 
 def take_step(host: Host, config: Config) -> None:
-    """Raises Refusal, SqlError and OSError."""
+    """Raises Refusal, Failure, SqlError and OSError."""
     replace.delete_old_data(host, config)
     status = patroni.document(host, config.api, "/patroni")
     if works(host, status):
@@ -93,8 +93,8 @@ def take_step(host: Host, config: Config) -> None:
     has_control_file = (host.layout.data / "global/pg_control").exists()
     step = policy.next_step(stalled_seconds(host, stall), has_control_file=has_control_file)
     # Neither the archive nor a copy cures a missing directory.
-    if step is not Step.WAIT and (refusal := primary.missing_directories()):
-        raise refusal
+    if step is not Step.WAIT:
+        primary.require_directories()
     if step is Step.COPY and replace.copy_database(host, primary):
         end_repair(host)
     elif step is Step.READ_ARCHIVE and config.has_archive:
@@ -114,6 +114,6 @@ def tend(host: Host, config: Config) -> None:
                 f" run `{PATRONICTL} reinit --force keel {config.name}`"
             )
         state.say(host, TOPIC, f"The repair refuses, because {refusal}. Hint: {hint}.")
-    except (SqlError, OSError) as error:
+    except (Failure, SqlError, OSError) as error:
         end_repair(host)
         state.say(host, TOPIC, f"The repair waits: {' '.join(str(error).split())}")

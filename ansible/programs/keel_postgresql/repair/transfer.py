@@ -4,6 +4,8 @@ Patroni repeats a failed attempt after a few seconds, without end. If the cause 
 would send the whole database again, and might fill the disk that etcd shares.
 
 Invariants:
+* The source is a promoted primary. Patroni copies any host that has the lock, and the copy of a
+  candidate would then count as a second host that lacks nothing.
 * No transfer begins that is known to fail.
 * After a failure that no new attempt cures, the next one waits for an hour, or for more room.
 """
@@ -13,11 +15,17 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from keel_postgresql import patroni, room
-from keel_postgresql.host import HOUR, MB, Host, SqlError
-from keel_postgresql.repair.primary import find_healthy
+from keel_postgresql.failover import record
+from keel_postgresql.host import HOUR, MB, Failure, Host, SqlError
+from keel_postgresql.patroni import Config
+from keel_postgresql.repair.policy import Refusal
+from keel_postgresql.repair.primary import Primary, find_healthy
+from keel_postgresql.retry import repeat
 
+SOURCE = "--dbname="
 POLL_SECONDS = 20
 PAUSE_SECONDS = 10
 LASTING = re.compile(
@@ -26,20 +34,40 @@ LASTING = re.compile(
 )
 
 
-def find_obstacle(host: Host) -> str:
-    """Return why a copy would fail, with the cure, or an empty text."""
+def find_source(host: Host, config: Config, arguments: Sequence[str]) -> Primary:
+    """Return the primary, if Patroni's arguments name it. Raises Failure and SqlError."""
+    primary = find_healthy(host, config)
+    named = [one.removeprefix(SOURCE) for one in arguments if one.startswith(SOURCE)]
+    if not primary or [host.parse_address(one).get("host") for one in named] != [primary.address]:
+        raise Failure("its source has not been promoted, and may lack commits.")
+    return primary
+
+
+def require_place(host: Host, primary: Primary) -> None:
+    """Raise Refusal if a copy would fail on this host."""
+    with suppress(SqlError):  # pg_basebackup also works while all other connections are in use.
+        primary.require_directories()
+        if (size := primary.size()) > room.usable_bytes(host):
+            text = f"it needs {size // MB} MB, and the disk has no room for that"
+            raise Refusal(text, "make room")
+
+
+def has_place(host: Host, primary: Primary) -> bool:
     try:
-        primary = find_healthy(host, patroni.read_config(host))
-        if primary is None:
-            return ""
-        missing, size = primary.missing_directories(), primary.size()
-    except SqlError:
-        return ""  # pg_basebackup reports a primary that it cannot reach.
-    if missing:
-        return f"{missing.text}. Hint: {missing.hint}."
-    if room.usable_bytes(host) < size:
-        return f"it needs {size // MB} MB, and the disk has no room for that. Hint: make room."
-    return ""
+        require_place(host, primary)
+    except Refusal:
+        return False
+    return True
+
+
+def enter_list(host: Host, config: Config) -> None:
+    """Let later promotions count this host, before it can confirm a commit. Raises Failure."""
+
+    def step() -> None:
+        record.add_hosts(host, config, record.read(host, config.api), [config.name])
+
+    # After a failure, Patroni deletes the finished copy.
+    repeat(host, step, attempts=HOUR // PAUSE_SECONDS, pause=PAUSE_SECONDS)
 
 
 def wait_for(host: Host, condition: Callable[[], bool]) -> None:
@@ -51,9 +79,17 @@ def wait_for(host: Host, condition: Callable[[], bool]) -> None:
 
 
 def main(host: Host, arguments: Sequence[str]) -> int:
-    if obstacle := find_obstacle(host):
-        host.say(f"The copy of the database waits, because {obstacle}")
-        wait_for(host, lambda: not find_obstacle(host))
+    config = patroni.read_config(host)
+    try:
+        primary = find_source(host, config, arguments)
+    except (Failure, SqlError) as error:
+        host.say(f"The copy of the database waits, because {' '.join(str(error).split())}")
+        return 1
+    try:
+        require_place(host, primary)
+    except Refusal as refusal:
+        host.say(f"The copy of the database waits, because {refusal}. Hint: {refusal.hint}.")
+        wait_for(host, lambda: has_place(host, primary))
         return 1  # The arguments may name a former primary by now.
     # Patroni's variables name the file with the password, and the deadlines.
     variables = {name: value for name, value in os.environ.items() if name.startswith("PG")}
@@ -62,6 +98,7 @@ def main(host: Host, arguments: Sequence[str]) -> int:
     if messages := (done.output + done.errors).strip():
         host.say(messages)
     if done.status == 0:
+        enter_list(host, config)
         return 0
     if not LASTING.search(done.errors):
         host.sleep(PAUSE_SECONDS)

@@ -5,11 +5,12 @@ Runs as postgres, because that user could lead root to any other file with a lin
 
 from __future__ import annotations
 
-import os
 import re
 import tempfile
 from collections.abc import Sequence
+from pathlib import Path
 
+from keel_postgresql import durable
 from keel_postgresql.host import Host
 
 BEGIN = b"# BEGIN ANSIBLE MANAGED BLOCK\n"
@@ -29,6 +30,6 @@ def main(host: Host, _arguments: Sequence[str]) -> int:
         descriptor, draft = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
         with open(descriptor, "wb") as file:
             file.write(block + BLOCK.sub(b"", old))
-        os.replace(draft, path)
+        durable.replace(Path(draft), path)
         host.say("changed")
     return 0

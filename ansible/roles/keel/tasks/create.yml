@@ -24,6 +24,14 @@
       Set keel_recovery_key to a file that age-keygen has written, or to a new file.
     quiet: true
 
+# The mesh must not outlive its key if this machine loses power.
+- name: Sync the recovery key to the disk
+  ansible.builtin.command:
+    argv: [sync, "{{ _keel_key_path }}", "{{ _keel_key_path | realpath | dirname }}"]
+  delegate_to: localhost
+  vars: {ansible_become: false}
+  changed_when: false
+
 - name: Create the mesh on {{ _keel_founder }}
   keel.cluster.run:
     command: [mesh, create, --recovery-recipient, "{{ _keel_recipient.stdout }}"]

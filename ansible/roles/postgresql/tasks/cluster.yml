@@ -66,6 +66,17 @@
       retries: "{{ _keel_pg_wait_minutes | int * 12 }}"
       delay: 5
 
+    - name: Stop counting on the hosts that have left the inventory
+      keel.cluster.postgresql_program:
+        command: "{{ ['failover', 'keep-hosts'] + _keel_pg_all_names }}"
+      # A host outside the run may have another name in the mesh.
+      when: _keel_pg_left_out is subset(_keel_pg_status.json.overview | map(attribute='name'))
+      register: _keel_pg_kept
+      changed_when: _keel_pg_kept.stdout != ''
+      until: _keel_pg_kept.rc == 0
+      retries: "{{ _keel_pg_wait_minutes | int * 6 }}"
+      delay: 5
+
   rescue:
     - name: Name the next step
       ansible.builtin.fail:

@@ -1,35 +1,29 @@
 ---
-- name: Create the directories for drop-ins
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: directory
-    mode: "0755"
-  loop:
-    - /etc/postgresql-common/createcluster.d
-    - /etc/systemd/system/patroni.service.d
-
-- name: Keep the package from creating a cluster of its own
-  ansible.builtin.copy:
-    content: "{{ _keel_pg_header }}\ncreate_main_cluster = false\n"
-    dest: /etc/postgresql-common/createcluster.d/keel.conf
-    mode: "0644"
-
 - name: Install the role's programs
   ansible.builtin.import_tasks: programs.yml
 
-- name: Order Patroni after the mesh
-  ansible.builtin.template:
-    src: keel.conf.j2
-    dest: /etc/systemd/system/patroni.service.d/keel.conf
-    mode: "0644"
+- name: Order Patroni after the mesh, and keep the package from creating a cluster of its own
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: the drop-ins
+    _keel_pg_paths:
+      - /etc/systemd/system/patroni.service.d/keel.conf
+      - /etc/postgresql-common/createcluster.d/keel.conf
+    _keel_pg_texts:
+      - "{{ lookup('template', 'keel.conf.j2') }}"
+      - "{{ _keel_pg_header }}\ncreate_main_cluster = false\n"
 
 - name: End the check of a new host, because the other tasks need packages
   ansible.builtin.meta: end_role
-  when: ansible_check_mode and not _keel_pg_config_file.stat.exists
+  when: ansible_check_mode and not _keel_pg_is_configured
 
 - name: Install the packages
   keel.cluster.packages:
     names: "{{ _keel_pg_packages + _keel_pg_more_packages }}"
+
+# dpkg syncs the packages' own files, but not those that their scripts create.
+- name: Sync the installation to the disk
+  ansible.builtin.import_tasks: sync.yml
 
 - name: Let PostgreSQL check the inventory's settings
   keel.cluster.postgresql_program:
@@ -99,10 +93,11 @@
   when: _keel_pg_services.stdout.startswith('Warning')
 
 - name: Write the host's defaults for PostgreSQL
-  ansible.builtin.template:
-    src: defaults.conf.j2
-    dest: "{{ _keel_pg_defaults_file }}"
-    mode: "0644"
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: the host's defaults for PostgreSQL
+    _keel_pg_paths: ["{{ _keel_pg_defaults_file }}"]
+    _keel_pg_texts: ["{{ lookup('template', 'defaults.conf.j2') }}"]
 
 - name: Prepare the backups
   ansible.builtin.include_role:
@@ -114,12 +109,11 @@
   when: keel_postgresql_new_passwords | bool and _keel_pg_configs | length > 0 and not _keel_pg_restoring | default(false)
 
 - name: Write Patroni's configuration
-  ansible.builtin.template:
-    src: config.yml.j2
-    dest: "{{ _keel_pg_config }}"
-    owner: root
-    group: postgres
-    mode: "0640"
+  ansible.builtin.import_tasks: write_files.yml
+  vars:
+    _keel_pg_subject: Patroni's configuration
+    _keel_pg_paths: ["{{ _keel_pg_config }}"]
+    _keel_pg_texts: ["{{ lookup('template', 'config.yml.j2') }}"]
   no_log: true
 
 # While the file and the database have different passwords, no failover is possible.
@@ -160,6 +154,9 @@
     state: started
     enabled: true
   when: not _keel_pg_lacks_timer
+
+- name: Sync the enabled units to the disk
+  ansible.builtin.import_tasks: sync.yml
 
 # Version 0.4.0 had pg_hba in Patroni's file. etcd must have the rules before the reload drops those.
 - name: Update Patroni's settings

@@ -5,7 +5,7 @@
   keel.cluster.postgresql_program:
     command: [set-passwords, "0", --dry-run]
     read_only: true
-  when: _keel_pg_config_file.stat.exists
+  when: _keel_pg_is_configured
   register: _keel_pg_primary_sought
 
 - name: Require all hosts, and a primary

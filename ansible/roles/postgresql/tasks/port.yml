@@ -35,6 +35,9 @@
   register: _keel_pg_rule
   changed_when: "'Rule added' in _keel_pg_rule.stdout"
 
+- name: Sync the local port's files to the disk
+  ansible.builtin.import_tasks: sync.yml
+
 - name: Report the bridges that cannot reach the local port
   vars:
     _keel_pg_closed: "{{ _keel_pg_local_bridges | reject('in', _keel_pg_open_bridges | map(attribute='name')) }}"

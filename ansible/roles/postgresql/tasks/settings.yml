@@ -7,12 +7,11 @@
   check_mode: false
   changed_when: false
 
-# A host that this run leaves out may have a longer election timeout, and need longer timeouts.
 - name: Update the settings in etcd
   vars:
     _keel_pg_patch: >-
       {{ _keel_pg_current | keel.cluster.postgresql_settings_patch(
-           _keel_pg_settings | combine({} if _keel_pg_left_out else _keel_pg_timeouts),
+           _keel_pg_settings | combine({} if _keel_pg_left_out else _keel_pg_settings_for_all_hosts),
            _keel_pg_parameters, _keel_pg_status.json.mesh.prefix, _keel_pg_access_rules) }}
   when: _keel_pg_shown.stdout != '' and _keel_pg_patch | length > 0
   block:

@@ -41,7 +41,7 @@
 - name: Read Patroni's configuration
   ansible.builtin.slurp:
     src: "{{ _keel_pg_config }}"
-  when: _keel_pg_config_file.stat.exists
+  when: _keel_pg_is_configured
   register: _keel_pg_old_config
   no_log: true
 

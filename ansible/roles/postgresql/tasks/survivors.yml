@@ -22,10 +22,18 @@
         _keel_pg_has_data: >-
           {{ dict(_keel_pg_surveys | map(attribute='_keel_pg_status.json.self.name')
                   | zip(_keel_pg_surveys | map(attribute='_keel_pg_host.has_data'))) }}
+      keel.cluster.postgresql_program:
+        command: [find-stranded]
+        stdin: "{{ {'listing': _keel_pg_keys.stdout | default(''), 'has_data': _keel_pg_has_data} | to_json }}"
+        read_only: true
+      delegate_to: >-
+        {{ _keel_pg_surveys | selectattr('_keel_pg_host.has_data') | map(attribute='inventory_hostname')
+           | first | default(inventory_hostname) }}
+      register: _keel_pg_outlook
+
+    - name: Note those standbys
       ansible.builtin.set_fact:
-        _keel_pg_stranded: >-
-          {{ _keel_pg_keys.stdout | default('') | keel.cluster.postgresql_stranded_standbys(
-               _keel_pg_has_data, _keel_pg_all_names | length) }}
+        _keel_pg_stranded: "{{ _keel_pg_outlook.stdout | from_json }}"
 
     - name: Require consent to a loss of commits
       ansible.builtin.fail:

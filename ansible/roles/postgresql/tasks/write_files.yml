@@ -1,6 +1,6 @@
 ---
 # Installs _keel_pg_paths, with the texts in _keel_pg_texts. The modules `copy` and `template` need
-# several round trips for each file, which would be a third of the first run.
+# several round trips for each file, which would be a third of the first run. They also do not sync.
 - name: Write {{ _keel_pg_subject }}
   keel.cluster.postgresql_program:
     command: [write-files]

@@ -31,13 +31,14 @@ _keel_pg_loop_wait: 2
 # An election takes up to two timeouts, and a split vote needs a second election. Patroni's lowest
 # ttl is 20 s, which leaves room for 9 s.
 _keel_pg_retry_timeout: "{{ [9, (4 * _keel_pg_election_ms / 1000) | round(0, 'ceil') | int] | max }}"
-_keel_pg_timeouts:
+# A host that a run leaves out may need longer timeouts, or lack the default that replaces the strict mode.
+_keel_pg_settings_for_all_hosts:
+  synchronous_mode_strict: false
   loop_wait: "{{ _keel_pg_loop_wait }}"
   retry_timeout: "{{ _keel_pg_retry_timeout }}"
   ttl: "{{ _keel_pg_loop_wait + 2 * _keel_pg_retry_timeout }}"
 _keel_pg_settings:
   synchronous_mode: quorum
-  synchronous_mode_strict: true
   failsafe_mode: true
   check_timeline: true
   member_slots_ttl: 1d
@@ -47,12 +48,14 @@ _keel_pg_settings:
     use_pg_rewind: true
     parameters:
       wal_retrieve_retry_interval: 1s
-_keel_pg_all_settings: "{{ _keel_pg_settings | combine(_keel_pg_timeouts) }}"
+_keel_pg_all_settings: "{{ _keel_pg_settings | combine(_keel_pg_settings_for_all_hosts) }}"
 # What tasks/settings.yml has found in etcd.
 _keel_pg_current: "{{ _keel_pg_shown.stdout | from_yaml or {} }}"
 
 # What tasks/survey.yml has read.
 _keel_pg_self: "{{ _keel_pg_status.json.self }}"
+# A power cut after a run of an earlier release may have left an empty file.
+_keel_pg_is_configured: "{{ _keel_pg_config_file.stat.size | default(0) > 0 }}"
 _keel_pg_surveys: "{{ ansible_play_hosts | map('extract', hostvars) }}"
 _keel_pg_names: "{{ _keel_pg_surveys | map(attribute='_keel_pg_status.json.self.name') | sort }}"
 _keel_pg_left_out: "{{ _keel_pg_hosts | difference(ansible_play_hosts) | sort }}"
