@@ -52,6 +52,10 @@ kill: venv ## kill every flow at many of its effects (up to an hour)
 kill-all: venv ## kill every flow at each of its effects (two hours or more)
 	$(PY) -m pytest -n 2 --dist worksteal -m exhaustive tests/flow
 
+.PHONY: search
+search: venv ## search the states of the database's promotion rule, within the manual's bounds
+	$(PY) -m pytest -sv -m exhaustive tests/database/search
+
 SEEDS ?= 1-300
 
 .PHONY: simulate

@@ -1,0 +1,1 @@
+"""An exhaustive search of the promotion rule's states."""

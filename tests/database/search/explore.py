@@ -1,0 +1,62 @@
+"""Visits every state within the bounds, and returns the shortest way to a broken promise."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Hashable, Set
+from typing import NamedTuple
+
+from tests.database.search import model
+from tests.database.search.model import NAMES, NOBODY, Bounds, Host, Role, Safeguards, State
+
+
+class Result(NamedTuple):
+    states: int
+    story: tuple[str, ...] = ()
+    """The events that break a promise, and then that promise."""
+
+
+def broken_promise(state: State) -> str | None:
+    if (primary := state.primary) and not state.acknowledged.issubset(primary.log):
+        return "the primary lacks an acknowledged commit"
+    if any(all(commit not in one.log for one in state.hosts) for commit in state.acknowledged):
+        return "no disk has an acknowledged commit"
+    if len(set(state.begun)) < len(state.begun):
+        return "a timeline was begun twice"
+    are_all_back = all(one.log and one == Host(one.log, Role.STANDBY) for one in state.hosts)
+    candidates = range(len(state.hosts))
+    if are_all_back and not any(model.guard_may_allow(state, index) for index in candidates):
+        return "all hosts are back, and none may be promoted"
+    return None
+
+
+def without_names(state: State) -> Hashable:
+    """Renumber the hosts, so that most states which differ only in the names become equal."""
+    hosts, lock, recorded = state.hosts, state.lock, state.recorded_host
+    order = sorted(range(len(hosts)), key=lambda one: (one == lock, one == recorded, hosts[one]))
+    number = {old: new for new, old in enumerate(order)} | {NOBODY: NOBODY}
+    renamed = tuple((hosts[one].log, hosts[one].role, number[hosts[one].source]) for one in order)
+    rest = state._replace(hosts=(), lock=number[lock], recorded_host=number[recorded])
+    return renamed, rest
+
+
+def explore(
+    hosts: int, bounds: Bounds, safeguards: Safeguards, *, without: Set[str] = frozenset()
+) -> Result:
+    """`without` has events to leave out, which shows another way to a broken promise."""
+    first = model.first_state(hosts, bounds)
+    seen = {without_names(first)}
+    queue: deque[tuple[State, tuple[str, ...]]] = deque([(first, ())])
+    while queue:
+        state, story = queue.popleft()
+        if promise := broken_promise(state):
+            return Result(len(seen), (*story, promise))
+        for index in range(hosts):
+            for event, after in model.events(state, index, safeguards):
+                step = f"{NAMES[index]} {event}"
+                if after == state or step in without:
+                    continue
+                if (key := without_names(after)) not in seen:
+                    seen.add(key)
+                    queue.append((after, (*story, step)))
+    return Result(len(seen))

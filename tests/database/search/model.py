@@ -1,0 +1,236 @@
+"""The hosts of a database, and every event that can come next. The guard is the real rule.
+
+Patroni is modeled on the functions of version 4.0.7 that the events name. The model allows more
+than Patroni does: any standby may take a free lock, and any host may take its next step arbitrarily
+late. So a standby lags for as long as it does not receive, and a Patroni hangs for as long as it
+does not follow.
+
+Not modeled: outages of etcd and Patroni's failsafe mode, changes of the list of hosts, the
+operator's consent, and a hang between Patroni's reading of etcd and its taking of the lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum
+from functools import cache
+from itertools import product
+from typing import NamedTuple
+
+from keel_postgresql.failover import rule
+from keel_postgresql.failover.rule import Answer, Position, Promotion, Report, Survey
+
+NAMES = "abcde"
+NOBODY = -1
+UNLIMITED = -1
+
+Entry = tuple[int, int]
+"""The timeline, and the number of a commit. The beginning of a timeline has the number 0."""
+Log = tuple[Entry, ...]
+"""It is empty if the host has no data."""
+
+
+class Safeguards(NamedTuple):
+    copies_only_a_primary: bool
+    only_hosts_confirm: bool
+    guard_ends_timeline: bool
+
+
+class Bounds(NamedTuple):
+    """How often each event may still happen. All other events are unlimited."""
+
+    commits: int
+    promotions: int
+    stops: int = 0
+    hangs: int = 0
+    lost_disks: int = 0
+    repairs: int = 0
+
+
+class Role(IntEnum):
+    OFF = 0
+    STANDBY = 1
+    ALLOWED = 2
+    """The guard has succeeded, and the promotion has not happened yet."""
+    PRIMARY = 3
+
+
+class Host(NamedTuple):
+    log: Log
+    role: Role
+    source: int = NOBODY
+
+    @property
+    def timeline(self) -> int:
+        return self.log[-1][0]
+
+
+class State(NamedTuple):
+    hosts: tuple[Host, ...]
+    left: Bounds
+    lock: int = 0
+    recorded_host: int = 0
+    recorded_timeline: int = 1
+    history: int = 1
+    """The timeline that Patroni's key `history` leads to."""
+    begun: tuple[int, ...] = (1,)
+    acknowledged: frozenset[Entry] = frozenset()
+
+    def with_host(self, index: int, host: Host) -> State:
+        return self._replace(hosts=(*self.hosts[:index], host, *self.hosts[index + 1 :]))
+
+    def spending(self, event: str) -> State:
+        if (left := getattr(self.left, event)) == UNLIMITED:
+            return self
+        return self._replace(left=self.left._replace(**{event: left - 1}))
+
+    def without_lock_of(self, index: int) -> State:
+        return self._replace(lock=NOBODY) if self.lock == index else self
+
+    def confirming(self, log: Log, primary: Host) -> State:
+        """Only the clients of that primary still wait for their commits."""
+        commits = {entry for entry in log if entry[0] == primary.timeline and entry[1]}
+        return self._replace(acknowledged=self.acknowledged | commits)
+
+    @property
+    def primary(self) -> Host | None:
+        """The host with the lock, if it has been promoted."""
+        has_primary = self.lock != NOBODY and self.hosts[self.lock].role is Role.PRIMARY
+        return self.hosts[self.lock] if has_primary else None
+
+
+Events = Iterator[tuple[str, State]]
+
+
+def first_state(hosts: int, bounds: Bounds) -> State:
+    log = ((1, 0),)
+    return State((Host(log, Role.PRIMARY), *[Host(log, Role.STANDBY, 0)] * (hosts - 1)), bounds)
+
+
+def events(state: State, index: int, safeguards: Safeguards) -> Events:
+    """Yield what this host can do or suffer next."""
+    host = state.hosts[index]
+    if not host.log:
+        yield from _of_empty_host(state, index, safeguards)
+        return
+    yield from _faults(state, index)
+    if host.role is Role.OFF:  # Ha.recover
+        yield "starts", state.with_host(index, Host(host.log, Role.STANDBY))
+        return
+    yield from _of_patroni(state, index, safeguards)
+    if host.role is Role.PRIMARY:
+        yield from _of_primary(state, index, safeguards)
+    else:
+        yield from _of_standby(state, index)
+
+
+def _of_empty_host(state: State, index: int, safeguards: Safeguards) -> Events:
+    """Ha.bootstrap copies whoever has the lock."""
+    if state.primary or (state.lock != NOBODY and not safeguards.copies_only_a_primary):
+        copy = Host(state.hosts[state.lock].log, Role.STANDBY, state.lock)
+        yield "copies the host with the lock", state.with_host(index, copy)
+
+
+def _faults(state: State, index: int) -> Events:
+    host, unlocked = state.hosts[index], state.without_lock_of(index)
+    if state.left.stops and host.role is not Role.OFF:
+        yield "stops", unlocked.with_host(index, Host(host.log, Role.OFF)).spending("stops")
+    if state.left.lost_disks:
+        yield "loses its disk", unlocked.with_host(index, Host((), Role.OFF)).spending("lost_disks")
+    if state.left.hangs and state.lock == index and host.role is not Role.STANDBY:
+        yield "hangs beyond its lock", unlocked.spending("hangs")
+
+
+def _of_patroni(state: State, index: int, safeguards: Safeguards) -> Events:
+    host = state.hosts[index]
+    if host.role is Role.ALLOWED:  # Postgresql.promote does not look at the lock again.
+        promoted = Host((*host.log, (host.timeline + 1, 0)), Role.PRIMARY)
+        begun = (*state.begun, promoted.timeline)
+        yield "is promoted", state.with_host(index, promoted)._replace(begun=begun)
+    if state.lock != index:
+        following = Host(host.log, Role.STANDBY, state.lock)  # Ha.follow
+        if following != host:
+            yield "follows the lock", state.with_host(index, following)
+        is_current = host.role is Role.PRIMARY and host.timeline >= state.history
+        if state.lock == NOBODY and (host.role is Role.STANDBY or is_current):
+            yield "takes the lock", state._replace(lock=index)  # Ha.is_healthiest_node
+    elif host.role is Role.PRIMARY:  # Ha.update_cluster_history
+        yield "writes the history", state._replace(history=host.timeline)
+    elif host.role is Role.STANDBY:
+        yield "releases the lock", state.without_lock_of(index)
+        if state.left.promotions and guard_may_allow(state, index):
+            yield from _allowed(state.spending("promotions"), index, safeguards)
+
+
+def _allowed(state: State, index: int, safeguards: Safeguards) -> Events:
+    host = state.hosts[index]
+    state = state._replace(recorded_host=index, recorded_timeline=host.timeline + 1)
+    if safeguards.guard_ends_timeline:
+        yield "is recorded, but its guard then fails", state
+        state = state._replace(history=host.timeline + 1)
+    yield "passes the guard", state.with_host(index, host._replace(role=Role.ALLOWED))
+
+
+def _of_primary(state: State, index: int, safeguards: Safeguards) -> Events:
+    host = state.hosts[index]
+    if state.left.commits:
+        longer = host._replace(log=(*host.log, (host.timeline, state.left.commits)))
+        yield "writes a commit", state.with_host(index, longer).spending("commits")
+    # SyncHandler.set_synchronous_standby_names
+    if not safeguards.only_hosts_confirm and all(one.source != index for one in state.hosts):
+        yield "has a foreign client confirm", state.confirming(host.log, host)
+
+
+def _of_standby(state: State, index: int) -> Events:
+    host = state.hosts[index]
+    if host.source == NOBODY or (source := state.hosts[host.source]).role is Role.OFF:
+        return
+    if source.log[: len(host.log)] == host.log:
+        log = source.log[: len(host.log) + 1]
+        after = state.with_host(index, host._replace(log=log))
+        yield "receives", after.confirming(log, source) if source.role is Role.PRIMARY else after
+    if host.source != state.lock or not state.primary:
+        return
+    if source.log[: len(host.log)] != host.log:  # Rewind._check_timeline_and_lsn
+        yield "is rewound", state.with_host(index, host._replace(log=source.log))
+    others = (one for place, one in enumerate(state.hosts) if place != index)
+    # (R2) in repair/policy.py
+    if state.left.repairs and Host(source.log, Role.STANDBY, state.lock) in others:
+        emptied = state.with_host(index, Host((), Role.OFF))
+        yield "gives up its data for a repair", emptied.spending("repairs")
+
+
+def guard_may_allow(state: State, index: int) -> bool:
+    return _may_allow(state.hosts, index, state.recorded_host, state.recorded_timeline)
+
+
+@cache
+def _may_allow(hosts: tuple[Host, ...], index: int, recorded: int, timeline: int) -> bool:
+    """Ask the real rule, with every combination of what the other hosts may report."""
+    own = Report(name=NAMES[index], position=_end_of(hosts[index].log))
+    choices = [_reports(one, place, index) for place, one in enumerate(hosts) if place != index]
+    last = Promotion(name=NAMES[recorded], timeline=timeline)
+    surveys = (
+        Survey(own=own, others=[one for one in others if one], hosts=len(hosts), last=last)
+        for others in product(*choices)
+    )
+    return any(rule.decide(survey).answer is Answer.YES for survey in surveys)
+
+
+@cache
+def _reports(host: Host, index: int, candidate: int) -> tuple[Report | None, ...]:
+    """A host tells its position, understates it during its replay, or is silent."""
+    # An allowed host has lost its lock with its registration, and the guard asks only members.
+    if host.role in (Role.OFF, Role.ALLOWED):
+        return (None,)
+    name = NAMES[index]
+    has_other_source = host.role is Role.PRIMARY or host.source not in (candidate, NOBODY)
+    return (
+        Report(name=name, position=_end_of(host.log), has_other_source=has_other_source),
+        Report(name=name, position=_end_of(host.log[:1]), is_replaying=True),
+        None,
+    )
+
+
+def _end_of(log: Log) -> Position:
+    return Position(log[-1][0], len(log))

@@ -1,0 +1,88 @@
+"""No sequence within the bounds loses a commit. `make search` has the manual's bounds."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.database.fakes.cluster import Cluster
+from tests.database.search.explore import explore
+from tests.database.search.model import UNLIMITED, Bounds, Safeguards
+
+ROLE = Path(__file__).parents[3] / "ansible/roles/postgresql"
+ANY_OUTAGES = {"stops": UNLIMITED, "hangs": UNLIMITED}
+LOSS = "the primary lacks an acknowledged commit"
+
+
+@pytest.fixture
+def safeguards(tmp_path):
+    """Observe the real programs and settings, so that the model follows a change of those."""
+    cluster = Cluster(tmp_path, "abc")
+    _, candidate, empty = cluster.nodes
+    empty.lose_data()
+    cluster.leader = candidate
+    empty.finish_copy()
+    assert cluster.elect(candidate)
+    defaults = (ROLE / "templates/defaults.conf.j2").read_text()
+    (needed,) = re.findall(r"^synchronous_standby_names = 'ANY (\d+) ", defaults, re.MULTILINE)
+    is_strict = "synchronous_mode_strict: false" not in (ROLE / "vars/main.yml").read_text()
+    return Safeguards(
+        copies_only_a_primary=not empty.serves,
+        only_hosts_confirm=int(needed) == 99 and not is_strict,
+        guard_ends_timeline=[row[0] for row in cluster.history] == [1],
+    )
+
+
+def large(hosts, **bounds):
+    return pytest.param(hosts, Bounds(**bounds), marks=pytest.mark.exhaustive)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "bounds"),
+    [
+        (3, Bounds(commits=1, promotions=1, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES)),
+        (3, Bounds(commits=1, promotions=2, hangs=UNLIMITED)),
+        large(3, commits=2, promotions=2, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
+        large(3, commits=1, promotions=3, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
+        large(5, commits=1, promotions=1, lost_disks=1, stops=2, hangs=1),
+    ],
+    ids=str,
+)
+def test_no_sequence_breaks_a_promise(safeguards, hosts, bounds):
+    result = explore(hosts, bounds, safeguards)
+    print(f"{result.states} states")
+    assert result.story == ()
+    assert result.states > 1000
+
+
+def test_the_copy_of_a_candidate_would_lose_a_commit(safeguards):
+    unsafe = safeguards._replace(copies_only_a_primary=False)
+    story = explore(3, Bounds(commits=1, promotions=1, lost_disks=1), unsafe).story
+    assert {"a loses its disk", "a copies the host with the lock", LOSS} <= set(story)
+
+
+def test_a_foreign_client_would_lose_a_commit(safeguards):
+    unsafe = safeguards._replace(only_hosts_confirm=False)
+    story = explore(3, Bounds(commits=1, promotions=1, stops=UNLIMITED), unsafe).story
+    assert {"a has a foreign client confirm", "a stops", LOSS} <= set(story)
+
+
+def test_a_primary_that_wakes_would_lose_its_successor_s_commit(safeguards):
+    unsafe = safeguards._replace(guard_ends_timeline=False)
+    story = explore(3, Bounds(commits=1, promotions=1, stops=1, hangs=1), unsafe).story
+    assert {"a hangs beyond its lock", "b writes a commit", "a takes the lock", LOSS} <= set(story)
+
+
+def test_a_successor_that_returns_would_lose_the_commit_of_a_primary_that_woke(safeguards):
+    unsafe = safeguards._replace(guard_ends_timeline=False)
+    shortcuts = {"b writes a commit", "c takes the lock", "a passes the guard", "b is rewound"}
+    bounds = Bounds(commits=1, promotions=2, stops=2, hangs=1)
+    story = explore(3, bounds, unsafe, without=shortcuts).story
+    print(*story, sep="\n")
+    assert {"a hangs beyond its lock", "b stops", "a takes the lock", "a stops"} <= set(story)
+    assert story[-2:] == ("b is promoted", LOSS)
+
+
+def test_two_lost_disks_can_lose_a_commit(safeguards):
+    story = explore(3, Bounds(commits=1, promotions=0, lost_disks=2), safeguards).story
+    assert story[-1] == "no disk has an acknowledged commit"
