@@ -28,6 +28,7 @@ STORIES = {
         "old_dump",
         "differing_tables",
     ),
+    "queries": ("current_standbys", "reports", "waiting_commits", "followed_timeline"),
     "repairs": ("failed_rewind", "lost_slot"),
     "settings": ("hashed_passwords", "parameters", "access_rules", "offered_versions"),
 }
