@@ -28,6 +28,7 @@ from netns.benches import (
     cuts,
     database,
     database_backup,
+    database_idle,
     database_upkeep,
     failover,
     footprint,
@@ -78,6 +79,7 @@ class Part(StrEnum):
     POSTGRESQL_SHORT = "postgresql-short"
     POSTGRESQL_FAST = "postgresql-fast"
     POSTGRESQL_UPKEEP = "postgresql-upkeep"
+    POSTGRESQL_IDLE = "postgresql-idle"
     POSTGRESQL_BACKUP = "postgresql-backup"
     ALERT = "alert"
     REPLACE = "replace"
@@ -114,6 +116,8 @@ parts:
              the same over the link of `failover`, and at its short timeout
   postgresql-upkeep
              pause in an update, commits lost with all machines, and the cost of port and archiving
+  postgresql-idle
+             CPU time of an idle host, with and without the database's checks and timers
   postgresql-backup
              duration of a backup and of a restore of 1 GB, compared with plain pgBackRest
   alert      time from the loss of the quorum to the alert
@@ -403,6 +407,9 @@ def databases(asked: Wanted) -> Iterator[Row]:
     if Part.POSTGRESQL_UPKEEP in asked.parts:
         with BenchLab(f"{_instance()}-postgresql") as lab:
             yield from database_upkeep.measure(lab, asked.rounds, out)
+    if Part.POSTGRESQL_IDLE in asked.parts:
+        with BenchLab(f"{_instance()}-postgresql") as lab:
+            yield database_idle.measure(lab, asked.rounds, out)
     if Part.POSTGRESQL_BACKUP in asked.parts:
         with BenchLab(f"{_instance()}-postgresql") as lab:
             yield from database_backup.measure(lab, asked.rounds, out)

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from netns.machines import anchor, memory_limit
@@ -54,6 +54,15 @@ mount -t tmpfs -o "size=$2m" data "$1"
 cp -aT "$1.moving" "$1"
 rm -r "$1.moving"
 """
+
+# $1 the data disk's directory, $2 its mount point. RealDisk expects the layout of an appliance.
+FILL_DATA_DISK = """
+mkdir "$1"
+touch "$1/console"
+cp -a "$2" "$1/upper"
+echo "$2" >"$1.target"
+"""
+ATTACH_DATA_DISK = 'mount --bind "$1/upper" "$(cat "$1.target")"'
 
 # $1 name. Gives the appliance a small, separate TCP hash table, whose size is set in the parent
 # namespace (Linux 6.1). Otherwise every read of /proc/net/tcp6 walks this machine's whole table.
@@ -182,10 +191,31 @@ class Machine:
     def add_file_system(self, path: str, megabytes: int) -> None:
         """Move a directory of the appliance, which must be off, to a file system of its own.
 
-        Snapshots and clones do not include that file system. It cannot be added to a real disk.
+        Snapshots and clones do not include that file system. Beside a real disk, it is real too.
         """
         directory = f"{anchor.DISKS}/{self.name}/root{path}"
-        self._within("sh", "-c", ADD_FILE_SYSTEM, "add", directory, str(megabytes))
+        if not self.real_disk.exists():
+            self._within("sh", "-c", ADD_FILE_SYSTEM, "add", directory, str(megabytes))
+            return
+        self._within("sh", "-euc", FILL_DATA_DISK, "fill", self._data_directory, directory)
+        self._data_disk.create("ext4", megabytes)
+        self._within("sh", "-euc", ATTACH_DATA_DISK, "attach", self._data_directory)
+
+    def lose_unsynced_data(self, lower: Sequence[Path]) -> None:
+        """Complete a power cut for the real disks."""
+        self.real_disk.lose_unsynced_data()
+        self.mount(lower)
+        if self._data_disk.exists():
+            self._data_disk.lose_unsynced_data()
+            self._within("sh", "-euc", ATTACH_DATA_DISK, "attach", self._data_directory)
+
+    @property
+    def _data_disk(self) -> RealDisk:
+        return replace(self.real_disk, name=f"{self.name}-data")
+
+    @property
+    def _data_directory(self) -> str:
+        return str(anchor.DISKS / self._data_disk.name)
 
     def can_limit_memory(self) -> bool:
         return memory_limit.is_available(self._group_directory)

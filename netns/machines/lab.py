@@ -564,8 +564,7 @@ class Lab:
         was_running = machine.leader() is not None
         machine.cut_power()
         if was_running and machine.real_disk.exists():
-            machine.real_disk.lose_unsynced_data()
-            machine.mount(self.state().layers)
+            machine.lose_unsynced_data(self.state().layers)
         self._link(self.state()).detach(machine.node)
         if machine.node.nat:
             Router(node=machine.node, anchor_pid=machine.anchor_pid).delete()

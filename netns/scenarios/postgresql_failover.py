@@ -15,8 +15,8 @@ from netns.steps import (
     postgresql_backup as backup,
     postgresql_faults as faults,
 )
-from netns.steps.postgresql import AS_POSTGRES
-from netns.steps.postgresql_faults import Database, patroni
+from netns.steps.postgresql import AS_POSTGRES, ROWS, count_rows, insert_rows, local
+from netns.steps.postgresql_faults import Database, acknowledges, patroni, wait_for_sync_key
 from netns.steps.postgresql_maintenance import expect_check
 
 NAME = "postgresql_failover"
@@ -28,7 +28,6 @@ FAMILY = faults.FAMILY
 NAT = faults.NAT
 SAVED = faults.install
 
-ROWS = 100
 NOTICE_SECONDS = 120
 PGBACKREST = ["pgbackrest", "--config=/etc/keel-postgresql-backup/pgbackrest.conf", "--stanza=keel"]
 
@@ -39,48 +38,18 @@ def run(lab: Lab, report: Report) -> None:
         step(database)
 
 
-def local(lab: Lab, name: Name, statement: str) -> str:
-    return postgresql.sql(lab, name, statement, target="postgres")
-
-
-def insert_rows(lab: Lab, primary: Name, label: str) -> None:
-    local(lab, primary, f"insert into commits select '{label}', generate_series(1, {ROWS})")
-
-
-def count_rows(lab: Lab, name: Name, label: str, target: str = "postgres") -> int:
-    query = f"select count(*) from commits where writer = '{label}'"
-    return int(postgresql.sql(lab, name, query, target=target))
-
-
-def wait_for_sync_key(lab: Lab, name: Name, standbys: str) -> None:
-    text = f'"sync_standby":{standbys}'
-    lab.wait(
-        lambda: text in (etcdcluster.get(lab, name, "/service/keel/sync") or ""),
-        PATIENCE_SECONDS,
-        text,
-    )
-
-
 def lone_primary(database: Database) -> None:
     lab, report = database.lab, database.report
     primary, *standbys = database.roles()
-
-    def commits() -> bool:
-        # A commit that is canceled would count as a success.
-        insert = ["timeout", "-sKILL", "8", "psql", "-c", "insert into commits values ('', 0)"]
-        done = lab.exec(primary, [*AS_POSTGRES, *insert], check=False)
-        assert "error" not in done.stderr.lower(), done.stderr
-        return done.returncode == 0
-
     patroni(lab, "stop", *standbys)
     wait_for_sync_key(lab, primary, "null")
     paused = time.monotonic()
     patroni(lab, "restart", primary)
     postgresql.wait_for_primary(lab, [primary])
-    report.expect(not commits(), "commits wait after a restart")
+    report.expect(not acknowledges(lab, primary), "commits wait after a restart")
     lab.reboot(primary)
     postgresql.wait_for_primary(lab, [primary])
-    report.expect(not commits(), "commits wait after a reboot")
+    report.expect(not acknowledges(lab, primary), "commits wait after a reboot")
     time.sleep(max(0, paused + NOTICE_SECONDS - time.monotonic()))
     for name in faults.HOSTS:
         verdict = lab.exec(name, ["keel", "mesh", "status"]).stdout.splitlines()[0]
@@ -88,7 +57,9 @@ def lone_primary(database: Database) -> None:
     expect_check(lab, report, primary, "commits", "critical", "Commits wait")
     expect_check(lab, report, primary, "archive", "warning", "until a standby streams")
     local(lab, primary, "alter system set synchronous_standby_names = ''; select pg_reload_conf()")
-    report.expect(commits(), "without the setting, the primary acknowledges a commit alone")
+    report.expect(
+        acknowledges(lab, primary), "without the setting, the primary acknowledges a commit alone"
+    )
     expect_check(lab, report, primary, "commits", "critical", "Commits need no standby")
     local(lab, primary, "alter system reset synchronous_standby_names; select pg_reload_conf()")
     patroni(lab, "start", *standbys)

@@ -1,5 +1,6 @@
 """Random faults overlap under the playbook's database, while applications transfer money. No commit
 is lost or acknowledged by one host alone, the database heals, and its history can be restored.
+The hosts have real file systems, so a power cut loses what was not synced.
 
 KEEL_STORM_MINUTES sets for how long new faults begin.
 """
@@ -47,7 +48,7 @@ WELL = "All is well"
 
 def run(lab: Lab, report: Report) -> None:
     database = postgresql_faults.set_up(lab, report)
-    postgresql_faults.add_disks(database, DISK_MB)
+    postgresql_faults.add_disks(database, DISK_MB, are_real=True)
     weather(database)
 
 

@@ -33,6 +33,7 @@ AS_POSTGRES = ["runuser", "-u", "postgres", "--"]
 CONFIG = "/etc/patroni/config.yml"
 DATA = "/var/lib/postgresql/17/keel"
 PATRONICTL = ["patronictl", "-c", CONFIG]
+ROWS = 100
 DEMOTION = "Demoting self ("
 """Patroni logs this text whenever it stops a primary, except at its own exit."""
 
@@ -54,6 +55,19 @@ def sql(lab: Lab, name: Name, statement: str, *, target: str = "") -> str:
     """Run a statement on the primary, from any host, and return the rows. Raises ExecFailed."""
     argv = [*AS_POSTGRES, "psql", "-v", "ON_ERROR_STOP=1", "-qAt", target or connection()]
     return lab.exec(name, argv, input=statement).stdout.strip()
+
+
+def local(lab: Lab, name: Name, statement: str) -> str:
+    return sql(lab, name, statement, target="postgres")
+
+
+def insert_rows(lab: Lab, primary: Name, label: str) -> None:
+    local(lab, primary, f"insert into commits select '{label}', generate_series(1, {ROWS})")
+
+
+def count_rows(lab: Lab, name: Name, label: str, target: str = "postgres") -> int:
+    query = f"select count(*) from commits where writer = '{label}'"
+    return int(sql(lab, name, query, target=target))
 
 
 def api(lab: Lab, name: Name, path: str) -> Any:

@@ -16,7 +16,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
-from netns.steps import postgresql
+from netns.steps import etcdcluster, postgresql
 from netns.steps.laptop import Laptop, Variables
 from netns.steps.postgresql import AS_POSTGRES, LOCAL_PORT
 from netns.steps.postgresql_backup import SftpStore
@@ -124,6 +124,39 @@ def frozen(lab: Lab, name: Name, program: str) -> Iterator[None]:
                 os.kill(pid, signal.SIGCONT)
 
 
+@contextmanager
+def lagging(lab: Lab, *standbys: Name) -> Iterator[None]:
+    """Let no log reach these hosts. The primary counts on them for another minute."""
+    chain = "type filter hook input priority 0; tcp sport 5432 drop;"
+    for name in standbys:
+        lab.exec(name, ["nft", f"table inet lag {{ chain rules {{ {chain} }}; }}"])
+    yield
+    for name in standbys:
+        lab.exec(name, ["nft", "delete table inet lag"])
+
+
+def wait_for_sync_key(lab: Lab, name: Name, standbys: str) -> None:
+    text = f'"sync_standby":{standbys}'
+    lab.wait(
+        lambda: text in (etcdcluster.get(lab, name, "/service/keel/sync") or ""),
+        PATIENCE_SECONDS,
+        text,
+    )
+
+
+def wait_for_line(lab: Lab, name: Name, text: str) -> None:
+    """Wait until Patroni's journal of this boot has the text."""
+    lab.wait(lambda: text in lab.journal(name, "-b", "-upatroni"), PATIENCE_SECONDS, repr(text))
+
+
+def acknowledges(lab: Lab, primary: Name) -> bool:
+    # A commit that is canceled would count as a success.
+    insert = ["timeout", "-sKILL", "8", "psql", "-c", "insert into commits values ('', 0)"]
+    done = lab.exec(primary, [*AS_POSTGRES, *insert], check=False)
+    assert "error" not in done.stderr.lower(), done.stderr
+    return done.returncode == 0
+
+
 def write_bulk(lab: Lab, name: Name, megabytes: int, seconds: float = PATIENCE_SECONDS) -> bool:
     """Replace the rows of the table `bulk`. Return whether that was acknowledged in time."""
     # A commit that is canceled would count as a success.
@@ -134,11 +167,13 @@ def write_bulk(lab: Lab, name: Name, megabytes: int, seconds: float = PATIENCE_S
     return done.returncode == 0
 
 
-def add_disks(database: Database, megabytes: int) -> None:
+def add_disks(database: Database, megabytes: int, *, are_real: bool = False) -> None:
     """Give the database a file system of its own on each host. That takes a power cut."""
     lab = database.lab
     lab.kill(*HOSTS)
     for name in HOSTS:
+        if are_real:
+            lab.use_real_disk(name)
         lab.machine(name).add_file_system(DISK, megabytes)
     lab.start(*HOSTS)
     database.roles()

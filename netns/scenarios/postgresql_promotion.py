@@ -1,0 +1,122 @@
+"""The sequences that the search of the promotion rule finds without its safeguards lose no commit:
+an empty host beside a slow standby, another client of the replication, and a primary that wakes."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+
+from netns.machines.lab import Lab
+from netns.machines.process import PATIENCE_SECONDS
+from netns.network.topology import Name
+from netns.scenario import Report
+from netns.steps import etcdcluster, postgresql, postgresql_faults as faults
+from netns.steps.postgresql import DATA, ROWS, count_rows, insert_rows, local
+from netns.steps.postgresql_faults import Database, patroni, wait_for_line, wait_for_sync_key
+from netns.steps.postgresql_maintenance import expect_check
+
+NAME = "postgresql_promotion"
+LINK = "20ms,0ms,0%"
+HEAVY = True
+IMAGE = postgresql.INSTALLED
+MEMBERS = 4
+FAMILY = faults.FAMILY
+NAT = faults.NAT
+SAVED = faults.install
+
+RECEIVE_LOG = f"""
+install -d -o postgres /tmp/log
+sed -n 's/.*username: replicator, password: "\\(.*\\)".*/*:*:*:*:\\1/p' {postgresql.CONFIG} |
+    install -o postgres -m 600 /dev/stdin /tmp/passfile
+systemd-run --uid postgres pg_receivewal --synchronous --directory /tmp/log \\
+    --dbname 'user=replicator passfile=/tmp/passfile'
+"""
+
+
+def run(lab: Lab, report: Report) -> None:
+    database = faults.set_up(lab, report)
+    for step in (foreign_client, lost_disk, waking_primary):
+        step(database)
+
+
+def expect_rows(database: Database, label: str) -> None:
+    primary, *_ = database.roles()
+    rows = count_rows(database.lab, primary, label)
+    database.report.expect(rows == ROWS, f"{primary} is the primary, with {rows} of {ROWS} rows")
+    database.report.expect(faults.acknowledges(database.lab, primary), "commits continue")
+
+
+def foreign_client(database: Database) -> None:
+    lab, report = database.lab, database.report
+    primary, *standbys = database.roles()
+    lab.exec(primary, ["sh", "-ec", RECEIVE_LOG])
+    insert_rows(lab, primary, "foreign")
+    patroni(lab, "stop", *standbys)
+    wait_for_sync_key(lab, primary, "null")
+    query = "select application_name from pg_stat_replication where flush_lsn is not null"
+    report.expect(local(lab, primary, query) == "pg_receivewal", "only pg_receivewal streams")
+    report.expect(not faults.acknowledges(lab, primary), "that client confirms no commit")
+    expect_check(lab, report, primary, "commits", "critical", "no standby can confirm")
+    lab.kill(primary)
+    patroni(lab, "start", *standbys)
+    postgresql.wait_for_primary(lab, standbys)
+    lab.start(primary)
+    expect_rows(database, "foreign")
+
+
+def lost_disk(database: Database) -> None:
+    lab, report = database.lab, database.report
+    primary, confirming, slow = database.roles()
+    with faults.lagging(lab, slow):
+        insert_rows(lab, primary, "disk")
+        patroni(lab, "stop", confirming)
+        wait_for_sync_key(lab, primary, f'"{slow}"')
+        lab.kill(primary)
+    report.expect(count_rows(lab, slow, "disk") == 0, f"{slow} lacks the commit")
+    shutil.rmtree(lab.machine(primary).disk / "root" / DATA.lstrip("/"))
+    lab.start(primary)
+    wait_for_line(lab, primary, "its source has not been promoted")
+    report.note(f"the empty {primary} does not copy {slow}, which has the lock")
+    missing = ", ".join(sorted((primary, confirming)))
+    expect_check(lab, report, slow, "primary", "critical", f"needs 1 more of the hosts {missing}")
+    patroni(lab, "start", confirming)
+    expect_rows(database, "disk")
+
+
+def cut_power_at_promotion(lab: Lab, standbys: list[Name], timeline: int) -> Name:
+    """Lab.wait() slows down, and Patroni would record the timeline first."""
+    path = f"root{DATA}/pg_wal/{timeline:08X}.history"
+    machines = [lab.machine(name) for name in standbys]
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while time.monotonic() < deadline:
+        for machine in machines:
+            if (machine.disk / path).exists():
+                machine.cut_power()
+                lab.kill(machine.name)
+                return machine.name
+        time.sleep(0.005)
+    raise TimeoutError("no standby was promoted")
+
+
+def waking_primary(database: Database) -> None:
+    lab, report = database.lab, database.report
+    former, *standbys = database.roles()
+    insert_rows(lab, former, "waking")
+    timeline = postgresql.api(lab, former, "patroni")["timeline"]
+    with faults.frozen(lab, former, "patroni"):
+        successor = cut_power_at_promotion(lab, standbys, timeline + 1)
+        (third,) = set(standbys) - {successor}
+        patroni(lab, "stop", third)  # It would take the lock first.
+        lab.wait(
+            lambda: not etcdcluster.get(lab, third, "/service/keel/leader"),
+            PATIENCE_SECONDS,
+            "the lock to expire",
+        )
+        row = json.loads(etcdcluster.get(lab, third, "/service/keel/history") or "")[-1]
+        report.expect(successor not in row, f"only the guard has ended the timeline: {row}")
+    wait_for_line(lab, former, f"My timeline {timeline} is behind")
+    patroni(lab, "start", third)
+    expect_check(lab, report, third, "primary", "critical", f"only {successor} can have")
+    lab.start(successor)
+    expect_rows(database, "waking")
