@@ -40,7 +40,7 @@ FIRST = (
     *("database-test", "page-test", "lint-certificates", "lint-alerts"),
 )
 """These targets are short, so a failure shows early."""
-BESIDE_SCENARIOS = ("image-coverage", "image-test", "sequences", "simulate", "compare")
+BESIDE_SCENARIOS = ("image-coverage", "image-test", "sequences", "simulate", "compare", "search")
 """These targets only compute. They use the CPU time that the scenarios leave."""
 LAST = ("scenarios-kernel", "vm")
 """Their guests have time limits, which the load of all shards could exhaust."""
