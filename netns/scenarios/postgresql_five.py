@@ -45,7 +45,7 @@ def refused_switchover(lab: Lab, report: Report, laptop: Laptop) -> None:
     faults.patroni(lab, "stop", D, E)
     demotions = postgresql.demotions(lab, [A])
     played = laptop.play("postgresql", "--limit", B, keel_postgresql_primary=B)
-    report.expect("needs 1 more of the hosts d, e" in played.output, "the playbook names the hosts")
+    report.expect("1 more of d, e" in played.output, "the playbook names the hosts")
     faults.patroni(lab, "start", D, E)
     has_stayed = postgresql.wait_for_primary(lab, EVERYONE) == A
     report.expect(has_stayed and postgresql.demotions(lab, [A]) == demotions, "a has kept its role")
@@ -55,7 +55,7 @@ def two_deaths(lab: Lab, report: Report, laptop: Laptop) -> None:
     with faults.lagging(lab, *SURVIVORS):
         insert_rows(lab, A, "last")
         lab.kill(A, B)
-    expect_check(lab, report, C, "primary", "critical", "needs 1 more of the hosts a, b")
+    expect_check(lab, report, C, "primary", "critical", "1 more of a, b")
     write_inventory(laptop, SURVIVORS)
     played = laptop.play("postgresql", check=False)
     is_refused = played.status != 0 and "left only on c, d, e" in played.output

@@ -79,7 +79,7 @@ def lost_disk(database: Database) -> None:
     wait_for_line(lab, primary, "its source has not been promoted")
     report.note(f"the empty {primary} does not copy {slow}, which has the lock")
     missing = ", ".join(sorted((primary, confirming)))
-    expect_check(lab, report, slow, "primary", "critical", f"needs 1 more of the hosts {missing}")
+    expect_check(lab, report, slow, "primary", "critical", f"1 more of {missing}")
     patroni(lab, "start", confirming)
     expect_rows(database, "disk")
 
@@ -115,6 +115,8 @@ def waking_primary(database: Database) -> None:
         )
         row = json.loads(etcdcluster.get(lab, third, "/service/keel/history") or "")[-1]
         report.expect(successor not in row, f"only the guard has ended the timeline: {row}")
+        # The server stays a primary. After SIGCONT, Patroni's cache would decide by chance.
+        lab.exec(former, ["systemctl", "kill", "--kill-whom=main", "--signal=KILL", "patroni"])
     wait_for_line(lab, former, f"My timeline {timeline} is behind")
     patroni(lab, "start", third)
     expect_check(lab, report, third, "primary", "critical", f"only {successor} can have")

@@ -243,6 +243,21 @@ def test_a_full_primary_stays_if_the_guard_would_refuse(tmp_path, away, state, p
     assert cluster.leader.is_primary
 
 
+def test_a_full_primary_does_not_count_on_a_host_with_old_data(cluster):
+    primary, _, repaired = cluster.nodes
+    (repaired.host.layout.old_data / "earlier/data").mkdir(parents=True)
+    primary.set_free(0)
+    primary.state = "unknown"
+    primary.run_timer()
+    assert cluster.leader is primary
+
+
+def test_the_history_loses_the_row_of_a_promotion_that_has_not_happened(cluster):
+    cluster.history = [[1, 128, "no recovery target specified"]]
+    assert cluster.elect(cluster.nodes[1])
+    assert [row[:2] for row in cluster.history] == [[1, 256]]
+
+
 def test_a_full_primary_hands_over_once(cluster):
     primary, behind, ahead = cluster.nodes
     cluster.commit(primary, ahead)

@@ -25,9 +25,10 @@ def listed(cluster):
 def test_a_host_leaves_the_list_only_after_another_standby_has_its_commits(cluster):
     primary, standby, _, _, leaving = cluster.nodes
     cluster.commit(primary, leaving)
-    leaving.power_off()
+    leaving.hangs = True  # Its server still streams.
     with pytest.raises(Failure, match="still waits for e"):
         cli.main(standby.host, ["keep-hosts", *"abc"])
+    leaving.power_off()
     standby.receive()
     assert cli.main(standby.host, ["keep-hosts", *"abc"]) == 0
     assert listed(cluster) == "abcd", "d still runs, and can confirm commits"
@@ -81,4 +82,4 @@ def test_the_check_says_for_which_hosts_a_promotion_waits(cluster):
         node.power_off()
     host = cluster.nodes[2].host
     assert health.main(host, ["primary", *"cde"]) == CRITICAL
-    assert "a promotion needs 1 more of the hosts a, b. Hint" in host.said[-1]
+    assert "a promotion needs the data of 1 more of a, b. Hint" in host.said[-1]

@@ -8,7 +8,7 @@ import pytest
 
 import keel_postgresql
 from keel_postgresql.programs import PLAYBOOK_PROGRAMS, PROGRAMS
-from keel_postgresql.setup import install
+from keel_postgresql.setup import files, install
 from tests.database.fakes.host import FakeHost
 
 SOURCE = Path(keel_postgresql.__file__).parent
@@ -87,3 +87,9 @@ def test_the_old_programs_stay_whole_if_a_file_cannot_be_written(tmp_path):
     with pytest.raises(FileExistsError):
         run(tmp_path)
     assert {(tmp_path / name).read_text() for name in (*OLD, f"{LIBRARY}/repair.py")} == {"old"}
+
+
+def test_no_other_user_can_read_the_passwords(tmp_path):
+    host = FakeHost(tmp_path)
+    files.write(host, {"/etc/patroni/config.yml": "password: secret"}, dry_run=False)
+    assert host.layout.config.stat().st_mode & 0o777 == 0o640

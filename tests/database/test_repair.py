@@ -7,7 +7,7 @@ import pytest
 from keel_postgresql.failover import cli as failover
 from keel_postgresql.host import DAY, HOUR, Done, Failure, Reply
 from keel_postgresql.repair import transfer
-from tests.database.fakes.cluster import Cluster
+from tests.database.fakes.cluster import Cluster, Record
 
 FROM_A = ["--pgdata=keel", "--dbname=host=fd00::a"]
 UNTIL_COPY = 8
@@ -176,6 +176,55 @@ def test_those_commits_are_not_given_up_if_they_cannot_be_put_aside(cluster):
     returned.run_timer(2 * UNTIL_COPY)
     assert not is_copying(returned)
     assert "may have commits that the primary lacks" in returned.host.said[-1]
+
+
+def test_a_diverged_host_that_seems_to_stream_stays_passed_over(cluster, monkeypatch):
+    returned, primary = pass_over_b(cluster)
+    monkeypatch.setattr(type(returned), "streams", property(lambda node: not node.is_primary))
+    for node in (primary, returned):
+        node.run_timer()
+    assert cluster.settings["keel_passed_over"] == {"b": True}
+
+
+def test_a_host_that_was_passed_over_returns_by_following_the_new_timeline(cluster):
+    returned, _ = pass_over_b(cluster)
+    returned.log.pop()
+    returned.receive()
+    returned.run_timer()
+    assert cluster.settings["keel_passed_over"] == {}
+
+
+def test_a_host_that_was_passed_over_takes_no_part_in_an_election(cluster):
+    returned, primary = pass_over_b(cluster)
+    returned.log += [Record(2, "another promotion")] * 9
+    assert not cluster.elect(returned)
+    cluster.nodes[0].power_off()
+    assert cluster.elect(primary)
+
+
+@pytest.mark.parametrize("is_forced_host", [False, True])
+def test_data_that_was_put_aside_before_a_forced_promotion_stays(cluster, is_forced_host):
+    node = cluster.nodes[2 if is_forced_host else 1]
+    (node.host.layout.old_data / "earlier/data").mkdir(parents=True)
+    pass_over_b(cluster)
+    node.run_timer()
+    assert (node.host.layout.old_data / "earlier/passed-over").is_dir()
+
+
+def test_a_primary_that_takes_the_lock_back_passes_over_its_successor(cluster):
+    former, successor, _ = cluster.nodes
+    former.hangs = True
+    assert cluster.elect(successor)
+    assert "keel_passed_over" not in cluster.settings
+    cluster.leader, former.hangs = former, False
+    with pytest.raises(Failure, match="not rewound"):
+        failover.main(successor.host, ["may-rewind"])
+    former.host.gateway = lambda _: Reply(status=200, body="{}")
+    former.run_timer()
+    assert cluster.settings["keel_promotion"]["name"] == "b", "etcd denies that a has the lock"
+    former.host.gateway = cluster.transact
+    former.run_timer()
+    assert not cluster.elect(successor)
 
 
 def test_the_old_data_stays_if_the_reply_to_the_order_is_lost(cluster):

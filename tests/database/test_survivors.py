@@ -102,3 +102,10 @@ def test_standbys_are_stranded_if_none_has_followed_the_last_primary(
     }
     has_data = {"b": True, "c": True}
     assert survivors.stranded(host, listing(keys), has_data) == stranded
+
+
+def test_a_host_that_the_guard_does_not_count_leaves_both_standbys_stranded(host):
+    both = {"b": True, "c": True}
+    assert survivors.stranded(host, listing({}), both, with_old_data=["b"]) == ["b", "c"]
+    passed_over = {"config": '{"keel_passed_over": {"b": true}}'}
+    assert survivors.stranded(host, listing(passed_over), both) == ["b", "c"]

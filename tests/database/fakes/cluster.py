@@ -293,11 +293,13 @@ class Cluster:
         return Reply(status=200)
 
     def transact(self, transaction: Any) -> Reply:
-        (condition,), (step,) = transaction["compare"], transaction["success"]
+        (condition,), (step, *_) = transaction["compare"], transaction["success"]
         assert b64decode(condition["key"]) == b"/service/keel/leader"
         holder = b64decode(condition["value"]).decode() if condition["target"] == "VALUE" else None
         if holder != (self.leader.name if self.leader else None):
             return Reply(status=200, body="{}")
+        if "request_range" in step:
+            return Reply(status=200, body='{"succeeded": true}')
         value = json.loads(b64decode(step["request_put"]["value"]))
         if b64decode(step["request_put"]["key"]) == b"/service/keel/history":
             self.history = value

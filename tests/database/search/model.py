@@ -5,8 +5,8 @@ than Patroni does: any standby may take a free lock, and any host may take its n
 late. So a standby lags for as long as it does not receive, and a Patroni hangs for as long as it
 does not follow.
 
-Not modeled: outages of etcd and Patroni's failsafe mode, changes of the list of hosts, the
-operator's consent, and a hang between Patroni's reading of etcd and its taking of the lock.
+Not modeled: outages of etcd, Patroni's pause and its failsafe mode, changes of the list of hosts,
+old data, and the operator's consent. The guard's survey and its record are one step.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ class Bounds(NamedTuple):
     hangs: int = 0
     lost_disks: int = 0
     repairs: int = 0
+    outdated_caches: int = 0
 
 
 class Role(IntEnum):
@@ -154,6 +155,9 @@ def _of_patroni(state: State, index: int, safeguards: Safeguards) -> Events:
         is_current = host.role is Role.PRIMARY and host.timeline >= state.history
         if state.lock == NOBODY and (host.role is Role.STANDBY or is_current):
             yield "takes the lock", state._replace(lock=index)  # Ha.is_healthiest_node
+        elif state.lock == NOBODY and host.role is Role.PRIMARY and state.left.outdated_caches:
+            renewed = state._replace(lock=index).spending("outdated_caches")
+            yield "renews its expired lock", renewed  # Etcd3._update_leader
     elif host.role is Role.PRIMARY:  # Ha.update_cluster_history
         yield "writes the history", state._replace(history=host.timeline)
     elif host.role is Role.STANDBY:

@@ -83,6 +83,11 @@ def test_a_successor_that_returns_would_lose_the_commit_of_a_primary_that_woke(s
     assert story[-2:] == ("b is promoted", LOSS)
 
 
+def test_a_primary_that_wakes_with_an_outdated_cache_can_lose_a_commit(safeguards):
+    bounds = Bounds(commits=1, promotions=1, stops=1, hangs=1, outdated_caches=1)
+    assert explore(3, bounds, safeguards).story[-2:] == ("a renews its expired lock", LOSS)
+
+
 def test_two_lost_disks_can_lose_a_commit(safeguards):
     story = explore(3, Bounds(commits=1, promotions=0, lost_disks=2), safeguards).story
     assert story[-1] == "no disk has an acknowledged commit"

@@ -1,4 +1,4 @@
-"""Finds the log that the archive lacks behind the newest backup, and sends what this host has.
+"""Finds the log that the archive lacks after the newest backup, and sends what this host has.
 
 Invariants:
 * A new primary compares the archive with its own history, so it finds a gap without help from the

@@ -78,7 +78,7 @@ def damaged_parts(host: Host) -> list[str]:
 
 
 def require_newest_log(host: Host, before: Catalog) -> None:
-    """Raise Problem if log is missing behind the newest backup.
+    """Raise Problem if log is missing after the newest backup.
 
     The archiver sends several segments at once, so only those from `before` the verification count.
     """

@@ -24,10 +24,10 @@ RECORD_ATTEMPTS = 5
 def require_rewindable(host: Host) -> None:
     config = patroni.read_config(host)
     known = repeat(host, lambda: record.read(host, config.api), attempts=RECORD_ATTEMPTS, pause=2)
-    if config.name in known.passed_over:
+    if known.must_keep_data(config.name):
         raise Failure(
-            "This host is not rewound, because it may have commits that postgresql_promote has left"
-            " behind. postgresql-repair keeps its data, and makes a new copy."
+            "This host is not rewound, because it may have commits that the primary lacks."
+            " postgresql-repair keeps its data, and makes a new copy."
         )
 
 

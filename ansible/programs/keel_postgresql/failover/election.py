@@ -31,9 +31,10 @@ def stand_for_election(host: Host, config: Config) -> None:
     members = patroni.members(host, config)
     if not is_vacant(members):
         return
-    found, _ = survey.take(host, config, members, record.read(host, config.api))
+    known = record.read(host, config.api)
+    found, _ = survey.take(host, config, members, known)
     # Patroni elects the last primary by itself. If it does not, the record may be an old one.
-    verdict = guard.judge(host, rule.not_alone(found))
+    verdict = guard.judge(host, rule.not_alone(found), known)
     if verdict.answer is not Answer.YES:
         state.say(host, TOPIC, f"There is no primary. This host waits, because {verdict.reason}.")
     elif keys.request_promotion(host, config):
@@ -47,11 +48,18 @@ def complete_record(host: Host, config: Config, status: Document) -> None:
     last, own = known.last, Promotion(name=config.name, timeline=status["timeline"])
     if last is None or (last != own and last.timeline <= own.timeline):
         record.note_promotion(host, config, own)
+    elif last != own and keys.has_lock(host, config):
+        # Patroni 4.0.7 renews an expired lock without a look at the history, if its cache is old.
+        record.note_promotion(host, config, own, passed_over=known.hosts & {last.name})
+        host.say(
+            f"This primary has taken the lock back after the promotion of {last.name}. That host"
+            " keeps its data, which may have commits that this primary lacks."
+        )
     rows = status.get("replication", [])
     names = {row["application_name"] for row in rows if row["state"] == "streaming"}
     if not names <= known.hosts:  # Any other client of the replication is no member.
         names &= {one.name for one in patroni.members(host, config)}
-    record.note_followers(host, config, known, {config.name, *names})
+    record.add_hosts(host, config, known, {config.name, *names})
 
 
 def take_step(host: Host, config: Config, status: Document) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from keel_postgresql import patroni, room, timer_state as state
-from keel_postgresql.failover import record, rule, survey
+from keel_postgresql.failover import record, survey
 from keel_postgresql.failover.rule import Impasse
 from keel_postgresql.host import HOUR, Failure, Host, SqlError
 from keel_postgresql.layout import LIBRARY
@@ -31,8 +31,10 @@ TOPIC = "handover"
 
 def choose_successor(host: Host, config: Config) -> str:
     """Return the standby with room that has the most log. Raises Failure and Impasse."""
+    known = record.read(host, config.api)
+    peers = survey.running_peers(config, patroni.members(host, config))
     reports, with_room = [], {}
-    for peer in survey.running_peers(config, patroni.members(host, config)):
+    for peer in (one for one in peers if one.name not in known.passed_over):
         with suppress(SqlError), survey.connect_to_peer(host, config, peer) as session:
             report = survey.read_report(host, session, peer.name, config.address)
             reports.append(report)
@@ -42,8 +44,8 @@ def choose_successor(host: Host, config: Config) -> str:
         raise Failure("no standby that responds has room")
     with suppress(SqlError):  # A full server may be unable to report to the guard too.
         reports.append(survey.read_own_report(host, config))
-    witnesses = dict.fromkeys(one.name for one in reports if not one.has_old_data)
-    rule.foresee(witnesses, record.read(host, config.api).hosts)
+    with_old_data = [one.name for one in reports if one.has_old_data]
+    known.foresee(dict.fromkeys(one.name for one in reports), with_old_data=with_old_data)
     return max(with_room, key=lambda name: with_room[name])
 
 

@@ -16,7 +16,7 @@ PREFIX = "/service/keel/"
 
 
 def end_timeline(host: Host, config: Config, end: Position) -> None:
-    """Keep every primary of this timeline from taking the lock again. Raises Failure.
+    """Keep a primary of this timeline from taking the lock again. Raises Failure.
 
     Such a primary needs no promotion, so no guard would stop it. Patroni compares its timeline with
     the key `history`, but writes that key only some seconds after a promotion. It then replaces
@@ -24,24 +24,36 @@ def end_timeline(host: Host, config: Config, end: Position) -> None:
     """
     rows = [row for row in patroni.history(host, config.api) if row[0] < end.timeline]
     rows.append([end.timeline, end.offset, "no recovery target specified"])
-    has_lock = {"target": "VALUE", "value": _encode(config.name)}
-    if not _put(host, config, "history", rows, lock=has_lock):
+    # Another host's request from just before the lock would depose the new primary.
+    drop_request = {"request_delete_range": {"key": _encode(f"{PREFIX}failover")}}
+    if not _transact(host, config, _held_by(config.name), _put("history", rows), drop_request):
         raise Failure("this host has lost the lock")
 
 
 def request_promotion(host: Host, config: Config) -> bool:
     """Return False if a host has the lock, because the request would depose it. Raises Failure."""
     is_vacant = {"target": "CREATE", "create_revision": 0}
-    return _put(host, config, "failover", {"member": config.name}, lock=is_vacant)
+    return _transact(host, config, is_vacant, _put("failover", {"member": config.name}))
 
 
-def _put(host: Host, config: Config, key: str, value: object, *, lock: Document) -> bool:
-    """Write the key if Patroni's lock is as described, and return whether it was."""
-    put = {"key": _encode(PREFIX + key), "value": _encode(json.dumps(value))}
-    transaction = {
-        "compare": [{"key": _encode(f"{PREFIX}leader"), **lock}],
-        "success": [{"request_put": put}],
-    }
+def has_lock(host: Host, config: Config) -> bool:
+    """Ask etcd, because a Patroni that has just woken answers from its cache. Raises Failure."""
+    # With no step at all, etcd would compare without a quorum.
+    read = {"request_range": {"key": _encode(f"{PREFIX}leader")}}
+    return _transact(host, config, _held_by(config.name), read)
+
+
+def _held_by(name: str) -> Document:
+    return {"target": "VALUE", "value": _encode(name)}
+
+
+def _put(key: str, value: object) -> Document:
+    return {"request_put": {"key": _encode(PREFIX + key), "value": _encode(json.dumps(value))}}
+
+
+def _transact(host: Host, config: Config, lock: Document, *steps: Document) -> bool:
+    """Take the steps if Patroni's lock is as described, and return whether it was."""
+    transaction = {"compare": [{"key": _encode(f"{PREFIX}leader"), **lock}], "success": steps}
     for address in config.etcd_members:
         reply = host.etcd(address, "/v3/kv/txn", transaction, seconds=patroni.SECONDS)
         if reply.status == HTTPStatus.OK:

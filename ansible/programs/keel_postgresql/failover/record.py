@@ -6,15 +6,18 @@ Invariants:
 (L1) The list has every host that may have the only second copy of a commit. A new host enters the
      list after its copy, and before its server starts.
 (L2) A host leaves the list only after a standby that stays has received all of the primary's log.
+(L3) A host that was passed over may have commits that the primary lacks, even on a timeline with
+     the same number. It takes no part in a promotion, and its data is not deleted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from keel_postgresql import patroni
+from keel_postgresql import durable, patroni
+from keel_postgresql.failover import rule
 from keel_postgresql.failover.rule import Promotion
 from keel_postgresql.host import Failure, Host
 from keel_postgresql.patroni import Config, Document, History
@@ -23,6 +26,7 @@ PROMOTION = "keel_promotion"
 # These sets are mappings, because Patroni merges the changes of a mapping, but replaces a list.
 HOSTS = "keel_hosts"
 PASSED_OVER = "keel_passed_over"
+KEPT_DATA = "passed-over"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,7 +35,28 @@ class Record:
     hosts: frozenset[str]
     is_list_stored: bool
     passed_over: frozenset[str]
-    """The hosts that may have commits which the operator's consent has left behind."""
+    """The hosts that may have commits which a primary has left behind."""
+
+    def must_keep_data(self, standby: str) -> bool:
+        """If that standby was promoted last, a former primary has taken the lock back."""
+        return standby in self.passed_over or (self.last is not None and self.last.name == standby)
+
+    def foresee(
+        self,
+        timelines: Mapping[str, int | None],
+        *,
+        with_old_data: Collection[str] = (),
+        may_lead_alone: bool = False,
+    ) -> None:
+        """Raise Impasse unless the guard can allow one of these hosts."""
+        eligible = {name: timelines[name] for name in timelines.keys() - self.passed_over}
+        rule.foresee(
+            eligible,
+            {*self.hosts, *timelines},
+            self.last,
+            with_old_data=with_old_data,
+            may_lead_alone=may_lead_alone,
+        )
 
 
 def parse(host: Host, settings: Document, *, history: History, failsafe: Collection[str]) -> Record:
@@ -85,11 +110,17 @@ def remove_hosts(host: Host, config: Config, names: Collection[str]) -> None:
     _change(host, config, {HOSTS: dict.fromkeys(names)})
 
 
-def note_followers(host: Host, config: Config, current: Record, names: Collection[str]) -> None:
-    """These hosts have no log beyond the primary's history. Raises Failure."""
-    add_hosts(host, config, current, names)
-    if returned := current.passed_over.intersection(names):
-        _change(host, config, {PASSED_OVER: dict.fromkeys(returned)})
+def note_return(host: Host, config: Config, current: Record) -> None:
+    """This host has no log beyond the primary's history any more (L3). Raises Failure."""
+    if config.name in current.passed_over:
+        protect_old_data(host)
+        _change(host, config, {PASSED_OVER: {config.name: None}})
+
+
+def protect_old_data(host: Host) -> None:
+    """Leave it to the operator to delete the data that a repair has put aside."""
+    for path in host.layout.old_data.glob("*/data"):
+        durable.replace(path, path.with_name(KEPT_DATA))
 
 
 def _change(host: Host, config: Config, patch: Document) -> None:

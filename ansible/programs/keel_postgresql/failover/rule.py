@@ -18,7 +18,8 @@ Invariants:
 The rule relies on three facts. tests/database/search loses commits without any one of them:
 * Only hosts confirm commits (synchronous_standby_names in the role's defaults).
 * An empty host copies only a promoted primary (repair/transfer.py).
-* A former primary cannot take the lock after a promotion was allowed (keys.py).
+* A former primary does not take the lock after a promotion was allowed. keys.py ensures that,
+  unless its Patroni acts on an outdated cache.
 """
 
 from __future__ import annotations
@@ -128,6 +129,7 @@ def foresee(
     hosts: Collection[str],
     last: Promotion | None = None,
     *,
+    with_old_data: Collection[str] = (),
     may_lead_alone: bool = False,
 ) -> None:
     """Raise Impasse if the guard will allow none of these hosts, even once all of them report.
@@ -136,7 +138,9 @@ def foresee(
     """
     newest = last.timeline if last else 1
     reports = [
-        Report(name=name, position=Position(timeline or newest, 0))
+        Report(
+            name=name, position=Position(timeline or newest, 0), has_old_data=name in with_old_data
+        )
         for name, timeline in timelines.items()
     ]
     everyone = {*hosts, *timelines}
@@ -147,8 +151,8 @@ def foresee(
             return
     if last and reports and all(_may_exist(last, own, reports) for own in reports):
         raise Impasse(f"only {last.name} can have the commits of timeline {last.timeline}")
-    missing = sorted(everyone - set(timelines))
-    raise Impasse(f"a promotion needs {len(missing) - 1} more of the hosts {', '.join(missing)}")
+    missing = sorted(everyone - {one.name for one in reports if one.is_final})
+    raise Impasse(f"a promotion needs the data of {len(missing) - 1} more of {', '.join(missing)}")
 
 
 def not_alone(survey: Survey) -> Survey:

@@ -80,7 +80,7 @@ def take(
 
     peers = running_peers(config, members)
     with ThreadPoolExecutor(max_workers=16) as pool:
-        replies = list(pool.map(ask, peers))
+        replies = list(pool.map(ask, (one for one in peers if one.name not in known.passed_over)))
     # This host is asked last, because it may still receive the log that the others have reported.
     own = read_own_report(host, config)
     survey = Survey(

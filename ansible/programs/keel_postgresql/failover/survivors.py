@@ -1,8 +1,9 @@
 """Tells the playbook, before its first change, whether the database can get a primary by itself.
 
 Standard input has JSON. `listing` is etcdctl's JSON with Patroni's keys, or is empty if they are
-unknown. `has_data` says for each host of the run whether it has the database. Patroni may be
-stopped on those hosts, so this program asks no server.
+unknown. `has_data` says for each host of the run whether it has the database, and `with_old_data`
+names those on which a repair keeps data. Patroni may be stopped on those hosts, so
+this program asks no server.
 """
 
 from __future__ import annotations
@@ -19,7 +20,9 @@ from keel_postgresql.host import Host
 WITHOUT_DATA = "uninitialized"
 
 
-def stranded(host: Host, listing: str, has_data: Mapping[str, bool]) -> list[str]:
+def stranded(
+    host: Host, listing: str, has_data: Mapping[str, bool], with_old_data: Sequence[str] = ()
+) -> list[str]:
     """Return the hosts of the run that have the database, if no host will be promoted."""
     if not listing:
         return []
@@ -48,7 +51,7 @@ def stranded(host: Host, listing: str, has_data: Mapping[str, bool]) -> list[str
     # Only Patroni's own election lets the last primary lead alone, and this key decides that.
     elects_last = known.last is not None and value("sync").get("leader") in (known.last.name, None)
     try:
-        rule.foresee(timelines, known.hosts, known.last, may_lead_alone=elects_last)
+        known.foresee(timelines, with_old_data=with_old_data, may_lead_alone=elects_last)
     except rule.Impasse:
         return sorted(survivors)
     return []
@@ -60,5 +63,5 @@ def _decode(text: str) -> str:
 
 def main(host: Host, _arguments: Sequence[str]) -> int:
     request = json.loads(host.read_input())
-    host.say(json.dumps(stranded(host, request["listing"], request["has_data"])))
+    host.say(json.dumps(stranded(host, **request)))
     return 0

@@ -25,7 +25,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from keel_postgresql import patroni, plugin, room
-from keel_postgresql.failover import record, rule
+from keel_postgresql.failover import record
+from keel_postgresql.failover.record import Record
 from keel_postgresql.failover.rule import Impasse
 from keel_postgresql.host import MB, Failure, Host
 from keel_postgresql.patroni import PATRONICTL
@@ -160,10 +161,10 @@ def running_timelines(cluster: Cluster) -> dict[str, int | None]:
     return {name: cluster[name].get("timeline") for name in running}
 
 
-def require_switchover(cluster: Cluster, hosts: Collection[str], primary: str) -> None:
+def require_switchover(cluster: Cluster, known: Record, primary: str) -> None:
     """(H4). After a switchover, the former primary reports as a standby."""
     try:
-        rule.foresee(running_timelines(cluster), hosts)
+        known.foresee(dict.fromkeys(running_timelines(cluster)))
     except Impasse as impasse:
         raise Problem(
             WARNING,
@@ -173,9 +174,7 @@ def require_switchover(cluster: Cluster, hosts: Collection[str], primary: str) -
         ) from None
 
 
-def check_spare(
-    cluster: Cluster, quorum: Collection[str], name: str, hosts: Collection[str] = ()
-) -> str:
+def check_spare(cluster: Cluster, quorum: Collection[str], name: str) -> str:
     others = working_hosts(cluster, quorum) - {name}
     if len(others) < 2:
         raise Problem(
@@ -185,19 +184,15 @@ def check_spare(
             f"run `{PATRONICTL} list`, and `journalctl -u patroni` on each host that is missing "
             "or not streaming",
         )
-    if name == find_primary(cluster):
-        require_switchover(cluster, hosts, name)
     return f"The database can spare {name}"
 
 
-def check_successor(
-    cluster: Cluster, quorum: Collection[str], name: str, hosts: Collection[str] = ()
-) -> str:
+def check_successor(cluster: Cluster, quorum: Collection[str], name: str) -> str:
     primary = find_primary(cluster)
     if name == primary:
         return f"{name} is the primary"
     check_works(cluster, quorum, name)
-    check_spare(cluster, quorum, primary, hosts)
+    check_spare(cluster, quorum, primary)
     return f"{name} can take over"
 
 
@@ -228,7 +223,7 @@ def require_election(host: Host, cluster: Cluster) -> None:
         return
     try:
         known = record.read(host, patroni.api_of(f"{min(timelines)}.keel"), seconds=3)
-        rule.foresee(timelines, known.hosts, known.last, may_lead_alone=True)
+        known.foresee(timelines, may_lead_alone=True)
     except Failure:
         return  # Without etcd, the check still reports the missing primary.
     except Impasse as impasse:
@@ -261,11 +256,12 @@ def judge(host: Host, question: str, *names: str) -> str:
     cluster = ask_all(host, addresses)
     quorum = [one["Member"] for one in members if one["Role"] == "Quorum Standby"]
     name = patroni.read_config(host).name
-    if question == "works":
-        return check_works(cluster, quorum, name)
-    hosts = record.read(host, patroni.api_of(addresses[find_primary(cluster)])).hosts
-    check = {"spare": check_spare, "successor": check_successor}[question]
-    return check(cluster, quorum, name, hosts)
+    questions = {"works": check_works, "spare": check_spare, "successor": check_successor}
+    answer, primary = questions[question](cluster, quorum, name), find_primary(cluster)
+    moves_primary = question == ("spare" if name == primary else "successor")
+    if moves_primary:
+        require_switchover(cluster, record.read(host, patroni.api_of(addresses[primary])), primary)
+    return answer
 
 
 def main(host: Host, arguments: Sequence[str]) -> int:

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 
 from keel_postgresql import sql
+from keel_postgresql.health.commits import CONFIRMED
 from keel_postgresql.host import Failure, Host, Session, SqlError
 from keel_postgresql.patroni import PATRONICTL
 
@@ -84,9 +85,8 @@ def connect(host: Host) -> Iterator[Session]:
 
 
 def can_commit(session: Session) -> bool:
-    query = """select where current_setting('synchronous_standby_names') = ''
-        or exists (select from pg_stat_replication where sync_state in ('quorum', 'sync'))"""
-    return bool(session.query(query))
+    needs_none = "current_setting('synchronous_standby_names') = ''"
+    return bool(session.query(f"select where {needs_none} or exists ({CONFIRMED})"))
 
 
 def require_free(host: Host, session: Session, name: str) -> None:

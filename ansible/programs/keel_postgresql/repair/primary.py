@@ -17,7 +17,8 @@ from keel_postgresql.repair.policy import Refusal
 NAME = {"application_name": "postgresql-repair"}
 TABLESPACES = """select place from pg_tablespace, pg_tablespace_location(oid) as place
     where starts_with(place, '/')"""
-REPLAYED = """select application_name, replay_lsn::text from pg_stat_replication
+# A diverged standby streams up to the fork again and again, and reports its own later position.
+REPLAYED = """select application_name, least(replay_lsn, sent_lsn)::text from pg_stat_replication
     where usename = 'replicator' and state = 'streaming' and replay_lsn is not null"""
 
 

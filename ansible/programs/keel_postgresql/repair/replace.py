@@ -4,7 +4,7 @@ Invariants:
 * Patroni replaces the data. It refuses that on the leader, and during a rewind or another copy.
 * Old data is deleted only while the primary and a standby have all commits, or if that data is an
   unfinished copy.
-* Only the operator deletes the data of a host that postgresql_promote has passed over.
+* Only the operator deletes the data of a host that a primary has passed over.
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ from keel_postgresql.repair.primary import Primary, find_healthy
 from keel_postgresql.retry import repeat
 
 TOPIC = "repair"
-PASSED_OVER = "passed-over"
 MAY_COPY = (None, "stopping", "creating replica")
 REINIT_ATTEMPTS = 20
 """Patroni objects during each of its attempts to start the server."""
@@ -80,8 +79,8 @@ def copy_database(host: Host, primary: Primary) -> bool:
     if primary.config.name in standbys:
         return False
     is_worthless = is_unfinished_copy(data)
-    passed_over = record.read(host, primary.config.api).passed_over
-    is_passed_over = primary.config.name in passed_over and not is_worthless
+    known = record.read(host, primary.config.api)
+    is_passed_over = known.must_keep_data(primary.config.name) and not is_worthless
     keeps = policy.keeps_old_data(
         measure_room(host, primary),
         copies=len(list(host.layout.old_data.glob("*"))),
@@ -93,7 +92,7 @@ def copy_database(host: Host, primary: Primary) -> bool:
     place.mkdir(mode=0o700, parents=True)
     try:
         if keeps:
-            link_files(host, place / (PASSED_OVER if is_passed_over else "data"))
+            link_files(host, place / (record.KEPT_DATA if is_passed_over else "data"))
         reinitialize(host, primary.config)
     except Failure as objection:
         # Patroni may have obeyed an order whose reply was lost.
@@ -117,7 +116,9 @@ def delete_old_data(host: Host, config: Config) -> None:
     """Delete the data that a copy has replaced, once no commit depends on it. Raises SqlError."""
     kept = sorted(host.layout.old_data.glob("*/data"))
     primary = find_healthy(host, config) if kept else None
-    if primary and (standbys := primary.current_standbys()):
+    if primary and config.name in record.read(host, config.api).passed_over:
+        record.protect_old_data(host)
+    elif primary and (standbys := primary.current_standbys()):
         for path in kept:
             shutil.rmtree(path)  # The empty directory still counts as a copy.
             host.say(

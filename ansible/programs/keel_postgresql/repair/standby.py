@@ -11,6 +11,7 @@ import re
 from dataclasses import asdict
 
 from keel_postgresql import patroni, timer_state as state
+from keel_postgresql.failover import record
 from keel_postgresql.host import MB, Failure, Host, Process, SqlError
 from keel_postgresql.patroni import PATRONICTL, Config, Document
 from keel_postgresql.repair import policy, replace
@@ -34,6 +35,22 @@ def works(host: Host, status: Document) -> bool:
         receiver = find_process(host, "^postgres: keel: walreceiver")
         return receiver is not None and receiver.seconds > SETTLED_SECONDS
     return (status.get("role"), status.get("state")) == ("primary", "running")
+
+
+def has_returned(host: Host, config: Config, status: Document) -> bool:
+    """A host that was passed over also seems to stream while it asks for an ended timeline."""
+    try:
+        known = record.read(host, config.api)
+    except Failure:
+        return True  # Without etcd, no repair begins.
+    if config.name not in known.passed_over:
+        return True
+    if not known.last or status.get("timeline") != known.last.timeline:
+        return False
+    if not find_healthy(host, config):
+        return False
+    record.note_return(host, config, known)
+    return True
 
 
 def observe_stall(host: Host, primary: Primary, status: Document) -> Stall | None:
@@ -73,7 +90,7 @@ def take_step(host: Host, config: Config) -> None:
     """Raises Refusal, Failure, SqlError and OSError."""
     replace.delete_old_data(host, config)
     status = patroni.document(host, config.api, "/patroni")
-    if works(host, status):
+    if works(host, status) and has_returned(host, config, status):
         end_repair(host)
         state.forget(host, TOPIC)
         replace.forget_old_copies(host)

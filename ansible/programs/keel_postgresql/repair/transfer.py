@@ -64,7 +64,9 @@ def enter_list(host: Host, config: Config) -> None:
     """Let later promotions count this host, before it can confirm a commit. Raises Failure."""
 
     def step() -> None:
-        record.add_hosts(host, config, record.read(host, config.api), [config.name])
+        known = record.read(host, config.api)
+        record.add_hosts(host, config, known, [config.name])
+        record.note_return(host, config, known)
 
     # After a failure, Patroni deletes the finished copy.
     repeat(host, step, attempts=HOUR // PAUSE_SECONDS, pause=PAUSE_SECONDS)

@@ -64,6 +64,7 @@ def main(host: Host, arguments: Sequence[str]) -> int:
         "memory_mb": memory(host) // MB,
         "disk_mb": disk_size(host) // MB,
         "has_data": any(host.layout.home.glob("*/keel/global/pg_control")),
+        "has_old_data": any(host.layout.home.glob("*/keel.old/*/data")),
         "has_ufw": ufw.exists() and "ENABLED=yes" in ufw.read_text().splitlines(),
         "other_listeners": other_listeners(host),
         "configured_port": configured_port(host.layout.path(arguments[0])),

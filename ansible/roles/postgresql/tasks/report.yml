@@ -14,6 +14,14 @@
       Hint: run the playbook keel.cluster.postgresql_update, which restarts one host at a time.
   when: _keel_pg_pending.restart | length > 0
 
+- name: Say that the strict mode is still on
+  ansible.builtin.debug:
+    msg: >-
+      Warning: while all standbys are away, another client of the replication can still confirm a commit.
+      Hint: run the playbook without --limit, when all hosts respond.
+  when: _keel_pg_left_out | length > 0 and _keel_pg_current.synchronous_mode_strict | default(false) | bool
+  run_once: true # noqa: run-once[task]
+
 - name: Report on the database
   ansible.builtin.debug:
     msg: "{{ lookup('template', 'report.txt.j2').splitlines() }}"

@@ -22,9 +22,14 @@
         _keel_pg_has_data: >-
           {{ dict(_keel_pg_surveys | map(attribute='_keel_pg_status.json.self.name')
                   | zip(_keel_pg_surveys | map(attribute='_keel_pg_host.has_data'))) }}
+        _keel_pg_question:
+          listing: "{{ _keel_pg_keys.stdout | default('') }}"
+          has_data: "{{ _keel_pg_has_data }}"
+          with_old_data: >-
+            {{ _keel_pg_surveys | selectattr('_keel_pg_host.has_old_data') | map(attribute='_keel_pg_status.json.self.name') }}
       keel.cluster.postgresql_program:
         command: [find-stranded]
-        stdin: "{{ {'listing': _keel_pg_keys.stdout | default(''), 'has_data': _keel_pg_has_data} | to_json }}"
+        stdin: "{{ _keel_pg_question | to_json }}"
         read_only: true
       delegate_to: >-
         {{ _keel_pg_surveys | selectattr('_keel_pg_host.has_data') | map(attribute='inventory_hostname')
