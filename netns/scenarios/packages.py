@@ -77,7 +77,9 @@ def uninstall_a_mesh(lab: Lab, report: Report) -> None:
     report.expect("not encrypted, in /var/lib/keel-etcd" in purged, "the purge names etcd's data")
     mesh.wait_until_whole(lab, (A, B))
     lab.wait(lambda: has_two_voters(lab), PATIENCE_SECONDS, "c's removal from etcd")
-    lab.put(B, "/run/systemd/system/etcd.service.d/failing.conf", FAILING_STOP)
+    drop_in = "/run/systemd/system/etcd.service.d/failing.conf"
+    lab.exec(B, ["mkdir", "-p", str(Path(drop_in).parent)])
+    lab.exec(B, ["tee", drop_in], input=FAILING_STOP)
     lab.exec(B, ["systemctl", "daemon-reload"])
     uninstall.follow_manual(lab, B, "--one-voter")
     lab.exec(B, ["rm", "-r", "/run/systemd/system/etcd.service.d"])
