@@ -139,7 +139,8 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.JOIN_UNCONFIRMED: warning(
         "{subject} has not confirmed this node's join yet",
         "if the join was interrupted, run `keel mesh join` again with the same token. Otherwise"
-        " check that {subject} is reachable, then run `keel mesh sync` to retry",
+        " check that {subject} is reachable, then run `keel mesh sync` to retry. If {subject} is"
+        " permanently lost, run `keel mesh leave`, and then join with another member's invite",
     ),
     Code.WINDOW_OPEN: warning(
         "a network change is pending: {detail}",
