@@ -33,7 +33,12 @@ def broken_promise(state: State) -> str | None:
 def without_names(state: State) -> Hashable:
     """Renumber the hosts, so that most states which differ only in the names become equal."""
     hosts, lock, recorded = state.hosts, state.lock, state.recorded_host
-    order = sorted(range(len(hosts)), key=lambda one: (one == lock, one == recorded, hosts[one]))
+    sources = [host.source for host in hosts]
+    looks = {
+        index: (index == lock, index == recorded, host.log, host.role, sources.count(index))
+        for index, host in enumerate(hosts)
+    }
+    order = sorted(looks, key=lambda one: (looks[one], looks.get(sources[one], ())))
     number = {old: new for new, old in enumerate(order)} | {NOBODY: NOBODY}
     renamed = tuple((hosts[one].log, hosts[one].role, number[hosts[one].source]) for one in order)
     rest = state._replace(hosts=(), lock=number[lock], recorded_host=number[recorded])

@@ -78,7 +78,6 @@ def test_a_successor_that_returns_would_lose_the_commit_of_a_primary_that_woke(s
     shortcuts = {"b writes a commit", "c takes the lock", "a passes the guard", "b is rewound"}
     bounds = Bounds(commits=1, promotions=2, stops=2, hangs=1)
     story = explore(3, bounds, unsafe, without=shortcuts).story
-    print(*story, sep="\n")
     assert {"a hangs beyond its lock", "b stops", "a takes the lock", "a stops"} <= set(story)
     assert story[-2:] == ("b is promoted", LOSS)
 
