@@ -73,6 +73,13 @@ def passed_over_host_returns(lab: Lab, report: Report) -> None:
     lab.wait(lambda: faults.copies(lab, B) > 0, 2 * PATIENCE_SECONDS, "the repair of b")
     postgresql.wait_for_primary(lab, (B, *SURVIVORS))
     report.expect(count_rows(lab, B, "last") == 0, faults.repairs(lab, B))
-    backup.type_manual(lab, B, "passed-over", postgresql.MANUAL.with_stem("postgresql-repair"))
+    kept = expect_check(lab, report, B, "disk", "warning", "may have commits").split()[0]
+    # With an archive, b would have fetched the history of the timeline that has left it behind.
+    lab.exec(B, ["sh", "-ec", f"cp -a {postgresql.DATA}/pg_wal/*.history {kept}/pg_wal"])
+    page = postgresql.MANUAL.with_stem("postgresql-repair")
+    backup.type_manual(lab, B, "passed-over", page)
     rows = count_rows(lab, B, "last", "port=5433")
     report.expect(rows == ROWS, f"the data that b has kept has {rows} of the {ROWS} lost rows")
+    backup.type_manual(lab, B, "pg_ctl stop", page)
+    lab.exec(B, ["rm", "-r", kept])
+    expect_check(lab, report, B, "disk", "ok")

@@ -1,5 +1,7 @@
 """The checks call no healthy workload broken, and no broken one healthy."""
 
+import shutil
+
 import pytest
 
 from keel_postgresql.health import cluster as cluster_health, server
@@ -75,3 +77,10 @@ def test_every_host_names_the_disk_of_a_full_primary(tmp_path, check):
     for node, text in ((primary, "This host's disk is full"), (standby, "as with a full disk")):
         assert cluster_health.main(node.host, [check, *"abc"]) == CRITICAL
         assert text in node.host.said[-1]
+
+
+def test_a_missing_directory_is_not_called_full(tmp_path):
+    host = Cluster(tmp_path).nodes[0].host
+    shutil.rmtree(host.layout.data)
+    assert server.main(host, ["disk"]) == CRITICAL
+    assert "does not exist. Hint: mount its disk" in host.said[-1]

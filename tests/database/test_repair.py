@@ -1,11 +1,14 @@
 """Whole repairs of a standby, by the timer's passes, and Patroni's attempts to copy."""
 
 import os
+import shutil
 
 import pytest
 
 from keel_postgresql.failover import cli as failover
+from keel_postgresql.health import cluster as health, server
 from keel_postgresql.host import DAY, HOUR, Done, Failure, Reply
+from keel_postgresql.plugin import OK, WARNING
 from keel_postgresql.repair import transfer
 from tests.database.fakes.cluster import Cluster, Record
 
@@ -168,6 +171,21 @@ def test_the_commits_that_a_forced_promotion_has_left_behind_are_never_deleted(c
     (kept,) = returned.host.layout.old_data.glob("*/passed-over/commits")
     assert (kept.read_text(), returned.commits) == ("commit1 commit2", ["commit1"])
     assert failover.main(returned.host, ["may-rewind"]) == 0
+    returned.host.programs["check_disk"] = lambda _: Done(output="DISK OK")
+    assert server.main(returned.host, ["disk"]) == WARNING
+    assert returned.host.said[-1].startswith(f"{kept.parent} may have commits")
+    shutil.rmtree(kept.parent)
+    assert server.main(returned.host, ["disk"]) == OK
+
+
+def test_the_check_does_not_offer_to_drop_those_commits(cluster):
+    _, primary = pass_over_b(cluster)
+    assert health.main(primary.host, ["standbys", *"abc"]) == WARNING
+    assert "b does not stream, and may have commits" in primary.host.said[-1]
+    assert "reinit" not in primary.host.said[-1]
+    cluster.nodes[0].damage()
+    health.main(primary.host, ["standbys", *"abc"])
+    assert primary.host.said[-1].endswith("reinit --force keel a`")
 
 
 def test_those_commits_are_not_given_up_if_they_cannot_be_put_aside(cluster):

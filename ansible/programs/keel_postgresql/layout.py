@@ -8,6 +8,8 @@ from pathlib import Path
 LIBRARY = "/usr/local/lib/keel-postgresql"
 CONFIG = "/etc/patroni/config.yml"
 CREDENTIALS = "/etc/keel/credentials/patroni"
+KEPT_DATA = "passed-over"
+"""The name of old data that only the operator deletes."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -20,13 +20,13 @@ from keel_postgresql import durable, patroni
 from keel_postgresql.failover import rule
 from keel_postgresql.failover.rule import Promotion
 from keel_postgresql.host import Failure, Host
+from keel_postgresql.layout import KEPT_DATA
 from keel_postgresql.patroni import Config, Document, History
 
 PROMOTION = "keel_promotion"
 # These sets are mappings, because Patroni merges the changes of a mapping, but replaces a list.
 HOSTS = "keel_hosts"
 PASSED_OVER = "keel_passed_over"
-KEPT_DATA = "passed-over"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -15,6 +15,7 @@ Invariants:
      shows a dead host as streaming until its key expires.
 (H3) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no other.
 (H4) No gate approves a switchover that the guard would refuse for a lack of hosts.
+(H5) No hint offers to drop the data of a host that the record lists as passed over.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 from keel_postgresql import patroni, plugin, room
@@ -37,9 +39,10 @@ MAX_LAG = 64 * MB
 MAX_REPLAY_LAG = 1024 * MB
 """A long query on a standby delays the replay, but that standby still confirms commits."""
 BROKEN = "does not stream"
+MUST_KEEP_DATA = "keel_must_keep_data"
 
 Status = Mapping[str, Any]
-"""A host's reply to GET /patroni. It is empty if the host does not respond."""
+"""A host's reply to GET /patroni, and MUST_KEEP_DATA. It is empty if the host does not respond."""
 Cluster = Mapping[str, Status]
 
 
@@ -80,12 +83,23 @@ def repair_hint(names: Collection[str]) -> str:
     )
 
 
+def broken_standby(name: str, status: Status) -> Problem:
+    if status.get(MUST_KEEP_DATA):  # (H5)
+        return Problem(
+            WARNING,
+            f"{name} {BROKEN}, and may have commits that the primary lacks",
+            "a repair begins within 3 minutes, and keeps that data. If this lasts, run"
+            " `journalctl -u postgresql-repair` there",
+        )
+    return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))
+
+
 def standby_problem(name: str, status: Status, primary: Status) -> Problem | None:
     """Return why this host is no working standby (H2)."""
     if not status:
         hint = (
-            f"run `systemctl restart patroni` on {name}, or the playbook `postgresql` if {name} is"
-            " a new machine"
+            "start each machine that is off. On a machine that runs, use"
+            " `systemctl restart patroni`. For a new machine, run the playbook `postgresql`"
         )
         return Problem(WARNING, f"Patroni does not respond on {name}", hint)
     states = {row["application_name"]: row["state"] for row in primary.get("replication", [])}
@@ -96,7 +110,7 @@ def standby_problem(name: str, status: Status, primary: Status) -> Problem | Non
     if is_copying or states.get(name) == "catchup":
         return Problem(WARNING, f"{name} is catching up", f"wait, or {journal}")
     if states.get(name) != "streaming" or status.get("replication_state") != "streaming":
-        return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))
+        return broken_standby(name, status)
     if status["xlog"]["paused"]:
         # Unless Patroni is paused too, it resumes the replay within seconds.
         hint = f"run `{PATRONICTL} resume`"
@@ -201,7 +215,13 @@ def ask_all(host: Host, addresses: Mapping[str, str]) -> Cluster:
         return patroni.document(host, patroni.api_of(address), "/patroni")
 
     with ThreadPoolExecutor(max_workers=16) as pool:
-        return dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
+        cluster = dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
+    with suppress(Problem, Failure):  # Without a primary or etcd, Patroni drops no data either.
+        if faulty := [name for name in standby_problems(cluster) if cluster[name]]:
+            known = record.read(host, patroni.api_of(addresses[find_primary(cluster)]), seconds=3)
+            for name in filter(known.must_keep_data, faulty):
+                cluster[name] = {**cluster[name], MUST_KEEP_DATA: True}
+    return cluster
 
 
 def listed_members(host: Host) -> Any:
@@ -230,8 +250,8 @@ def require_election(host: Host, cluster: Cluster) -> None:
         raise Problem(
             CRITICAL,
             f"There is no primary, because {impasse}",
-            "start the machine and its Patroni. If its data is lost, run the playbook"
-            " `postgresql`, which offers to promote a survivor",
+            "start such a machine and its Patroni. If its data is lost, or you cannot wait, run"
+            " the playbook `postgresql`, which offers to promote a survivor",
         ) from None
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from keel_postgresql import patroni, timer_state as state
 from keel_postgresql.failover import record
 from keel_postgresql.host import Failure, Host
+from keel_postgresql.layout import KEPT_DATA
 from keel_postgresql.patroni import Config
 from keel_postgresql.repair import policy
 from keel_postgresql.repair.policy import Refusal, Room
@@ -92,7 +93,7 @@ def copy_database(host: Host, primary: Primary) -> bool:
     place.mkdir(mode=0o700, parents=True)
     try:
         if keeps:
-            link_files(host, place / (record.KEPT_DATA if is_passed_over else "data"))
+            link_files(host, place / (KEPT_DATA if is_passed_over else "data"))
         reinitialize(host, primary.config)
     except Failure as objection:
         # Patroni may have obeyed an order whose reply was lost.

@@ -128,7 +128,8 @@ def tend(host: Host, config: Config) -> None:
         if not refusal.hint:
             hint = (
                 "read `journalctl -u patroni`, and remove the cause. To give up this host's data,"
-                f" run `{PATRONICTL} reinit --force keel {config.name}`"
+                " with any commits that no other host has, run"
+                f" `{PATRONICTL} reinit --force keel {config.name}`"
             )
         state.say(host, TOPIC, f"The repair refuses, because {refusal}. Hint: {hint}.")
     except (Failure, SqlError, OSError) as error:

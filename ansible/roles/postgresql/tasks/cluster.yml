@@ -23,6 +23,13 @@
       retries: "{{ _keel_pg_wait_minutes | int * 12 }}"
       delay: 5
 
+    - name: Say what commits wait for
+      ansible.builtin.debug:
+        msg: >-
+          Commits, and this run, wait until a standby streams from {{ _keel_pg_promote }}.
+          Start Patroni now on each host where you have stopped it.
+      when: _keel_pg_promotion is not skipped
+
     # The first primary stores the settings that came with its data. After a move to a new mesh, those
     # do not admit the standbys.
     - name: Wait for the first primary
