@@ -84,3 +84,11 @@ def test_a_missing_directory_is_not_called_full(tmp_path):
     shutil.rmtree(host.layout.data)
     assert server.main(host, ["disk"]) == CRITICAL
     assert "does not exist. Hint: mount its disk" in host.said[-1]
+
+
+@pytest.mark.parametrize("text", ["", "null", "{}", "\0\0"])
+def test_a_damaged_configuration_is_named(tmp_path, text):
+    host = Cluster(tmp_path).nodes[0].host
+    host.layout.config.write_text(text)
+    assert server.main(host, ["passwords"]) != OK
+    assert host.said[-1].endswith("is empty or damaged. Hint: run the playbook `postgresql`.")

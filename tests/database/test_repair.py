@@ -188,6 +188,13 @@ def test_the_check_does_not_offer_to_drop_those_commits(cluster):
     assert primary.host.said[-1].endswith("reinit --force keel a`")
 
 
+def test_the_check_does_not_wait_for_a_host_that_was_passed_over(cluster):
+    returned, primary = pass_over_b(cluster)
+    primary.power_off()
+    health.main(returned.host, ["primary", *"abc"])
+    assert "because c is away, and has continued without b. Hint" in returned.host.said[-1]
+
+
 def test_those_commits_are_not_given_up_if_they_cannot_be_put_aside(cluster):
     returned, _ = pass_over_b(cluster)
     (returned.host.layout.data / "pg_tblspc/16384").touch()

@@ -158,7 +158,8 @@ class Host(Protocol):
     def etcd(self, address: str, path: str, body: object, *, seconds: float) -> Reply:
         """Send JSON to etcd's gateway at `HOST:PORT`, with Patroni's certificate."""
 
-    def read_yaml(self, path: Path) -> Any: ...
+    def read_yaml(self, path: Path) -> Any:
+        """Raises ValueError and OSError."""
 
     # --- The disk
 

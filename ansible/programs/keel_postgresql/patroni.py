@@ -60,10 +60,19 @@ class Member:
 
 
 def read_config(host: Host) -> Config:
+    """Raises Failure. The cause is left out, because it may quote a password."""
+    try:
+        return _parse_config(host.read_yaml(host.layout.config))
+    except (KeyError, TypeError, ValueError):
+        raise Failure(
+            f"{CONFIG} is empty or damaged. Hint: run the playbook `postgresql`."
+        ) from None
+
+
+def _parse_config(found: Document) -> Config:
     def account(section: Document) -> Account:
         return Account(user=section["username"], password=section["password"])
 
-    found = host.read_yaml(host.layout.config)
     accounts = found["postgresql"]["authentication"]
     return Config(
         name=found["name"],

@@ -50,13 +50,21 @@ class Record:
     ) -> None:
         """Raise Impasse unless the guard can allow one of these hosts."""
         eligible = {name: timelines[name] for name in timelines.keys() - self.passed_over}
-        rule.foresee(
-            eligible,
-            {*self.hosts, *timelines},
-            self.last,
-            with_old_data=with_old_data,
-            may_lead_alone=may_lead_alone,
-        )
+        try:
+            rule.foresee(
+                eligible,
+                {*self.hosts, *timelines},
+                self.last,
+                with_old_data=with_old_data,
+                may_lead_alone=may_lead_alone,
+            )
+        except rule.Impasse:
+            # The rule would name these hosts as missing, although they run.
+            left_behind = ", ".join(sorted(timelines.keys() & self.passed_over))
+            if left_behind and self.last and self.last.name not in timelines:
+                reason = f"{self.last.name} is away, and has continued without {left_behind}"
+                raise rule.Impasse(reason) from None
+            raise
 
 
 def parse(host: Host, settings: Document, *, history: History, failsafe: Collection[str]) -> Record:

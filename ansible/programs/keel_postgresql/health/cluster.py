@@ -77,7 +77,7 @@ def find_primary(cluster: Cluster) -> str:
 
 def repair_hint(names: Collection[str]) -> str:
     return (
-        "a repair begins within 3 minutes. Only if `journalctl -u postgresql-repair` there"
+        "a repair begins in a few minutes. Only if `journalctl -u postgresql-repair` there"
         " shows a refusal other than a full disk, drop that data with"
         f" `{PATRONICTL} reinit --force keel {' '.join(names)}`"
     )
@@ -88,7 +88,7 @@ def broken_standby(name: str, status: Status) -> Problem:
         return Problem(
             WARNING,
             f"{name} {BROKEN}, and may have commits that the primary lacks",
-            "a repair begins within 3 minutes, and keeps that data. If this lasts, run"
+            "a repair begins in a few minutes, and keeps that data. If this lasts, run"
             " `journalctl -u postgresql-repair` there",
         )
     return Problem(WARNING, f"{name} {BROKEN}", repair_hint([name]))

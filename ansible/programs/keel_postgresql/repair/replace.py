@@ -105,10 +105,11 @@ def copy_database(host: Host, primary: Primary) -> bool:
     fate = f"stays in {place}" if keeps else "is deleted, because no commit depends on it"
     if is_passed_over:
         fate += " until you delete it, because it may have commits that the primary lacks"
+    what = "unfinished copy" if is_worthless else "old data"
     state.say(
         host,
         TOPIC,
-        f"This standby is broken. Copying the database from {primary.name}. The old data {fate}.",
+        f"This standby is broken. Copying the database from {primary.name}. The {what} {fate}.",
     )
     return True
 

@@ -122,7 +122,10 @@ class System:
     def read_yaml(self, path: Path) -> Any:
         import yaml  # (S3)
 
-        return yaml.load(path.read_text(), yaml.CSafeLoader)
+        try:
+            return yaml.load(path.read_text(), yaml.CSafeLoader)
+        except yaml.YAMLError:
+            raise ValueError(f"{path} is not valid YAML") from None
 
     # --- The disk
 
