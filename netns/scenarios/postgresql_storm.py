@@ -38,7 +38,8 @@ NAT = postgresql_faults.NAT
 SAVED = postgresql_faults.install
 
 MINUTES = float(os.environ.get("KEEL_STORM_MINUTES", "3"))
-DISK_MB = 1500
+DISK_MB = 1900
+"""A restore needs 1 GB beside the database, its log and ext4's own blocks."""
 HEALING_SECONDS = 600
 NOTICE_SECONDS = 120
 """After a pause of this length, no status may be well."""
