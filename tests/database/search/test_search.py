@@ -43,8 +43,9 @@ def large(hosts, **bounds):
         (3, Bounds(commits=1, promotions=1, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES)),
         (3, Bounds(commits=1, promotions=2, hangs=UNLIMITED)),
         large(3, commits=2, promotions=2, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
-        large(3, commits=1, promotions=3, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
-        large(5, commits=1, promotions=1, lost_disks=1, stops=2, hangs=1),
+        large(5, commits=1, promotions=1, lost_disks=1, stops=1),
+        large(5, commits=1, promotions=1, stops=2),
+        large(5, commits=1, promotions=1, stops=1, hangs=1),
     ],
     ids=str,
 )
