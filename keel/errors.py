@@ -144,8 +144,7 @@ class SpecError(KeelError):
         places = [str(place) for place in (file, where) if place]
         super().__init__(
             ": ".join((*places, problem)),
-            remedy
-            or "fix the file, then run `keel spec check`. docs/reference.md lists every setting",
+            remedy or "fix the file, then run `keel spec check`. docs/spec.md lists every setting",
         )
         self.where = where
         self.problem = problem

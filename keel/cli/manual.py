@@ -13,7 +13,7 @@ import keel
 from keel.cli import command_tree, completion, help_text, parser
 from keel.cli.command_types import Command, Group
 
-REFERENCE = Path(keel.__file__).parent.parent / "docs/reference.md"
+DOCS = Path(keel.__file__).parent.parent / "docs"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
 """The groups that have a man page. A command is on the page of its innermost group in this list."""
 
@@ -91,8 +91,8 @@ def _group_page(page: str, group: Group) -> str:
             {"SPECIAL CASES": [_text(SPECIAL_CASES), *special_chapters]} if special_chapters else {}
         ),
         "OPTIONS": _terms(arguments(parser.build(command_tree.TREE.name, command_tree.TREE))),
-        "EXIT STATUS": _terms(_as_sentences(_reference_table("Exit statuses"))),
-        "FILES": _terms(_as_sentences(_reference_table("Files"))),
+        "EXIT STATUS": _terms(_as_sentences(_manual_table("reference.md", "Exit statuses"))),
+        "FILES": _terms(_as_sentences(_manual_table("reference.md", "Files"))),
         "ENVIRONMENT": _terms(ENVIRONMENT),
         "EXAMPLES": [".nf", *map(_escape, examples), ".fi"],
         "SEE ALSO": [", ".join([*others, "keel.spec(5)", "wg(8)", "etcdctl(1)"])],
@@ -101,7 +101,7 @@ def _group_page(page: str, group: Group) -> str:
 
 
 def _spec_page() -> str:
-    settings = _reference_table("The spec")
+    settings = _manual_table("spec.md", "The spec")
     sections = {
         "SYNOPSIS": ["/etc/keel/spec.yaml"],
         "DESCRIPTION": _paragraphs(SPEC_DESCRIPTION),
@@ -121,9 +121,9 @@ def _page(name: str, number: int, summary: str, sections: dict[str, list[str]]) 
     return "\n".join(lines) + "\n"
 
 
-def _reference_table(heading: str) -> Iterator[tuple[str, ...]]:
-    """Yield the rows of the first table below this heading of docs/reference.md, without links."""
-    chapter = REFERENCE.read_text().partition(f"\n## {heading}\n")[2]
+def _manual_table(page: str, heading: str) -> Iterator[tuple[str, ...]]:
+    """Yield the rows of the first table below this heading of a page, without links."""
+    chapter = (DOCS / page).read_text().partition(f"# {heading}\n")[2]
     table = chapter[chapter.index("\n|") :].partition("\n\n")[0]
     for row in re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", table).split("\n")[3:]:
         yield tuple(row.strip("| ").split(" | "))

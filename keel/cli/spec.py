@@ -116,7 +116,7 @@ def check(host: Host, *, file: Path | None) -> Report:
         if file is None or error.problem == spec_file.NO_SUCH_FILE:
             raise
         remedy = (
-            f"fix the file, then run `keel spec check {shlex.quote(str(file))}`. docs/reference.md"
+            f"fix the file, then run `keel spec check {shlex.quote(str(file))}`. docs/spec.md"
             " lists every setting"
         )
         raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error

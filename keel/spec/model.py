@@ -1,4 +1,4 @@
-"""/etc/keel/spec.yaml as typed values with defaults. docs/reference.md explains each key."""
+"""/etc/keel/spec.yaml as typed values with defaults. docs/spec.md explains each key."""
 
 from enum import StrEnum
 from ipaddress import IPv4Network

@@ -17,6 +17,7 @@ from tests.house.terminal_picture import status_picture
 
 TROUBLE = DOCS / "trouble.md"
 REFERENCE = DOCS / "reference.md"
+MONITORING = DOCS / "reference-monitoring.md"
 REASON = re.compile(r"[a-z0-9]+(-[a-z0-9]+)+")
 
 
@@ -83,7 +84,8 @@ def test_error_codes_are_unique_and_have_a_known_exit():
 
 
 def test_the_reference_has_every_error_with_its_exit_status():
-    listed = re.findall(r"^\| `([a-z-]+)` \| (\d+) \|", REFERENCE.read_text(), flags=re.MULTILINE)
+    page = (DOCS / "json.md").read_text()
+    listed = re.findall(r"^\| `([a-z-]+)` \| (\d+) \|", page, flags=re.MULTILINE)
     errors_there = {error.code: str(int(error.exit)) for error in error_classes(errors.KeelError)}
     assert dict(listed) == errors_there
 
@@ -102,7 +104,7 @@ def settings(section, path=""):
 
 
 def test_the_reference_has_every_setting_with_its_default():
-    chapter = REFERENCE.read_text().partition("\n## The spec\n")[2].partition("\n## ")[0]
+    chapter = (DOCS / "spec.md").read_text().partition("\n## ")[0]
     listed = re.findall(r"^\| `([a-z][a-z0-9_.]+)` \| (.+?) \|", chapter, flags=re.MULTILINE)
     told = {path: default.strip("`") for path, default in listed if "." in path}
     assert (told.pop("node.name"), told.pop("backup.recipient")) == ("the host name", "none")
@@ -112,7 +114,7 @@ def test_the_reference_has_every_setting_with_its_default():
 
 
 def test_the_manual_lists_exactly_the_alerts_that_are_raised_immediately():
-    told = re.search(r"alerts at once:\s(.*?)\.\s", REFERENCE.read_text(), flags=re.DOTALL)
+    told = re.search(r"alerts at once:\s(.*?)\.\s", MONITORING.read_text(), flags=re.DOTALL)
     assert told
     at_once = {code for code, entry in WARNINGS.items() if not entry.delay}
     assert set(re.findall(r"\(trouble\.md#([a-z-]+)\)", told[1])) == at_once
@@ -124,7 +126,7 @@ def test_the_manual_names_every_gauge_and_no_other():
         for path in (REPOSITORY / "keel/mesh").rglob("*.py")
         for name in re.findall(r'"(keel_[a-z_]+)"', path.read_text())
     }
-    chapter = REFERENCE.read_text().partition("\n### Metrics\n")[2].partition("\n##")[0]
+    chapter = MONITORING.read_text().partition("\n## Metrics\n")[2].partition("\n##")[0]
     assert set(re.findall(r"`(keel_[a-z_]+)", chapter)) == made
 
 
@@ -141,10 +143,10 @@ def test_ansible_installs_the_apt_preferences_of_the_manual():
     assert f"keel.pref <<EOF\n{preferences}EOF\n" in (DOCS / "install.md").read_text()
 
 
-def test_the_readme_lists_every_page():
-    pages = {page.name for page in DOCS.glob("*.md")}
-    readme = (REPOSITORY / "README.md").read_text()
-    assert set(re.findall(r"^\| \[docs/(\S+)\]", readme, flags=re.MULTILINE)) == pages
+def test_the_index_lists_every_page():
+    pages = {page.name for page in DOCS.glob("*.md")} - {"index.md"}
+    index = (DOCS / "index.md").read_text()
+    assert set(re.findall(r"^\| \[.+?\]\(([\w-]+\.md)\)", index, flags=re.MULTILINE)) == pages
 
 
 @pytest.mark.lives

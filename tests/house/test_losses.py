@@ -76,7 +76,7 @@ def in_code():
 def in_manual():
     """The command reference repeats --help, which describes commands and does not advise them."""
     for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS}):
-        found = re.split(r"^##+ (.+)$", page.read_text(), flags=re.MULTILINE)
+        found = re.split(r"(?:\A#|^##+) (.+)$", page.read_text(), flags=re.MULTILINE)
         for heading, text in zip(found[1::2], found[2::2], strict=True):
             yield heading, " ".join(text.split())
 

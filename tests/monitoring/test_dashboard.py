@@ -26,6 +26,6 @@ def test_keel_writes_every_metric_that_the_rules_and_the_dashboard_use(tmp_path)
 
 def test_the_manual_has_every_alert():
     alerts = re.findall(r"alert: (\w+)", (SHIPPED / "keel.rules.yml").read_text())
-    page = (SHIPPED.parents[1] / "docs" / "reference.md").read_text()
+    page = (SHIPPED.parents[1] / "docs" / "reference-monitoring.md").read_text()
     assert alerts
     assert [one for one in alerts if f"`{one}`" not in page] == []
