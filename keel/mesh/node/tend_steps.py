@@ -1,14 +1,12 @@
 """The steps of `keel mesh etcd tend`, in the order in which a pass runs them. Pure.
 
 keel.mesh.reconcile.tend has each step's function. The declarations are here because the status and
-the join name steps too.
+the join name steps too, and may not import those functions.
 
-A step's needs are the earlier steps that may prepare its work in the same pass. They explain the
-order, and decide nothing at run time: a step checks its own conditions, and runs even if a need has
-failed. Work for an earlier step is done in the next round of the pass, or in the next pass.
+A step follows the steps that may prepare its work, so that one pass completes most changes. Each
+step checks its own conditions, and runs even if an earlier step has failed. Work for an earlier
+step is done in the next round of the pass, or in the next pass.
 """
-
-from __future__ import annotations
 
 from enum import Enum, auto
 
@@ -32,80 +30,61 @@ class TendStep(Struct, frozen=True, eq=False):
     title: str
     """For people, in lower case."""
     run_by: RunBy
-    needs: tuple[TendStep, ...]
 
 
 _DECLARED: dict[str, TendStep] = {}
 
 
-def _step(name: str, title: str, run_by: RunBy, needs: tuple[TendStep, ...] = ()) -> TendStep:
-    """Declare the next step of a pass. So a step can only need earlier steps."""
-    _DECLARED[name] = TendStep(name, title, run_by, needs)
+def _step(name: str, title: str, run_by: RunBy) -> TendStep:
+    """Declare the next step of a pass."""
+    _DECLARED[name] = TendStep(name, title, run_by)
     return _DECLARED[name]
 
 
 # Certificates
 
 SIGNER = _step("signer", "signing record", RunBy.ETCD_MEMBERS_AND_CLIENTS)
-MEMORY = _step("memory", "signer catch-up", RunBy.SIGNER, needs=(SIGNER,))
-CREDENTIALS = _step(
-    "credentials", "intermediate certificate", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER,)
-)
-CLAIMS = _step("claims", "unconfirmed joins", RunBy.SIGNER, needs=(MEMORY,))
-RENEWAL = _step(
-    "renewal",
-    "certificate renewal",
-    RunBy.ETCD_MEMBERS_AND_CLIENTS,
-    needs=(SIGNER, MEMORY, CREDENTIALS),
-)
-CLIENT_PORT = _step("client-port", "server certificate", RunBy.ETCD_MEMBERS, needs=(SIGNER, MEMORY))
-REVOCATION = _step("revocation", "certificate revocation", RunBy.SIGNER, needs=(MEMORY, CLAIMS))
-CRL = _step("crl", "revocation list", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER, REVOCATION))
+MEMORY = _step("memory", "signer catch-up", RunBy.SIGNER)
+CREDENTIALS = _step("credentials", "intermediate certificate", RunBy.ETCD_MEMBERS_AND_CLIENTS)
+CLAIMS = _step("claims", "unconfirmed joins", RunBy.SIGNER)
+RENEWAL = _step("renewal", "certificate renewal", RunBy.ETCD_MEMBERS_AND_CLIENTS)
+CLIENT_PORT = _step("client-port", "server certificate", RunBy.ETCD_MEMBERS)
+REVOCATION = _step("revocation", "certificate revocation", RunBy.SIGNER)
+CRL = _step("crl", "revocation list", RunBy.ETCD_MEMBERS_AND_CLIENTS)
 
 # This node's etcd
 
-RESET = _step("reset", "cluster reset", RunBy.ETCD_MEMBERS, needs=(SIGNER,))
-BIRTH = _step("birth", "bootstrap", RunBy.SIGNER, needs=(CREDENTIALS,))
-ETCD = _step(
-    "etcd", "local etcd", RunBy.ETCD_MEMBERS, needs=(RENEWAL, CLIENT_PORT, CRL, RESET, BIRTH)
-)
-ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS, needs=(SIGNER, RENEWAL, ETCD))
-ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS, needs=(ROOTS,))
-SERVED = _step(
-    "served",
-    "certificate in use",
-    RunBy.ETCD_MEMBERS_AND_CLIENTS,
-    needs=(RENEWAL, CLIENT_PORT, ETCD),
-)
+RESET = _step("reset", "cluster reset", RunBy.ETCD_MEMBERS)
+BIRTH = _step("birth", "bootstrap", RunBy.SIGNER)
+ETCD = _step("etcd", "local etcd", RunBy.ETCD_MEMBERS)
+ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS)
+ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS)
+SERVED = _step("served", "certificate in use", RunBy.ETCD_MEMBERS_AND_CLIENTS)
 # This step has no work. Programs expect it, and it clears a failure that is stored under its name.
 SUPERSEDED = _step("superseded", "old intermediate certificates", RunBy.ETCD_MEMBERS)
 
 # Certificates for others
 
-RELAY = _step("relay", "relayed certificate requests", RunBy.ALL_MEMBERS, needs=(SIGNER,))
-PROGRAMS = _step("programs", "program credentials", RunBy.ETCD_MEMBERS_AND_CLIENTS, needs=(SIGNER,))
+RELAY = _step("relay", "relayed certificate requests", RunBy.ALL_MEMBERS)
+PROGRAMS = _step("programs", "program credentials", RunBy.ETCD_MEMBERS_AND_CLIENTS)
 
 # The cluster's members
 
-EXPULSION = _step("expulsion", "member removal", RunBy.ETCD_MEMBERS, needs=(ETCD,))
-MEMBERSHIP = _step(
-    "membership", "new members", RunBy.SIGNER, needs=(MEMORY, BIRTH, ETCD, EXPULSION)
-)
+EXPULSION = _step("expulsion", "member removal", RunBy.ETCD_MEMBERS)
+MEMBERSHIP = _step("membership", "new members", RunBy.SIGNER)
 REPLACEMENT = _step("replacement", "member replacement", RunBy.ETCD_MEMBERS)
-PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS, needs=(CREDENTIALS,))
+PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS)
 
 # Upkeep
 
-SPACE = _step("space", "defragmentation", RunBy.ETCD_MEMBERS, needs=(ETCD,))
-LIVED = _step("lived", "disk age", RunBy.ETCD_MEMBERS, needs=(ETCD,))
-SNAPSHOT = _step("snapshot", "daily snapshot", RunBy.ETCD_MEMBERS, needs=(ETCD,))
-UPDATES = _step("updates", "package updates", RunBy.ETCD_MEMBERS, needs=(ETCD,))
-RECOVERY = _step(
-    "recovery", "recovery files", RunBy.ALL_MEMBERS, needs=(SIGNER, REVOCATION, ROTATION)
-)
+SPACE = _step("space", "defragmentation", RunBy.ETCD_MEMBERS)
+LIVED = _step("lived", "disk age", RunBy.ETCD_MEMBERS)
+SNAPSHOT = _step("snapshot", "daily snapshot", RunBy.ETCD_MEMBERS)
+UPDATES = _step("updates", "package updates", RunBy.ETCD_MEMBERS)
+RECOVERY = _step("recovery", "recovery files", RunBy.ALL_MEMBERS)
 REMOVED = _step("removed", "mesh membership", RunBy.REMOVED_NODES)
 # The alerts report the failures of all other steps.
-ALERTS = _step("alerts", "alerts", RunBy.ALL_NODES, needs=tuple(_DECLARED.values()))
+ALERTS = _step("alerts", "alerts", RunBy.ALL_NODES)
 
 
 def _run_by(*groups: RunBy) -> tuple[TendStep, ...]:
