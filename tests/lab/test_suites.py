@@ -84,6 +84,6 @@ def test_the_arguments_select_the_scenarios_and_their_order(tmp_path, argv, expe
 
 
 def test_the_guide_lists_exactly_the_scenarios_of_make_check():
-    guide = (REPOSITORY / "CONTRIBUTING.md").read_text()
+    guide = (REPOSITORY / "netns/README.md").read_text()
     table = guide.partition("\n| scenario |")[2].partition("\n\n")[0]
     assert {row.split("`")[1] for row in table.splitlines()[2:]} == set(LISTED[suites.QUICK])

@@ -26,7 +26,7 @@ PRESENT = b"/service/keel/"
 
 
 class Excuse(Enum):
-    """CONTRIBUTING.md lists these, in the same words."""
+    """README.md in this directory lists these, in the same words."""
 
     RESTORED = "A restore has returned the key to its state in the snapshot"
     OUT_OF_REACH = "A reset began, and no running member within its reach had the write"
