@@ -19,7 +19,11 @@ INTRODUCTION = """\
 # Commands
 
 This page describes every command, in the words of `--help` and the man pages.
-[The reference](reference.md) has the settings, the exit statuses and the JSON fields."""
+Other pages have [the settings](spec.md) and [the exit statuses](reference.md#exit-statuses).
+
+With `--json`, a command prints its result as [JSON](json.md). With `--dry-run`, a command shows
+what it would do, and changes nothing."""
+IN_INTRODUCTION = ("--json", "--dry-run")
 
 TEXT_WIDTH = 100
 USAGE_WIDTH = 80  # a browser does not wrap a code block
@@ -53,7 +57,7 @@ def _group(path: str, group: Group) -> Iterator[str]:
         yield _table(heading, rows)
     if group is TREE:
         yield "Every command accepts these options, except `--version`, which only `keel` accepts."
-        yield _arguments(parser.build(path, group))
+        yield from _arguments(parser.build(path, group))
     for child in group.children:
         if not isinstance(child, Group):
             yield from _command(f"{path} {child.name}", child.load())
@@ -68,7 +72,7 @@ def _command(path: str, command: Command) -> Iterator[str]:
     if special:
         yield "**Special cases**"
         yield _paragraphs(special)
-    yield _arguments(options)
+    yield from _arguments(options)
     yield f"Example:\n\n```\n{command.example}\n```"
 
 
@@ -83,8 +87,11 @@ def _synopsis(options: ArgumentParser) -> str:
     return "\n".join(lines)
 
 
-def _arguments(options: ArgumentParser) -> str:
-    return _table("argument", ((f"`{term}`", text) for term, text in manual.arguments(options)))
+def _arguments(options: ArgumentParser) -> Iterator[str]:
+    """Yield the table of the arguments, unless the introduction explains them all."""
+    arguments = manual.arguments(options)
+    if rows := [(f"`{term}`", text) for term, text in arguments if term not in IN_INTRODUCTION]:
+        yield _table("argument", rows)
 
 
 def _table(heading: str, rows: Iterable[tuple[str, str]]) -> str:

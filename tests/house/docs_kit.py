@@ -1,5 +1,7 @@
 """Helpers that test_docs.py shares with other tests."""
 
+import ast
+import functools
 from pathlib import Path
 
 import keel
@@ -17,3 +19,10 @@ REASONS = {
     "_bad": 0,
     "Rules": 0,
 }
+
+
+@functools.cache
+def modules():
+    """Return the syntax tree of each of keel's modules, by its path."""
+    paths = sorted((REPOSITORY / "keel").rglob("*.py"))
+    return {path: ast.parse(path.read_text()) for path in paths}

@@ -1,6 +1,5 @@
 """The manual agrees with the code."""
 
-import ast
 import functools
 import os
 import re
@@ -12,7 +11,8 @@ from keel.mesh.monitoring.alerting import blackout
 from keel.mesh.monitoring.problems.catalog import WARNINGS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
-from tests.house.docs_kit import DOCS, REASONS, REPOSITORY
+from tests.house.docs_kit import DOCS, REPOSITORY
+from tests.house.rules_page import rules
 from tests.house.terminal_picture import status_picture
 
 TROUBLE = DOCS / "trouble.md"
@@ -27,29 +27,9 @@ def error_classes(root):
         yield from error_classes(child)
 
 
-def reasons_in(source):
-    """Return every rule or reason that is a literal in this source."""
-    found = set()
-    for node in ast.walk(ast.parse(source)):
-        if not isinstance(node, ast.Call):
-            continue
-        name = getattr(node.func, "id", getattr(node.func, "attr", ""))
-        if name not in REASONS:
-            continue
-        arguments = node.args if name == "Rules" else node.args[REASONS[name] :][:1]
-        arguments = [*arguments, *(k.value for k in node.keywords if k.arg in ("rule", "reason"))]
-        found |= {
-            argument.value
-            for argument in arguments
-            if isinstance(argument, ast.Constant) and isinstance(argument.value, str)
-        }
-    return found
-
-
 @functools.cache
 def in_code():
-    modules = sorted((REPOSITORY / "keel").rglob("*.py"))
-    reasons = {reason for path in modules for reason in reasons_in(path.read_text())}
+    reasons = set(rules())
     alerts = {*WARNINGS, blackout.CODE}
     return reasons | alerts | {error.code for error in error_classes(errors.KeelError)}
 

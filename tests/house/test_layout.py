@@ -13,6 +13,7 @@ import pytest
 
 import keel
 from tests.cli.manual_kit import VERBS
+from tests.house.docs_kit import modules
 
 REPOSITORY = Path(keel.__file__).parent.parent
 PYPROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
@@ -55,7 +56,7 @@ def test_the_declared_dependencies_are_the_imported_packages():
     """The Debian package takes its dependencies from pyproject.toml."""
     imported = set()
     for path in MODULES:
-        for node in ast.walk(ast.parse(path.read_text())):
+        for node in ast.walk(modules()[path]):
             match node:
                 case ast.Import(names=names):
                     imported |= {one.name.partition(".")[0] for one in names}
@@ -116,7 +117,7 @@ def test_a_module_is_short_has_a_docstring_and_has_no_todo_or_coverage_exemption
     assert "pragma: no " + "cover" not in text
     assert not re.search(r"\b(TODO|FIXME|XXX)\b", text)
     if text.strip():
-        assert ast.get_docstring(ast.parse(text))
+        assert ast.get_docstring(modules()[path])
 
 
 RULE = r"[A-Z]\d{1,2}"
@@ -145,7 +146,7 @@ def test_nothing_is_defined_that_only_tests_use():
     used |= {name for line in public.splitlines() for name in line.partition(": ")[2].split()}
     used |= {command.run.__name__ for _, command in VERBS}
     for path in MODULES:
-        tree = ast.parse(path.read_text())
+        tree = modules()[path]
         for node in ast.walk(tree):
             match node:
                 case ast.FunctionDef(name=name) | ast.ClassDef(name=name):
@@ -163,7 +164,7 @@ def test_nothing_is_defined_that_only_tests_use():
     assert own == set()
 
 
-def test_no_test_is_skipped_or_patches_keel():
+def test_no_test_is_skipped_or_patches_keel_by_name():
     for path in sorted((REPOSITORY / "tests").rglob("*.py")):
         if path == Path(__file__):
             continue

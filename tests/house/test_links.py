@@ -1,5 +1,6 @@
 """Every link in the manual, and every page that a hint or a comment names, leads to its text."""
 
+import functools
 import re
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.house.docs_kit import DOCS, REPOSITORY
 
 PAGES = [*REPOSITORY.glob("*.md"), *DOCS.glob("*.md")]
+PAGES += [REPOSITORY / "netns/README.md", REPOSITORY / "tests/simulation/README.md"]
 SOURCES = (".github", "ansible", "debian", "keel", "netns", "release", "systemd")
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
 MENTION = re.compile(
@@ -24,6 +26,7 @@ def anchor_of(heading):
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 
 
+@functools.cache
 def anchors(page):
     text = re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     return {anchor_of(heading) for heading in re.findall(r"^#+ (.+)$", text, flags=re.MULTILINE)}
@@ -35,6 +38,8 @@ def exists(page, anchor):
 
 def mentions(source):
     """Yield each page that a file names, with the anchor of the section if it names one."""
+    if "docs/" not in source:  # The search below is slow.
+        return
     joined = re.sub(r"""["']\n\s*f?["']""", "", source)  # Python joins adjacent strings.
     unwrapped = re.sub(r"\s*\n\s*(# )?", " ", joined)
     for found in MENTION.finditer(unwrapped):

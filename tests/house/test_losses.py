@@ -9,7 +9,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from keel.mesh.monitoring.problems.codes import Code
-from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY
+from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY, modules
 
 LIST = Path(__file__).with_name("losses.txt")
 LOSSES = {
@@ -67,15 +67,15 @@ def texts(node, place):
 
 
 def in_code():
-    for path in sorted((REPOSITORY / "keel").rglob("*.py")):
+    for path, tree in modules().items():
         module = str(path.relative_to(REPOSITORY / "keel").with_suffix(""))
-        for statement in ast.parse(path.read_text()).body:
+        for statement in tree.body:
             yield from texts(statement, module)
 
 
 def in_manual():
-    """The command reference repeats --help, which describes commands and does not advise them."""
-    for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS}):
+    """The generated pages only repeat --help and the messages."""
+    for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS, DOCS / "rules.md"}):
         found = re.split(r"(?:\A#|^##+) (.+)$", page.read_text(), flags=re.MULTILINE)
         for heading, text in zip(found[1::2], found[2::2], strict=True):
             yield heading, " ".join(text.split())
