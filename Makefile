@@ -14,7 +14,8 @@ ALL := not slow and not fuzz and not long and not exhaustive
 # Without cached bytecode, every process of the tests and of the lab would compile its modules.
 unexport PYTHONDONTWRITEBYTECODE
 
--include netns/lab.mk tests/etcdpki/pki.mk tests/monitoring/alerts.mk tests/page/page.mk release/release.mk
+-include netns/lab.mk tests/etcdpki/pki.mk tests/monitoring/alerts.mk tests/page/page.mk release/release.mk \
+	release/site/site.mk
 
 .PHONY: help
 help: ## list the targets
@@ -26,6 +27,10 @@ $(VENV)/done: pyproject.toml
 
 .PHONY: venv
 venv: $(VENV)/done ## create the pinned Python environment, cached outside the checkout
+
+.PHONY: tour
+tour: venv ## show keel's commands on simulated machines, without root
+	@$(PY) -m tests.tour
 
 .PHONY: test
 test: venv ## run the quick unit, flow and documentation tests (about five minutes)
@@ -84,13 +89,15 @@ lint: venv ## check style, types, imports and spelling
 	$(VENV)/bin/mypy
 	$(VENV)/bin/mypy $(PLUGIN_TYPES) ansible/plugins/action ansible/plugins/filter ansible/plugins/lookup
 	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules
+	$(VENV)/bin/mypy --ignore-missing-imports release/site/hooks.py
 	$(VENV)/bin/lint-imports --no-cache
-	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible)
+	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible release)
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: commands
-commands: venv ## generate docs/commands.md from the texts of --help
+commands: venv ## generate docs/commands.md and docs/rules.md from the code
 	$(PY) -m keel.cli.command_reference docs/commands.md
+	$(PY) -m tests.house.rules_page docs/rules.md
 
 .PHONY: format
 format: venv ## format the code with ruff

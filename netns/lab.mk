@@ -82,7 +82,7 @@ scenarios-rest:
 	netns/check --rest
 
 beside-scenarios:
-	$(MAKE) --jobs=1 database-test page-test lint-certificates lint-alerts sequences
+	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts sequences
 	nice $(MAKE) image-test-third
 
 .PHONY: check-all

@@ -1,5 +1,5 @@
-# Publishes a version tag: the packages, the wheel and their checksums as a release, and the signed
-# apt repository on GitHub Pages. CONTRIBUTING.md lists the settings that this workflow needs.
+# Publishes a version tag: the packages, the wheel and their checksums as a release, and the manual
+# and the signed apt repository on GitHub Pages. CONTRIBUTING.md lists the required settings.
 name: release
 
 on:
@@ -50,8 +50,22 @@ jobs:
           path: dist
           if-no-files-found: error
 
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: make docs
+      - uses: actions/upload-artifact@v4
+        with:
+          name: site
+          path: build/site
+          if-no-files-found: error
+
   publish:
-    needs: [test, build]
+    needs: [test, build, site]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: github-pages
@@ -82,9 +96,15 @@ jobs:
           cd dist
           sha256sum -- *.deb *.whl >SHA256SUMS
           gpg --batch --local-user "$KEY" --armor --detach-sign SHA256SUMS
+      - uses: actions/download-artifact@v4
+        with:
+          name: site
+          path: build/site
+      # The repository is copied last, so that no file of the site can replace a signed file.
+      - run: cp -r build/repository/. build/site
       - uses: actions/upload-pages-artifact@v3
         with:
-          path: build/repository
+          path: build/site
       - uses: actions/deploy-pages@v4
       - name: Create the release
         env:

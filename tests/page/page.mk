@@ -3,7 +3,7 @@
 
 .PHONY: browser-deps
 browser-deps: image-deps
-	@netns/deps chromium fonts-dejavu-core
+	@netns/deps chromium fonts-dejavu-core $$(command -v npm >/dev/null || echo npm)
 
 .PHONY: page-test
 page-test: browser-deps venv ## test the status page in headless Chromium
