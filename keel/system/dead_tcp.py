@@ -1,8 +1,8 @@
 """Finds etcd's dead peer connections in the kernel's TCP table, and closes them.
 
-The read timeout of etcd's rafthttp has no effect. After a link failure, a writer backs off for up
-to two minutes, and a reader waits up to 15 s for a keepalive probe. If the connection is closed
-during the failure, etcd keeps dialing, and recovers with the first packet that gets through.
+The read timeout of etcd's rafthttp has no effect in 3.5.16. After a link failure, a writer backs
+off for up to two minutes, and a reader waits up to 15 s for a keepalive probe. If the connection is
+closed during the failure, etcd keeps dialing, and recovers with the first packet that gets through.
 
 Invariants:
 (T1) A connection counts as dead if a keepalive probe gets no response for 5 s. etcd's streams carry

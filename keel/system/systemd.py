@@ -73,6 +73,7 @@ class Systemd:
         already exists."""
         when = f"--on-active={seconds:.0f}s"
         # Every daemon-reload resets --on-active. So count from systemd's start, if that is known.
+        # See https://github.com/systemd/systemd/issues/31914
         started = self._systemctl("show", "--value", "--property=UserspaceTimestampMonotonic")
         if started.strip().isdecimal():
             when = f"--on-startup={self._monotonic() - int(started) / 1e6 + seconds:.3f}s"

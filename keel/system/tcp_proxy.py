@@ -1,7 +1,7 @@
 """Passes each connection of the listening sockets to a port on [::1].
 
 systemd-socket-proxyd cannot turn off Nagle's algorithm towards the server, and so adds 40 ms to
-every request that a client writes in two parts.
+every request that a client writes in two parts (seen in systemd 257).
 
 Invariants:
 (Y1) The number of connections is limited, and each holds at most one chunk for each direction.
@@ -9,6 +9,7 @@ Invariants:
 (Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
 (Y3) A connection ends if the client does not answer the server's hello in time. etcd would wait
      forever, so clients that never finish a TLS handshake would take all places.
+     Fixed in etcd 3.5.33: https://github.com/etcd-io/etcd/pull/22160
 """
 
 import asyncio

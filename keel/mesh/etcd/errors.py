@@ -26,7 +26,9 @@ class GrpcCode(IntEnum):
 class Cause(StrEnum):
     """The causes of a failed call that keel's flows need to distinguish."""
 
-    UNHEALTHY = "unhealthy"  # etcd 3.5.16 refuses every MemberAdd while a voter is offline
+    # etcd 3.5.16 refuses every MemberAdd while a voter is offline.
+    # Fixed in 3.5.30: https://github.com/etcd-io/etcd/pull/21669
+    UNHEALTHY = "unhealthy"
     TOO_MANY_LEARNERS = "too-many-learners"
     NOT_IN_SYNC = "not-in-sync"
     ALREADY_THERE = "already-there"

@@ -7,7 +7,7 @@ Invariants:
 (J1) Each call opens a new connection. One deadline covers the call, from connecting to the last
      byte of the response.
 (J2) Every request has a Grpc-Timeout that is shorter than keel's deadline. Without that header,
-     `member/remove` hangs forever while there is no leader.
+     `member/remove` hangs forever while there is no leader (seen in etcd 3.5.16).
 (J3) Responses have a size limit, and are parsed into the records of keel.ports.etcd. No raw JSON
      leaves this package.
 (J4) Every failed request raises an EtcdError with a gRPC code. If etcd does not respond, the code

@@ -5,6 +5,8 @@ Invariants:
 (C2) These are never set: --listen-client-http-urls (gRPC would skip the CRL),
      --client-cert-allowed-hostname (it breaks the JSON gateway), cipher suites (etcd rejects them
      with TLS 1.3), and a wildcard address.
+     The CRL, fixed in 3.5.32: https://github.com/etcd-io/etcd/pull/22021
+     The gateway, seen in 3.5.16: https://github.com/etcd-io/etcd/issues/15755
 (C3) The heartbeat and the TLS settings are the same on every member. So members with different
      election timeouts work together.
 (C4) No value contains a character that systemd would unquote. So etcd reads what keel wrote.

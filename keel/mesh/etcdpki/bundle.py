@@ -5,8 +5,8 @@ Invariants:
      omit the intermediate, and revoking that intermediate would have no effect.
 (B2) The file has one root, or two during a rotation. Two roots are of the same mesh and of
      different generations.
-(B3) Each set of roots has one encoding, with the newest root first. etcd silently skips a damaged
-     block, so any other encoding is an error here.
+(B3) Each set of roots has one encoding, with the newest root first. etcd 3.5.16 silently skips a
+     damaged block, so any other encoding is an error here.
 """
 
 import functools

@@ -2,7 +2,7 @@
 
 Batches save most of wireguard-go's CPU time. But if the packets exceed the path's MTU, the kernel
 rejects a batch, although it fragments a single packet. wireguard-go then drops the batch, so pings
-pass while transfers stall.
+pass while transfers stall (seen in 0.0.20231211).
 
 TCP resends a lost packet outside any batch, so a stalled transfer always causes fragments. keel
 watches the kernel's count of fragmented packets instead of the routes' MTUs, because the count also

@@ -192,6 +192,7 @@ def _candidates(
         direct = endpoints[member.key]
         if device.backend is WgBackend.USERSPACE:
             # Some versions of wireguard-go lose packets while their peers use both IP versions.
+            # Seen in 0.0.20231211: https://github.com/WireGuard/wireguard-go/pull/135
             direct = path_policy.in_used_versions(direct, tracks.values())
         # A member that has reported hearing the member directly is the most promising relay.
         ranked = sorted(relays, key=lambda relay: (relay not in known.seen, numbers[relay]))

@@ -176,7 +176,7 @@ def empty_queue(host: Host) -> None:
 def kind_options(host: Host, kind: str) -> list[str]:
     """Return pgBackRest's options for this kind of backup, or for a full one after a loss.
 
-    If the newest full backup is lost, pgBackRest refuses every differential one.
+    If the newest full backup is lost, pgBackRest 2.55 refuses every differential one.
     """
     if missing := losses.survey(host, is_thorough=True).missing:
         return ["--type=full", f"--annotation={pgbackrest.DROPPED}={' '.join(missing)}"]

@@ -121,7 +121,7 @@ def recover(host: Host, name: str, target: datetime | None) -> str:
         download(host, directory, backup, timeline, target)
         replay(host, directory)
     except Failure as failure:
-        require_reserve(host, directory)  # After a short write, pgBackRest names no cause.
+        require_reserve(host, directory)  # After a short write, pgBackRest 2.55 names no cause.
         raise Failure(with_hint(str(failure), name, backup)) from None
     commit = last_commit(messages(host, directory)) or "the end of that backup"
     report = [f"Restored the backup {backup.label}, with the commits up to {commit}."]
@@ -148,8 +148,8 @@ def download(
 ) -> None:
     """Restore the backup's files. With --delta, another attempt keeps those that have arrived.
 
-    A good link may need several attempts too: pgBackRest leaves a file open on an SFTP server for
-    each piece of a bundle, until the server refuses to open more.
+    A good link may need several attempts too: pgBackRest 2.55 leaves a file open on an SFTP server
+    for each piece of a bundle, until the server refuses to open more.
     """
     until = ["--type=time", f"--target={target}", "--target-action=promote"] if target else []
     options = [

@@ -1,5 +1,8 @@
 """Repeats a download from the repository, because pgBackRest 2.55 never connects again.
 
+2.59 reconnects over SFTP: https://github.com/pgbackrest/pgbackrest/pull/2793
+2.59.1 still does not after a failed send: https://github.com/pgbackrest/pgbackrest/issues/2835
+
 Invariants:
 * A download continues as long as it makes progress. Otherwise it ends after a bounded time.
 * A backup counts as damaged only if a file is missing, or its content is wrong.

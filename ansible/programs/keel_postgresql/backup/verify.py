@@ -2,8 +2,9 @@
 
 Invariants:
 * The repository is sound only if pgBackRest says so. Its exit status is 0 for most damage.
-* It is never sound while a backup is lost. pgBackRest reads only the directories that exist, and
-  takes the newest one for a running backup if that directory is empty.
+  Seen in 2.55: https://github.com/pgbackrest/pgbackrest/issues/2502
+* It is never sound while a backup is lost. pgBackRest 2.55 reads only the directories that exist,
+  and takes the newest one for a running backup if that directory is empty.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ def examine(host: Host) -> str:
     """Judge the files that exist, and note the lost backups. Raises Problem and Failure."""
     before = transfer.repeat(host, lambda: pgbackrest.catalog(host))
     if damaged := transfer.repeat(host, lambda: damaged_parts(host)):
-        # On a dead SFTP connection, pgBackRest reports files as missing.
+        # On a dead SFTP connection, pgBackRest 2.55 reports files as missing.
         confirmed = set(transfer.repeat(host, lambda: damaged_parts(host)))
         damaged = [part for part in damaged if part in confirmed]
     losses.note(host, transfer.repeat(host, lambda: losses.survey(host, is_thorough=True)))
@@ -68,7 +69,7 @@ def damaged_parts(host: Host) -> list[str]:
             is_sound |= line == "status: ok\n"
         status = process.finish().status
     if status != 0 and not found and transfer.DAMAGE.search(error):
-        # pgBackRest begins with the header of the oldest segment, and fails without naming it.
+        # pgBackRest 2.55 begins with the header of the oldest segment, and fails without naming it.
         found[before.first_segment] = None
     elif status != 0 or not (is_sound or found):
         raise Failure(f"`pgbackrest verify` has failed: {error}")
@@ -99,7 +100,7 @@ def require_newest_log(host: Host, before: Catalog) -> None:
 
 
 def gaps(host: Host) -> list[str]:
-    """pgBackRest does not look for missing log. An old gap has no cure, so it is only a remark."""
+    """pgBackRest 2.55 overlooks missing log. An old gap has no cure, so it is only a remark."""
     histories = archive.read_histories(host)
     live = [
         one

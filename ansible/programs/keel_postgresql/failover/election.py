@@ -1,8 +1,8 @@
 """What the timer does about the role of the primary.
 
-Patroni elects nobody if the standbys had left its quorum before the primary died, or if a former
-primary has more log of an earlier timeline. The timer then asks for the promotion of a host that
-the rule allows. The guard still decides.
+Patroni 4.0.7 elects nobody if the standbys had left its quorum before the primary died, or if a
+former primary has more log of an earlier timeline. The timer then asks for the promotion of a host
+that the rule allows. The guard still decides.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Moves the role of the primary away from a full disk.
 
 Such a server may refuse every connection, and still answer `pg_isready`, which is all that Patroni
-asks. Patroni would renew the lock for ever.
+asks. Patroni 4.0.7 would renew the lock for ever.
 
 Invariants:
 * The role moves only to a standby that has room. If no standby has room, the role stays.

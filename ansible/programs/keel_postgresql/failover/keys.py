@@ -21,6 +21,8 @@ def end_timeline(host: Host, config: Config, end: Position) -> None:
     Such a primary needs no promotion, so no guard would stop it. Patroni compares its timeline with
     the key `history`, but writes that key only some seconds after a promotion. It then replaces
     this row, which lacks the time and the name.
+
+    Patroni 4.0.7 has that delay, which https://github.com/patroni/patroni/pull/2787 describes.
     """
     rows = [row for row in patroni.history(host, config.api) if row[0] < end.timeline]
     rows.append([end.timeline, end.offset, "no recovery target specified"])
@@ -37,7 +39,7 @@ def request_promotion(host: Host, config: Config) -> bool:
 
 
 def has_lock(host: Host, config: Config) -> bool:
-    """Ask etcd, because a Patroni that has just woken answers from its cache. Raises Failure."""
+    """Ask etcd, because Patroni 4.0.7 answers from its cache when it wakes. Raises Failure."""
     # With no step at all, etcd would compare without a quorum.
     read = {"request_range": {"key": _encode(f"{PREFIX}leader")}}
     return _transact(host, config, _held_by(config.name), read)

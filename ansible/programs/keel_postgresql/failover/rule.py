@@ -1,7 +1,7 @@
 """Decides whether a host may be promoted. Pure.
 
 Patroni's own election is not enough. It drops a missing standby from the quorum without waiting for
-the other one to catch up, and then promotes that other one without a vote.
+the other one to catch up, and then promotes that other one without a vote (seen in 4.0.7).
 
 Invariants:
 (F1) Every acknowledged commit is on two hosts, so of n hosts any n - 1 have it. A candidate is

@@ -132,7 +132,7 @@ def server_pid(host: Host) -> int:
 
 
 def pending_settings(host: Host, status: Mapping[str, Any]) -> list[str]:
-    """Patroni misses changes in included files, and PostgreSQL those of its command line."""
+    """Patroni 4.0.7 misses changes in included files, and PostgreSQL those of its command line."""
     names = set(status.get("pending_restart_reason", {}))
     if status.get("state") == "running":
         host.become_postgres()

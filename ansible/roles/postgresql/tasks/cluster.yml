@@ -11,7 +11,7 @@
 - name: Wait for the database
   run_once: true # noqa: run-once[task]
   block:
-    # patronictl exits with 0 even if Patroni refuses, as it does while the standby starts.
+    # patronictl 4.0.7 exits with 0 even if Patroni refuses, as it does while the standby starts.
     - name: Promote the survivor
       ansible.builtin.command:
         argv: "{{ _keel_pg_patronictl + ['failover', '--force', '--candidate', _keel_pg_promote] }}"

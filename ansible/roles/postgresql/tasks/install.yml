@@ -169,6 +169,8 @@
   when: _keel_pg_written is changed and 'keel' not in _keel_pg_current
 
 # A restart would stop the primary. Patroni dies of a reload that arrives during its start.
+# The fix needs Type=notify, which Debian's unit for 4.0.7 lacks:
+# https://github.com/patroni/patroni/issues/3300
 - name: Reload Patroni
   ansible.builtin.script:
     cmd: >-

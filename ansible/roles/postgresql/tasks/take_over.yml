@@ -23,7 +23,7 @@
         msg: "{{ inventory_hostname }} becomes the primary. Commits pause for a few seconds."
       changed_when: ansible_check_mode
 
-    # patronictl exits with 0 even if Patroni refuses.
+    # patronictl 4.0.7 exits with 0 even if Patroni refuses.
     - name: Switch over
       ansible.builtin.command:
         argv: "{{ _keel_pg_patronictl + ['switchover', '--force', '--candidate', _keel_pg_successor.stdout.split()[0]] }}"

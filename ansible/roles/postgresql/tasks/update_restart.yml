@@ -15,7 +15,7 @@
       changed_when: true
       failed_when: false
 
-    # patronictl exits with 0 even if Patroni refuses.
+    # patronictl 4.0.7 exits with 0 even if Patroni refuses.
     - name: Require a new primary
       ansible.builtin.fail:
         msg: >-

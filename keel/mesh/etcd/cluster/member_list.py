@@ -11,7 +11,7 @@ Invariants:
 (C4) A member is identified by its ID or by the address in its peer URL, never by the URL's text.
 (C5) A change that one voter refuses as unhealthy goes to the other voters. After an outage, etcd
      can count a connected peer as inactive until their connection breaks again: a message from the
-     time of the outage has failed after the new connection was made.
+     time of the outage has failed after the new connection was made (seen in 3.5.16).
 """
 
 import contextlib

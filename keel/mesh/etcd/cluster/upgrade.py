@@ -215,6 +215,9 @@ def _refuse_learners(host: Host) -> None:
 
     etcd 3.5.16 leaves that mark after a promotion, and 3.6 relies on the mark. A newer 3.5 clears
     the mark. On the member that was upgraded last, it does so only after the others have restarted.
+
+    Fixed in 3.5.20: https://github.com/etcd-io/etcd/issues/19557
+    Fixed in 3.5.24 for a mark from an older member: https://github.com/etcd-io/etcd/issues/20793
     """
     database = str(host.paths.etcd_data / "member/snap/db")
     output = host.proc.run((*COUNT_LEARNERS, database), timeout_seconds=600.0, check=False).stdout

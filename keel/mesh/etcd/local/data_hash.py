@@ -3,6 +3,8 @@
 The corruption alarm is an entry of the raft log, and etcd applies no write after that entry. So all
 healthy members that have applied the alarm have the same hash. A member that has not applied the
 alarm may only be lagging. Such a member is treated like a member that does not respond.
+
+Why the alarm names no member: https://github.com/etcd-io/etcd/issues/14849
 """
 
 from collections import Counter

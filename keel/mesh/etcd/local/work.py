@@ -1,7 +1,8 @@
 """Decides whether a voter serves, by evidence of work.
 
 An etcd whose disk hangs still responds, and names its last leader forever. While the cluster is
-idle, it even answers reads. So the evidence is a write: an entry in etcd's log that changes no key.
+idle, it even answers reads (seen in 3.5.16). So the evidence is a write: an entry in etcd's log
+that changes no key.
 
 Every sync imports this module, so the module must not import the PKI.
 
