@@ -11,7 +11,6 @@ from keel import wrapping
 from keel.entrypoints import command
 from keel.system.console import StderrConsole
 from keel.types import LOCALHOST
-from tests.flow import growing
 from tests.flow.replace import replace_kit
 from tests.flow.world import World
 from tests.records import replace
@@ -24,7 +23,6 @@ ENDING = (
     "As root, `make demo` runs real WireGuard and etcd on this machine."
     " docs/mesh.md has the steps for your own servers."
 )
-DAYS = 21
 KEY, VALUE = b"greeting", b"hello"
 
 
@@ -95,10 +93,9 @@ def show(scratch):
     world.host("a").etcd_at(LOCALHOST).put(KEY, VALUE)
     say(f"A program on a stores {KEY.decode()}={VALUE.decode()} in etcd.")
 
-    chapter("4. Certificates are renewed")
-    say(f"The clock jumps ahead by {DAYS} days. On a real server, a timer runs the next command.")
-    growing.days(world, DAYS)
-    tour.type("a", "keel mesh etcd tend")
+    chapter("4. Renew the certificates")
+    say("A timer renews each certificate long before it expires. This command does not wait.")
+    tour.type("b", "keel mesh etcd renew")
     world.timers(rounds=2)
 
     chapter("5. The first machine dies")

@@ -26,6 +26,7 @@ plugins:
       pipeline: [stemmer, stopWordFilter, trimmer]
 
 markdown_extensions:
+  - footnotes
   - sane_lists
   - toc:
       permalink: true

@@ -12,9 +12,9 @@ from tests.flow.world import World
 from tests.house.docs_kit import DOCS
 
 
-def blocks(heading):
-    """Return the code blocks of one section of the guide."""
-    section = (DOCS / "mesh.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+def blocks(heading, page="mesh.md"):
+    """Return the code blocks of one section."""
+    section = (DOCS / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"^```\n(.*?)^```$", section, flags=re.MULTILINE | re.DOTALL)
 
 
@@ -55,7 +55,7 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
 
 
 @pytest.mark.lives
-def test_the_guide_adds_etcd_to_a_mesh_that_was_created_without_it(tmp_path):
+def test_the_manual_adds_etcd_to_a_mesh_that_was_created_without_it(tmp_path):
     world = World(tmp_path)
     for name in "abc":
         world.node(name).overlay_etcd_installed = False
@@ -66,7 +66,7 @@ def test_the_guide_adds_etcd_to_a_mesh_that_was_created_without_it(tmp_path):
         world.net.nodes[name].overlay_etcd_installed = True
     world.timers(rounds=2)
 
-    dry_run, form = commands(blocks("Adding etcd to a mesh later")[0])
+    dry_run, form = commands(blocks("Adding etcd to a mesh", "upkeep.md")[0])
     assert document(world, "a", dry_run)[1]["go"]
     assert world.etcd.births() == []
     assert typed(world, "a", form)[0] == Exit.DONE
