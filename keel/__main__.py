@@ -123,7 +123,7 @@ def _report(error: Any) -> int:
         traceback.print_exception(error)
     last = traceback.extract_tb(error.__traceback__)[-1]
     problem = f"a bug in keel: {type(error).__name__} at {last.filename}:{last.lineno}"
-    _print_error(problem, "run the command again with -v, and send the output in a bug report")
+    _print_error(problem, 'see "Reporting a bug" in docs/trouble.md')
     return INTERNAL
 
 

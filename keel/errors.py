@@ -426,5 +426,5 @@ class Internal(KeelError):
     def __init__(self, problem: str) -> None:
         super().__init__(
             f"a bug in keel: {problem}",
-            "run the command again with -v, and send the output in a bug report",
+            'see "Reporting a bug" in docs/trouble.md',
         )

@@ -36,9 +36,9 @@ def confirm(host: Host) -> Report:
 def undo(host: Host) -> Report:
     """Undo the pending network change immediately.
 
-    A pending change is the removal of a member, or a new port, MTU or list of endpoints, that is
-    not confirmed yet. keel undoes such a change automatically after 120 seconds, or at the next
-    boot.
+    A pending change is the removal of a member, or a new port, MTU, endpoint, IPv4 range or list
+    of bridges, that is not confirmed yet. keel undoes such a change automatically after 120
+    seconds, or at the next boot.
     """
     spec = spec_file.read_or_recover(host)
     # A change whose file is damaged is undone too, but cannot be described.

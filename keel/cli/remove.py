@@ -75,7 +75,7 @@ def remove(
     instead.
 
     If NODE is running, it is told of its removal, and stops its etcd. `keel mesh leave` on NODE
-    then cleans up.
+    then cleans up. A stolen member is not told.
 
     The command refuses if etcd would lose its quorum, the majority that it needs to work. If NODE
     is the signer, the member that issues etcd's certificates, first run `keel mesh etcd signer move
