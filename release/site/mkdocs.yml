@@ -18,8 +18,12 @@ theme:
   font: false # The theme's fonts would come from another host.
   features: [navigation.footer, search.highlight, toc.follow]
   palette:
-    - {media: "(prefers-color-scheme: light)", scheme: default}
-    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: material/weather-night, name: Use dark colors}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: material/weather-sunny, name: Use light colors}
 
 plugins:
   - search:
