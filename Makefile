@@ -32,6 +32,14 @@ venv: $(VENV)/done ## create the pinned Python environment, cached outside the c
 tour: venv ## show keel's commands on simulated machines, without root
 	@$(PY) -m tests.tour
 
+# These tests run whole nodes, read all sources, wait for real timeouts, or try thousands of inputs.
+NOT_UNIT := flow house entrypoints system lab database/search channel/test_fuzz.py \
+	cli/test_odd_input.py cli/test_said_commands.py spec/test_spellings.py
+
+.PHONY: unit
+unit: venv ## run the fastest tests (about half a minute)
+	$(PY) -m pytest -n 2 --dist worksteal $(NOT_UNIT:%=--ignore=tests/%) tests
+
 .PHONY: test
 test: venv ## run the quick unit, flow and documentation tests (about five minutes)
 	$(PY) -m pytest -n 2 --dist worksteal tests

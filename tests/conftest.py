@@ -11,12 +11,18 @@ from pathlib import Path
 import pytest
 from _pytest.terminal import TerminalReporter
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.entropy import deterministic_PRNG
+
+from tests import library_caches
 
 # Test machines are shared, so examples have no deadline. Every run uses the same examples.
 settings.register_profile(
     "keel", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("keel")
+# Hypothesis registers its generator at the first use, and would warn about that after gc.freeze().
+with deterministic_PRNG():
+    pass
 
 
 MEMORY = Path("/dev/shm")
@@ -38,6 +44,7 @@ def _in_memory() -> None:
 
 _in_memory()
 gc.set_threshold(50_000)
+library_caches.install()
 
 
 NOT_QUICK = frozenset({"lives", "programs", "slow", "fuzz", "long", "exhaustive"})

@@ -13,12 +13,13 @@ from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 
+from msgspec import Struct
+
 from keel.system.disk import Disk, owner_name
 from tests.fakes.effects import Effects
 
 
-@dataclass(frozen=True, kw_only=True)  # no slots: copies of worlds hold hundreds, see arranged
-class Primitive:
+class Primitive(Struct, frozen=True):  # A world has thousands, and a Struct unpickles fastest.
     """One call of keel.system.disk, with paths relative to the node's root. Its text is the same in
     every run, because the PID and the counter are removed from temporary names."""
 

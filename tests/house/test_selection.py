@@ -33,7 +33,7 @@ def test_hours(): pass
 )
 def test_the_command_line_selects(tmp_path, arguments, expected):
     (tmp_path / "tests").mkdir()
-    for name in ("pyproject.toml", "tests/conftest.py"):
+    for name in ("pyproject.toml", "tests/conftest.py", "tests/library_caches.py"):
         shutil.copy(REPOSITORY / name, tmp_path / name)
     (tmp_path / FILE).write_text(SAMPLE)
     (tmp_path / "tests/test_other.py").write_text(SAMPLE.replace("hours", "other"))

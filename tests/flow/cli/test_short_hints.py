@@ -1,6 +1,5 @@
 """A hint gives the likely case in about 40 words, and leaves disasters out of ordinary jobs."""
 
-import ast
 import re
 
 import pytest
@@ -14,7 +13,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.replace.replace_kit import die, join_line, key, run, signer_replaced, three
-from tests.house.docs_kit import REPOSITORY
+from tests.house.docs_kit import modules
 from tests.house.test_losses import texts
 
 MAX_WORDS = 45
@@ -42,8 +41,8 @@ def test_no_text_that_names_a_command_is_long():
     """The other tests cover hints that keel joins from several texts."""
     too_long = [
         text
-        for path in (REPOSITORY / "keel").rglob("*.py")
-        for _, text in texts(ast.parse(path.read_text()), path.stem)
+        for path, tree in modules().items()
+        for _, text in texts(tree, path.stem)
         if "`keel " in text and "\n" not in text and length(text) > MAX_WORDS
     ]
     assert too_long == []
