@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from tests import tour
+from tests.tour import story
 
 
 @pytest.mark.lives
 def test_each_chapter_shows_its_event(tmp_path, capsys):
-    tour.show(tmp_path)
+    story.show(tmp_path)
     output = capsys.readouterr().out
     introduction, created, joined, status, renewed, dead, replaced = re.split(
         r"\n\d\. .+\n=+", output

@@ -2,10 +2,7 @@
 
 import io
 import re
-import signal
 import sys
-import tempfile
-from pathlib import Path
 
 from keel import wrapping
 from keel.entrypoints import command
@@ -17,12 +14,14 @@ from tests.records import replace
 
 INTRODUCTION = (
     "This tour runs keel's real commands, and prints their real output. The machines, their clocks,"
-    " WireGuard and etcd are simulated, so the tour needs no root and no network."
+    " WireGuard and etcd are simulated, so the tour needs no root."
 )
 ENDING = (
     "As root, `make demo` runs real WireGuard and etcd on this machine."
     " docs/mesh.md has the steps for your own servers."
 )
+NEW_SPEC = "installation: {mode: cloud_advanced}\n"
+COLUMNS = 80
 KEY, VALUE = b"greeting", b"hello"
 
 
@@ -68,7 +67,8 @@ def chapter(title):
 
 
 def say(text):
-    print("", *(f"> {line}" for line in wrapping.wrap(text, 76)), sep="\n")
+    columns = min(wrapping.columns_of(sys.stdout) or COLUMNS, COLUMNS)
+    print("", *(f"> {line}" for line in wrapping.wrap(text, columns - 2)), sep="\n")
 
 
 def show(scratch):
@@ -90,22 +90,24 @@ def show(scratch):
 
     chapter("3. Look at the status")
     tour.type("b", "keel mesh status")
+    say("The voters elect etcd's leader. The signer has the key of etcd's root certificate.")
     world.host("a").etcd_at(LOCALHOST).put(KEY, VALUE)
     say(f"A program on a stores {KEY.decode()}={VALUE.decode()} in etcd.")
 
     chapter("4. Renew the certificates")
-    say("A timer renews each certificate long before it expires. This command does not wait.")
+    say("A timer renews the certificates long before they expire. This command renews them now.")
     tour.type("b", "keel mesh etcd renew")
     world.timers(rounds=2)
 
     chapter("5. The first machine dies")
-    say("The machine a loses power for good. Only a could sign certificates.")
+    say("The machine a loses power for good. It was the signer.")
     replace_kit.die(world, "a")
     world.timers("b", "c", rounds=3)
     tour.type("b", "keel mesh status")
 
     chapter("6. Replace it")
     say("You copy the recovery key to b, and set up a machine with the host name spare.")
+    world.node("spare").paths.spec.write_text(NEW_SPEC)
     tour.copy(recovery_key, "b", "recovery.key")
     tour.join("spare", tour.type("b", "keel mesh replace a --key /root/recovery.key --yes"))
     say("You delete the recovery key on b, and wait a minute.")
@@ -116,9 +118,3 @@ def show(scratch):
     value = world.host("spare").etcd_at(LOCALHOST).get(KEY)
     say(f"A program on the new machine reads {KEY.decode()}={value.decode()}.")
     say(ENDING)
-
-
-if __name__ == "__main__":
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # The reader may leave `less` early.
-    with tempfile.TemporaryDirectory(prefix="keel-tour.") as directory:
-        show(Path(directory))
