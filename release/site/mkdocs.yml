@@ -27,7 +27,8 @@ theme:
 
 plugins:
   - search:
-      pipeline: [stemmer, stopWordFilter, trimmer]
+      # The theme searches for beginnings of words. With a stemmer, "firewall" would find nothing.
+      pipeline: [stopWordFilter, trimmer]
 
 markdown_extensions:
   - footnotes

@@ -30,6 +30,7 @@ CALLS = {
     "Obstacle": (0, 1),
     "_bad": (0, 1),
     "_plain": (1, 2),
+    "plain": (0, 1),
     "refusal": (0, None),
     "refuse_pending": (1, None),
     "refuse_too_old": (1, None),
@@ -112,10 +113,11 @@ def rules():
 
 
 def description(uses):
-    for message, _ in uses:
-        if len(re.findall(r"\w+", message)) >= FEWEST_WORDS:
-            first_sentence = re.split(r"\. |\n", message)[0]
-            return markdown(re.sub(f"{VARIES}( ?{VARIES})+", VARIES, first_sentence))
+    """Take the shortest message that says something, because longer ones are for special cases."""
+    first_sentences = (re.split(r"\. |\n", message)[0] for message, _ in uses)
+    for sentence in sorted(first_sentences, key=len):
+        if len(re.findall(r"\w+", sentence)) >= FEWEST_WORDS:
+            return markdown(re.sub(f"{VARIES}( ?{VARIES})+", VARIES, sentence))
     return f"see `{uses[0][1]}`"
 
 

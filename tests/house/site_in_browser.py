@@ -55,9 +55,18 @@ def foreign_requests(tab, site):
     return [url for url in tab.requests() if not url.startswith(site)]
 
 
-def test_the_search_finds_the_section_of_a_warning(tab, site):
+@pytest.mark.parametrize(
+    ("words", "section"),
+    [
+        ("member-down", "trouble.html#member-down"),
+        ("getting started", "mesh.html"),
+        ("dropped table", "postgresql.html#getting-a-dropped-table-back"),
+        ("planned maintenance", "monitoring.html#planned-maintenance"),
+    ],
+)
+def test_the_search_finds_the_section_first(tab, site, words, section):
     tab.open(site)
-    assert f"{site}docs/trouble.html#member-down" in search(tab, "member-down")[:3]
+    assert f"{site}docs/{section}" in search(tab, words)[:3]
     assert foreign_requests(tab, site) == []
 
 
