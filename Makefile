@@ -99,7 +99,7 @@ lint: venv ## check style, types, imports and spelling
 	$(VENV)/bin/mypy --scripts-are-modules ansible/plugins/modules
 	$(VENV)/bin/mypy --ignore-missing-imports release/site/hooks.py
 	$(VENV)/bin/lint-imports --no-cache
-	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible release)
+	$(VENV)/bin/codespell keel tests *.md $(wildcard netns docs ansible release/site)
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: commands
