@@ -84,6 +84,13 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _frozen_caches():
+    """Each gc.collect() in keel would otherwise traverse all that earlier tests have cached."""
+    gc.collect()
+    gc.freeze()
+
+
 KILLED = "killed at"
 """The property in which a kill test records (story, revival, points tried, points in all)."""
 
