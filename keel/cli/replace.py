@@ -329,9 +329,7 @@ def _hints(state: State, result: Replaced) -> list[str]:
     if signer := signer_member(state):
         first = ". Do that before you move the signer" if moves else ""
         for name in exposed_root.holders(state, (one.key for one in result.found.targets)):
-            keep = (
-                f"erase the disk of {name} or keep it safe, because it has the key of etcd's root"
-            )
+            keep = f"keep the disk of {name} safe, because it has the key of etcd's root"
             remedy = Remedy.of(keep, exposed_root.if_stolen(name, signer.display))
             hints.append(f"hint: {remedy}{first}")
     return hints + moves
