@@ -33,8 +33,8 @@ tour: venv ## show keel's commands on simulated machines, without root
 	@$(PY) -m tests.tour
 
 # These tests run whole nodes, read all sources, wait for real timeouts, or try thousands of inputs.
-NOT_UNIT := flow house entrypoints system lab database/search channel/test_fuzz.py \
-	cli/test_odd_input.py cli/test_said_commands.py spec/test_spellings.py
+NOT_UNIT := flow house entrypoints system lab page channel etcdclient database/search \
+	cli/test_odd_input.py cli/test_passphrase.py cli/test_said_commands.py spec/test_spellings.py
 
 .PHONY: unit
 unit: venv ## run the fastest tests (about half a minute)
