@@ -77,15 +77,21 @@ full_primary() {
     mount -o "remount,size=$(($(df --output=used -BM "$data" | tr -dc 0-9) + 16))M" "${data%/*}"
     for _ in 1 2 3 4 5 6; do sql 'select pg_current_xact_id(), pg_switch_wal()'; done
     keel-postgresql-backup flush
+    wait_for_archive
     sql 'checkpoint' # The next segments are recycled, and need no room.
 
     # As on a real host, pgBackRest's own files are on the same disk.
     cp -a "$state" "${data%/*}/state"
     mount --bind "${data%/*}/state" "$state"
-    fails_with 'No space left' cp /dev/zero "${data%/*}/filler"
-    segment=$(sql 'select pg_current_xact_id(), pg_walfile_name(pg_switch_wal())' | cut -d '|' -f 2)
-    until [ -e "$data/pg_wal/archive_status/$segment.done" ]; do sleep 0.2; done
-    ls /mnt/backup/archive/keel/*/*/"$segment"-*
+    # The disk fills while the first segment is being sent, and is full before the second.
+    printf '%s\n' '#!/bin/sh' "cat /dev/zero >>${data%/*}/filler" 'exec /usr/bin/pgbackrest "$@"' |
+        install /dev/stdin /usr/local/sbin/pgbackrest
+    for _ in 1 2; do
+        segment=$(sql 'select pg_current_xact_id(), pg_walfile_name(pg_switch_wal())' | cut -d '|' -f 2)
+        until [ -e "$data/pg_wal/archive_status/$segment.done" ]; do sleep 0.2; done
+        ls /mnt/backup/archive/keel/*/*/"$segment"-*
+    done
+    [ -s "${data%/*}/filler" ]
     [ ! -e "$state/gap" ]
 
     chmod 0 /mnt/backup
