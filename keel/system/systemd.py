@@ -11,6 +11,9 @@ from keel.system import unit_journal
 TIMEOUT_SECONDS = 90.0
 """systemd's default timeout for a start or a stop. A query gets the same time, because systemd does
 not respond during a reload, which can take a minute on a slow machine."""
+STOP_SECONDS = 2 * TIMEOUT_SECONDS
+"""A stop must outlast systemd's timeout, after which systemd kills the service. etcd 3.5.16
+sometimes hangs after SIGTERM."""
 
 _PROPERTIES = (
     "--property=ActiveState,SubState,MainPID,InvocationID,UnitFileState,NeedDaemonReload,NRestarts"
@@ -49,7 +52,7 @@ class Systemd:
         self._systemctl("start", *wait, "--", *units)
 
     def stop(self, unit: str) -> None:
-        self._systemctl("stop", "--", unit)
+        self._systemctl("stop", "--", unit, seconds=STOP_SECONDS)
         if unit.endswith(".service"):
             # A service that is stopped during its start stays "failed", and the system "degraded".
             self._systemctl("reset-failed", "--", unit, check=False)  # status 1: not loaded
@@ -87,10 +90,10 @@ class Systemd:
     def scheduled(self, unit: str) -> bool:
         return self.state(_timer_of(unit)).active == "active"
 
-    def _systemctl(self, *arguments: str, check: bool = True) -> str:
-        done = self._proc.run(
-            ["systemctl", *arguments], timeout_seconds=TIMEOUT_SECONDS, check=check
-        )
+    def _systemctl(
+        self, *arguments: str, check: bool = True, seconds: float = TIMEOUT_SECONDS
+    ) -> str:
+        done = self._proc.run(["systemctl", *arguments], timeout_seconds=seconds, check=check)
         return done.stdout.decode("utf-8", "replace")
 
 

@@ -35,6 +35,8 @@ SHIPPED = (
 REMOVE_ALL = 'APT::AutoRemove { RecommendsImportant "false"; SuggestsImportant "false"; };\n'
 FAILING_STOP = "[Service]\nExecStopPost=/bin/false\nRestart=no\n"
 """Without this drop-in, it depends on the timing whether a removed etcd ends as a failed unit."""
+HANGING_STOP = "[Service]\nKillSignal=SIGCONT\n"
+"""etcd sometimes hangs after SIGTERM. With this drop-in, systemd always has to kill etcd."""
 HIGHER = "9:1"
 NEWER = "3.6.5-1"
 TUNNEL = "keel-wireguard@keel7.service"
@@ -77,17 +79,21 @@ def uninstall_a_mesh(lab: Lab, report: Report) -> None:
     report.expect("not encrypted, in /var/lib/keel-etcd" in purged, "the purge names etcd's data")
     mesh.wait_until_whole(lab, (A, B))
     lab.wait(lambda: has_two_voters(lab), PATIENCE_SECONDS, "c's removal from etcd")
-    drop_in = "/run/systemd/system/etcd.service.d/failing.conf"
-    lab.exec(B, ["mkdir", "-p", str(Path(drop_in).parent)])
-    lab.exec(B, ["tee", drop_in], input=FAILING_STOP)
-    lab.exec(B, ["systemctl", "daemon-reload"])
-    uninstall.follow_manual(lab, B, "--one-voter")
-    lab.exec(B, ["rm", "-r", "/run/systemd/system/etcd.service.d"])
-    uninstall.follow_manual(lab, A)
+    uninstall_despite(lab, B, FAILING_STOP, "--one-voter")
+    uninstall_despite(lab, A, HANGING_STOP)
     changed = {name: sorted(uninstall.inventory(lab, name) ^ before[name]) for name in everyone}
     report.expect(
         not any(changed.values()), f"the servers are as before the installation: {changed}"
     )
+
+
+def uninstall_despite(lab: Lab, name: Name, drop_in: str, *leave_options: str) -> None:
+    directory = "/run/systemd/system/etcd.service.d"
+    lab.exec(name, ["mkdir", "-p", directory])
+    lab.exec(name, ["tee", f"{directory}/fault.conf"], input=drop_in)
+    lab.exec(name, ["systemctl", "daemon-reload"])
+    uninstall.follow_manual(lab, name, *leave_options)
+    lab.exec(name, ["rm", "-r", directory])
 
 
 def has_two_voters(lab: Lab) -> bool:

@@ -24,6 +24,7 @@ from tests.fakes.effects import Effects
 class Call:
     argv: tuple[str, ...]
     stdin: bytes = b""
+    timeout_seconds: float = field(default=0.0, compare=False)
 
 
 class FakeProc:
@@ -46,7 +47,7 @@ class FakeProc:
         check: bool = True,
     ) -> Completed:
         self.effects.happen(f"run {' '.join(argv)}")
-        call = Call(tuple(argv), stdin)
+        call = Call(tuple(argv), stdin, timeout_seconds)
         self.calls.append(call)
         answer = self._answer(call)
         if check and answer.returncode != 0:

@@ -39,6 +39,12 @@ def test_a_stopped_service_does_not_stay_failed():
     assert [call.argv[1] for call in proc.calls] == ["stop", "reset-failed"]
 
 
+def test_a_stop_waits_until_systemd_has_killed_a_hanging_service():
+    proc = FakeProc()
+    Systemd(proc).stop("a.service")
+    assert proc.calls[0].timeout_seconds > 90  # DefaultTimeoutStopSec
+
+
 def test_a_peer_is_removed_by_its_key():
     proc = FakeProc()
     WireGuardTools(proc, units=None, clock=None).remove_peer("keel0", make_key(1))

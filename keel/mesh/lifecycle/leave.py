@@ -140,6 +140,7 @@ def _leave(host: Host, spec: Spec, resolve_alerts: ResolveAlerts | None) -> Done
 def _take_down(host: Host, spec: Spec, node: Node, *, keep_alerts: bool) -> None:
     with store.locked(host):
         if _is_in_cluster(host):  # etcd must stop while its network is still up (L2)
+            host.console.waiting("Stopping etcd")
             host.overlay.stop()
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))
             host.overlay.lay({})

@@ -317,6 +317,7 @@ def _begin(
 def _stop(host: Host) -> bool:
     """Stop etcd. Return False if its unit was already inactive."""
     was_active = host.units.state(ETCD_UNIT).active != "inactive"
+    host.console.waiting("Stopping etcd")
     host.units.stop(ETCD_UNIT)
     return was_active
 
