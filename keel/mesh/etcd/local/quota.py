@@ -8,8 +8,9 @@ Invariants:
      the same quota as that cluster may start, and so may a member that a lost quorum needs.
 """
 
+import contextlib
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
@@ -156,10 +157,30 @@ def unusable_for_recovery(state: State, voters: Iterable[IPv6Address]) -> Refuse
 
 def refuse_unusable(host: Host, spec: Spec) -> None:
     node = store.load(host)
-    if node is None or spec.etcd.stated("quota_mb") is None:
+    stated = spec.etcd.stated("quota_mb")
+    if node is None or stated is None:
         return
-    if refusal := unusable(State(host, node, spec), local_status.status(host)):
+    state = State(host, node, spec)
+    record = savereceived.current_record(state)
+    others = [one for one in (record.members if record else ()) if one != node.address]
+    if refusal := unusable(state, _largest(host, stated, others)):
         raise refusal
+
+
+def _largest(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> EtcdStatus | None:
+    """Return the status of the largest database, or None if this node's etcd does not respond.
+
+    This member may lag. So the other members are asked too, but only if the quota is lowered.
+    """
+    own = local_status.status(host)
+    present_mb = max(installed(host) or 0, space_sample.load(host, None).quota_mb or 0)
+    if own is None or quota_mb >= present_mb:
+        return own
+    found = [own]
+    for address in others:
+        with contextlib.suppress(EtcdError):
+            found.append(host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS))
+    return max(found, key=lambda status: status.db_size_bytes)
 
 
 def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
@@ -177,10 +198,12 @@ def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]
     raise outgrown.refusal()
 
 
-def refuse_restart(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
+def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Address]) -> None:
     """Make the start guard's check before etcd is stopped. This changes nothing."""
-    own = local_status.status(host)
-    if quota_mb is None or own is None or quota_policy.holds(quota_mb, own.db_size_bytes):
+    if quota_mb is None:
+        return
+    largest = _largest(host, quota_mb, others)
+    if largest is None or quota_policy.holds(quota_mb, largest.db_size_bytes):
         return
     if outgrown := _find_outgrown(host, quota_mb, others):
         raise outgrown.refusal()

@@ -153,7 +153,7 @@ def _installed_version(host: Host) -> str | None:
 def refuse_next_start(host: Host) -> None:
     """Raise Refused if the guard would refuse the next start.
 
-    No other member is queried, unless this member's data has outgrown its quota.
+    No other member is queried, unless the quota is lowered, or the data has outgrown the quota.
     """
     runs = host.units.state(ETCD_UNIT).runs
     view = replace(_observe(host), foreign=etcd_overrides.find_unit_override(runs))

@@ -141,6 +141,16 @@ def test_a_quota_that_is_too_small_is_refused_and_never_reaches_etcd(world):
     assert codes(world, "b") == []
 
 
+@pytest.mark.parametrize("line", ["spec check", "spec apply", "mesh etcd restart"])
+def test_a_member_that_lags_is_not_stopped_for_a_quota_that_only_its_own_file_fits(world, line):
+    world.etcd.used = 100 * MB
+    world.etcd.free.update(a=172 * MB, c=172 * MB)
+    write(world, "b", "quota_mb: 256")
+    world.timers("b")
+    status, refusal = document(world, "b", line)
+    assert (status, refusal.get("rule"), running(world, "b")) == (3, "quota-too-small", 512)
+
+
 def test_a_removed_setting_keeps_the_cluster_s_quota(world):
     apply(world, "abc", "")
     world.timers(*"abc", rounds=2)
