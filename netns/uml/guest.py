@@ -41,7 +41,7 @@ KILLED = 137  # The exit status of `timeout --signal=KILL` at the end of its tim
 BOOT = """
 ulimit -n "$(ulimit -Hn)"
 TMPDIR=/tmp nice timeout --foreground --signal=KILL {seconds} taskset --cpu-list {processor} \\
-    /kernel/linux mem=6G time-travel=inf-cpu rootfstype=hostfs rw init=/keel/netns/uml/init \\
+    /kernel/linux mem=8G time-travel=inf-cpu rootfstype=hostfs rw init=/keel/netns/uml/init \\
     con=null con0=null,fd:1 quiet
 """
 
