@@ -62,7 +62,7 @@ def close(host: Host, node: Node, state: InviteState) -> Node:
     if claim is not None and not node.view.knows(claim.ed25519):
         node, _ = store.merge_into(host, node, (claim.admission,))
         node, _ = store.sign(host, node, record_builder.new_removal, claim.ed25519)
-    files.save_invite(host, replace(state, phase=InvitePhase.CANCELLED, closed=host.clock.now()))
+    files.save_invite(host, _cancelled(host, state))
     return node
 
 
@@ -78,9 +78,16 @@ def cancel_needless(host: Host, node: Node, responding: Collection[members.Membe
                 host.console.say(f"Cancelled invite {state.invite}, because {reason}.")
 
 
-def needed(host: Host, node: Node) -> tuple[InviteState, ...]:
-    """Return the invites that `cancel_needless` would keep if no member responded."""
-    return tuple(one for one in files.load_invites(host) if _why_needless(node, one, ()) is None)
+def as_if_cancelled(host: Host, node: Node) -> tuple[InviteState, ...]:
+    """Return all invites as `cancel_needless` would leave them if no member responded."""
+    return tuple(
+        _cancelled(host, one) if _why_needless(node, one, ()) else one
+        for one in files.load_invites(host)
+    )
+
+
+def _cancelled(host: Host, state: InviteState) -> InviteState:
+    return replace(state, phase=InvitePhase.CANCELLED, closed=host.clock.now())
 
 
 def has_lost_name(node: Node, state: InviteState) -> bool:

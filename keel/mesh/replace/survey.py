@@ -126,7 +126,7 @@ def begin(host: Host, order: Order) -> Survey:
     node = store.require(host)
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
-    invites, now = invite_cancellation.needed(host, node), host.clock.now()
+    invites, now = invite_cancellation.as_if_cancelled(host, node), host.clock.now()
     has_key, has_export = order.key_file is not None, order.read_export is not None
     retry = Retry(view=node.view, dead=(), has_key=has_key, has_export=has_export)
     try:

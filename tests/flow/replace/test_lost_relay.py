@@ -5,7 +5,7 @@ import io
 import pytest
 
 from keel.mesh.channel.exchange import ETCD_PATH
-from keel.mesh.invite.files import load_invites
+from keel.mesh.invite.files import load_invites, save_invite
 from keel.mesh.invite.token import parse_token
 from keel.mesh.replace.replace import WAIT_SECONDS
 from tests.cli.typed import Typed, streams
@@ -376,6 +376,16 @@ def test_the_other_side_cancels_its_token(tmp_path, finisher):
     assert finish(world, finisher)["took_over_signing"]
     assert not any(finish(world, name)["removed"] for name in "bc")
     assert_recovered(world, "bcx")
+
+
+def test_the_other_side_knows_the_old_machine_before_a_sync_has_cancelled_its_token(tmp_path):
+    world = relay_dead(tmp_path)
+    begin(world, "c")
+    (unused,) = load_invites(world.host("c"))
+    reconnect(world, join_successor(world, "b", begin(world, "b")))
+    save_invite(world.host("c"), unused)
+    assert finish(world, "c")["took_over_signing"]
+    assert invite_states(world, "c") == ["cancelled"]
 
 
 def test_of_two_new_machines_the_later_one_is_to_be_removed(tmp_path):
