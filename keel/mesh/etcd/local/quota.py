@@ -210,15 +210,19 @@ def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Addr
 
 
 def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> Outgrown | None:
-    """Compare the quota with the database of the first member that responds."""
+    """Compare the quota with the databases of other members. A follower's database may lag."""
     for address in list(others)[:MOST_ASKED]:
         try:
             status = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
         except EtcdError:
             continue
         size = status.db_size_bytes  # A member that lags gets the whole file, with its unused part.
-        if not status.leader or quota_policy.holds(quota_mb, size):
+        if not status.leader:
             return None
+        if quota_policy.holds(quota_mb, size):
+            if status.member_id == status.leader:
+                return None
+            continue
         theirs = in_use.quota_mb(host, address) or 0
         if theirs > quota_mb:
             return Outgrown(quota_mb=quota_mb, cluster_mb=theirs, size_mb=size >> 20)

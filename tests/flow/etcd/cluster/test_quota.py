@@ -151,6 +151,18 @@ def test_a_member_that_lags_is_not_stopped_for_a_quota_that_only_its_own_file_fi
     assert (status, refusal.get("rule"), running(world, "b")) == (3, "quota-too-small", 512)
 
 
+def test_the_start_guard_does_not_trust_the_small_file_of_a_follower(world):
+    host = world.host("a")
+    addresses = {name: world.loaded(name).address for name in "abc"}
+    statuses = {name: host.etcd_at(address).status() for name, address in addresses.items()}
+    [leader] = [name for name, one in statuses.items() if one.member_id == one.leader]
+    starting, lagging = (name for name in "abc" if name != leader)
+    world.etcd.used = 100 * MB
+    world.etcd.free[leader] = 172 * MB
+    with pytest.raises(Refused, match="cannot hold the cluster's database of 272 MB"):
+        quota.refuse_start(world.host(starting), 256, [addresses[lagging], addresses[leader]])
+
+
 def test_a_removed_setting_keeps_the_cluster_s_quota(world):
     apply(world, "abc", "")
     world.timers(*"abc", rounds=2)
