@@ -270,6 +270,32 @@ def test_the_old_data_stays_if_the_reply_to_the_order_is_lost(cluster):
     assert kept_commits(broken) == ["commit1"]
 
 
+@pytest.mark.parametrize(
+    ("action", "seconds", "is_copied"),
+    [
+        ("restarting after failure", 25, True),
+        ("restarting after failure", HOUR, False),
+        ("running pg_rewind from a", 25, False),
+    ],
+)
+def test_the_order_outlasts_a_slow_start_but_no_rewind(cluster, action, seconds, is_copied):
+    broken = cluster.nodes[2]
+    broken.damage()
+    api, ordered = broken.host.api, []
+
+    def busy(address, method, path, body):
+        if path == "/reinitialize":
+            ordered.append(broken.host.monotonic())
+            if ordered[-1] - ordered[0] < seconds:
+                return Reply(status=503, body=f"{action} already in progress")
+        return api(address, method, path, body)
+
+    broken.host.api = busy
+    broken.run_timer(UNTIL_COPY)
+    assert is_copying(broken) == is_copied
+    assert ("The copy is postponed" in broken.host.said[-1]) != is_copied
+
+
 def test_no_data_is_replaced_from_a_host_that_waits_for_its_promotion(cluster):
     primary, slow, ahead = cluster.nodes
     cluster.commit(primary, ahead)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 
 from keel_postgresql import patroni, timer_state as state
@@ -23,12 +22,15 @@ from keel_postgresql.patroni import Config
 from keel_postgresql.repair import policy
 from keel_postgresql.repair.policy import Refusal, Room
 from keel_postgresql.repair.primary import Primary, find_healthy
-from keel_postgresql.retry import repeat
 
 TOPIC = "repair"
 MAY_COPY = (None, "stopping", "creating replica")
-REINIT_ATTEMPTS = 20
-"""Patroni objects during each of its attempts to start the server."""
+STARTING = "restarting after failure"
+"""Patroni 4.0 objects with these words during each of its attempts to start the server."""
+START_SECONDS = 60
+"""On a busy host, one attempt takes 20 s, and the next begins 3 s later."""
+OTHER_OBJECTION_SECONDS = 6
+"""This is short, because a rewind or a new primary outdates the decision to copy."""
 
 
 def measure_room(host: Host, primary: Primary) -> Room:
@@ -67,8 +69,15 @@ def link_files(host: Host, target: Path) -> None:
 
 def reinitialize(host: Host, config: Config) -> None:
     """Ask Patroni for a new copy. Raises Failure."""
-    order = partial(patroni.order, host, config, "POST", "/reinitialize")
-    repeat(host, order, attempts=REINIT_ATTEMPTS, pause=0.3)
+    begun = host.monotonic()
+    while True:
+        try:
+            return patroni.order(host, config, "POST", "/reinitialize")
+        except Failure as objection:
+            limit = START_SECONDS if STARTING in str(objection) else OTHER_OBJECTION_SECONDS
+            if host.monotonic() - begun > limit:
+                raise
+        host.sleep(0.3)
 
 
 def copy_database(host: Host, primary: Primary) -> bool:
