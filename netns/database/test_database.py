@@ -38,7 +38,11 @@ STORIES = {
     ("file", "story"), [(file, story) for file, stories in STORIES.items() for story in stories]
 )
 def test_story(file: str, story: str, tmp_path: Path) -> None:
-    script = f"timeout 600 bash /run/source/netns/database/stories.sh {file} {story}"
+    # The story's servers are killed at its end. Their shared memory must not stay on this machine.
+    script = f"""
+        mount -t tmpfs tmpfs /dev/shm
+        timeout 600 unshare --ipc bash /run/source/netns/database/stories.sh {file} {story}
+    """
     layers = image.roots("s3" if story == "s3_repository" else "vector")
     log = tmp_path / "trace"
     try:
