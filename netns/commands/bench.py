@@ -47,6 +47,7 @@ from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
 from netns.images import sources
 from netns.machines.lab import Lab, LabError, forget_snapshot
+from netns.network import sysctls
 from netns.network.topology import Mode, names
 from netns.runner import end_like_ctrl_c
 from netns.scenario import SHORT, STANDARD, is_void, measure_link
@@ -224,6 +225,7 @@ def run_parts(asked: Wanted, measure_part: Callable[[Wanted], Iterable[Row]]) ->
                 failures.append(f"the part {part} failed: {type(error).__name__}: {error}")
     finally:
         out(f"\n{table(found)}\n")
+        out(f"The appliances' default congestion control is {sysctls.algorithm()}.")
         minutes = (time.monotonic() - begun) / 60
         out(f"Took {minutes:.1f} minutes. The load at the end was {os.getloadavg()[0]:.1f}.")
     for failure in failures:

@@ -19,6 +19,7 @@ from pathlib import Path
 from netns.machines import anchor, memory_limit
 from netns.machines.process import SHORT_PATIENCE_SECONDS, copy, resume_nsenter, run
 from netns.machines.real_disk import RealDisk
+from netns.network import sysctls
 from netns.network.topology import Mode, Name, Node, spec
 
 SPEC = "etc/keel/spec.yaml"
@@ -233,8 +234,10 @@ class Machine:
         return memory_limit.kills(self._group_directory)
 
     def add_namespace(self, *, unprivileged: bool = False) -> None:
+        """Create the appliance's network namespace, with Debian's settings."""
         script = ADD_UNPRIVILEGED_NAMESPACE if unprivileged else ADD_NAMESPACE
         self._within("unshare", "--net", "sh", "-c", script, "add", self.name)
+        self._within("nsenter", f"--net=/run/netns/{self.name}", "sh", "-ec", sysctls.script())
 
     def delete_namespace(self) -> None:
         """Discard interfaces, addresses, routes, rules and sysctls, as a power cut does."""

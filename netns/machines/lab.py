@@ -27,7 +27,7 @@ from netns.machines import anchor, memory_limit, probe, real_disk, state
 from netns.machines.appliance import Machine, NotRunning, group_of
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, Capture, copy, run
 from netns.machines.state import State
-from netns.network import backends
+from netns.network import backends, sysctls
 from netns.network.link import Counters, Link, Pair
 from netns.network.router import Router
 from netns.network.topology import (
@@ -445,8 +445,8 @@ class Lab:
         keel = build.installed_version(current.layers, "keel") or "none"
         return (
             f"lab {self.instance}: {len(current.members)} appliances, kernel {platform.release()}, "
-            f"wireguard {wireguard}, link {current.backend}, seed {current.seed}, "
-            f"etcd {etcd}, keel {keel}"
+            f"wireguard {wireguard}, link {current.backend}, tcp {sysctls.algorithm()}, "
+            f"seed {current.seed}, etcd {etcd}, keel {keel}"
         )
 
     def collect_failure(self, parent: Path | None = None) -> Path:

@@ -11,6 +11,7 @@ import pytest
 from netns.machines.lab import ExecFailed, Lab, LabError, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, output
 from netns.machines.state import BASE, started
+from netns.network import sysctls
 from netns.network.link import Counters
 from netns.network.topology import names, node
 from netns.steps import underlay
@@ -77,6 +78,21 @@ def test_an_appliance_reaches_neither_this_machine_nor_its_network(lab: Lab) -> 
     assert lab.exec(A, ["ip", "route", "get", "192.0.2.1"], check=False).returncode != 0
     links = lab.exec(A, ["sh", "-c", "ls /sys/class/net"]).stdout.split()
     assert sorted(links) == ["lo", "wan0"]
+
+
+@pytest.mark.parametrize("unprivileged", [True, False])
+def test_an_appliance_boots_with_debians_network_settings(lab: Lab, unprivileged: bool) -> None:
+    wanted = sysctls.KERNEL | {
+        sysctls.CONGESTION_CONTROL: sysctls.algorithm(),
+        "net.ipv4.conf.wan0.rp_filter": "2",
+    }
+    own = ["sysctl", *sysctls.KERNEL, *sysctls.PACKAGED, sysctls.CONGESTION_CONTROL]
+    before = output(own)
+    lab.kill(B)
+    lab.start(B, unprivileged=unprivileged)
+    values = lab.exec(B, ["sysctl", "-n", *wanted]).stdout.replace("\t", " ").splitlines()
+    assert dict(zip(wanted, values, strict=True)) == wanted
+    assert output(own) == before
 
 
 def test_the_error_for_an_unknown_appliance_lists_the_valid_names(lab: Lab) -> None:
