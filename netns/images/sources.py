@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.7.0", commit="17a2eb6114f8e1033569107155050c9b859f3e93", image="released"
+    version="0.9.1", commit="35106c84867b5f0ccd6d85eee8d15fa8d519109b", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(

@@ -129,7 +129,6 @@ def upgrade_keel(life: Life) -> None:
 
 
 def administer(life: Life) -> None:
-    """This step follows the upgrade, because the previous release does not run on such a server."""
     life.writer.judge(life.report, life.appliances)  # The writer's machine reboots too.
     for name in life.appliances:
         past.give(life.lab, name)

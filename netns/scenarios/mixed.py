@@ -28,7 +28,7 @@ IMAGE = "released"
 MEMBERS = 7
 
 A, B, C, D, RECEIVER, F, G = names(7)
-"""The first four are in the mesh. b is its signer, and d has no etcd. e never joins."""
+"""The first three are the saved mesh, and a is its signer. d joins without etcd. e never joins."""
 EVERYONE = (A, B, C, D, F, G)
 VOTERS = (A, B, C, F, G)
 NAT = {F: Nat.RANDOM, G: Nat.RANDOM}
@@ -41,14 +41,16 @@ PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 def run(lab: Lab, report: Report) -> None:
     receive_alerts(lab)
     keptstate.PREVIOUS.restore(lab, report)
-    writer = Writer(lab, A)
+    token = mesh.invite(lab, B)
+    lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
+    writer = Writer(lab, B)
     upgrade(lab, report, C, F)
     join_through(lab, report, F, A)
     join_through(lab, report, G, C)
     Tunnels(lab, EVERYONE).expect_all_pairs(report, (F, G))
     expect_healthy(lab, report)
-    upgrade(lab, report, B)
-    upgrade(lab, report, A, D, G)
+    upgrade(lab, report, A)
+    upgrade(lab, report, B, D, G)
     apply_settings(lab, report)
     expect_healthy(lab, report)
     for name in VOTERS:
@@ -62,6 +64,8 @@ def apply_settings(lab: Lab, report: Report) -> None:
     for name in VOTERS:
         applies = partial(succeeds, lab, name, ("keel", "spec", "apply"))
         lab.wait(applies, PATIENCE_SECONDS, f"{name} to apply its spec")
+        matches = partial(succeeds, lab, name, ("keel", "diff"))
+        lab.wait(matches, PATIENCE_SECONDS, f"etcd on {name} to run with the new settings")
         variables = lab.exec(name, ["sh", "-c", ETCD_VARIABLES]).stdout
         report.expect("CATCHUP_ENTRIES" in variables, f"etcd on {name} runs with the shorter log")
 

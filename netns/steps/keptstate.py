@@ -18,6 +18,9 @@ from netns.steps import etcdcluster, replacing
 VOTERS = names(3)
 """The voters of each saved mesh."""
 RESTORE = """
+if tar -tf /srv/state.tar.gz "$1/srv/disk" >/dev/null 2>&1; then
+    rm -rf /var/lib/keel /var/lib/keel-etcd  # The archive has links in their place.
+fi
 tar -xSf /srv/state.tar.gz -C / --numeric-owner --strip-components=2 "$1"
 if [ -d /var/lib/keel-etcd/data ]; then
     chown -R etcd:etcd /etc/etcd/keel /var/lib/keel-etcd/data
@@ -114,12 +117,19 @@ OLDER = (
         copy="b-070d14b3-7c617d42-20261230T041015Z.age",
         members=names(4),
     ),
+    # b is the signer, and d has no etcd.
+    KeptState(
+        "17a2eb61",
+        datetime(2027, 12, 31, tzinfo=UTC),
+        copy="b-802a7695-e07c0f36-20270101T015432Z.age",
+        members=names(4),
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "17a2eb61",
-    datetime(2027, 12, 31, tzinfo=UTC),
-    copy="b-802a7695-e07c0f36-20270101T015432Z.age",
-    members=names(4),
+    "35106c84",
+    datetime(2028, 1, 2, tzinfo=UTC),
+    copy="b-1487ded9-6c9fe850-20270103T061853Z.age",
 )
-"""b is the signer, and d has no etcd. The members send their alerts to a webhook on e."""
+"""a is the signer, and was killed while it removed c. c has its state behind links. The members
+send their alerts to a webhook on e. The archive also has d, which was removed."""

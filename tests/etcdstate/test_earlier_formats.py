@@ -48,7 +48,16 @@ from tests.fakes.net import FakeNet
 
 STATE = Path(__file__).parents[1] / "state"
 FIRST_RELEASE = "d75afd2"
-RELEASES = (FIRST_RELEASE, "324e4f8", "3da32d68", "496b4358", "55b13906", "4ba40e33", "17a2eb61")
+RELEASES = (
+    FIRST_RELEASE,
+    "324e4f8",
+    "3da32d68",
+    "496b4358",
+    "55b13906",
+    "4ba40e33",
+    "17a2eb61",
+    "35106c84",
+)
 RECORDS = {
     ".spec.json": spec_file.CachedSpec,
     "alerts.json": Alerts,
@@ -56,6 +65,7 @@ RECORDS = {
     "clocks.json": clock_skew.Offsets,
     "cluster.json": clusterstage.Cluster,
     "copies.json": copies.Copies,
+    "copying.json": copies.Running,
     "daily.json": copies.Daily,
     "doubted.json": stale_signer.UnprovenClaims,
     "etcd-loaded.json": Loaded,

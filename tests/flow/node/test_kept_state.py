@@ -32,6 +32,7 @@ from keel.system.files import DurableFiles
 from keel.types import Secret
 from tests.fakes.clock import START
 from tests.fakes.etcd import Cluster, Member
+from tests.flow.commands import typed
 from tests.flow.held import status_json
 from tests.flow.node.kept_state_kit import STATE
 from tests.flow.world import World
@@ -44,6 +45,7 @@ SAVED = {
     "55b13906": datetime(2026, 12, 29, 0, 50, tzinfo=UTC),
     "4ba40e33": datetime(2026, 12, 30, 4, 14, tzinfo=UTC),
     "17a2eb61": datetime(2027, 1, 1, 1, 56, tzinfo=UTC),
+    "35106c84": datetime(2027, 1, 3, 6, 21, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -54,6 +56,7 @@ UNUSED = {
     "55b13906": r"/((pinned|copied|copies/lived)$|(intermediate|leaf|server)/1/|roots/g1/)",
     "4ba40e33": r"/(pinned|roots/g1/copied|copies/lived)$",
     "17a2eb61": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "35106c84": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
@@ -92,18 +95,22 @@ def world(tmp_path, release):
     """The members with their saved disks, before keel has run."""
     world = World(tmp_path)
     world.net.clock.leap((SAVED[release] - START).total_seconds())
+    restore(world, release, MEMBERS[release])
+    give_data(world)
+    return world
+
+
+def restore(world, release, names):
     with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
-        for number, name in enumerate(MEMBERS[release], 1):
+        for name in names:
             node = world.node(name)
-            node.move(IPv4Address(f"198.51.100.{number}"))
+            node.move(IPv4Address(f"198.51.100.{'abcd'.index(name) + 1}"))
             node.files = WatchedFiles(node)
             # One spec has a directory for copies; test_copies.py writes into real ones.
             node.proc.answers["systemd-run",] = codec.dumps(DirectoryResult())
             unpack(archive, f"state-{release}/{name}/", node)
             # The fake units do not run the operator's checks.
             shutil.rmtree(node.paths.checks, ignore_errors=True)
-    give_data(world)
-    return world
 
 
 def unpack(archive, below, node):
@@ -114,9 +121,14 @@ def unpack(archive, below, node):
         if found.name.startswith(below) and "/data/member" not in found.name:
             inside = copy.copy(found)
             inside.name = found.name.removeprefix(below)
+            if found.issym():
+                shutil.rmtree(node.root / inside.name, ignore_errors=True)
+                inside.linkname = f"{node.root}{found.linkname}"
             archive.extract(inside, node.root)
             if found.uid:
-                node.disk.owners[inside.name] = OWNERS[found.uid]
+                # The fake disk finds an owner by the path that keel uses, which may be a link's.
+                for path in (inside.name, inside.name.replace("srv/disk/", "var/lib/")):
+                    node.disk.owners[path] = OWNERS[found.uid]
 
 
 def give_data(world):
@@ -256,6 +268,18 @@ def test_a_token_of_an_earlier_release_lets_a_new_node_in(world):
     world.join("d", token)
     world.settle()
     assert {one.display for one in world.loaded("b").view.members} == {*VOTERS, "d"}
+
+
+@pytest.mark.parametrize("release", ["35106c84"])
+def test_a_pending_removal_is_undone_and_a_removed_member_can_leave(world, release):
+    restore(world, release, "d")
+    for name in VOTERS:
+        world.up(name)
+        apply.apply(world.host(name))
+    assert not world.host("a").paths.pending_change.exists()
+    assert {one.display for one in world.loaded("a").view.members} == set(VOTERS)
+    assert warned(status_json(world.host("d"))) == ["node-removed"]
+    assert typed(world, "d", "mesh leave --yes")[0] == 0
 
 
 @pytest.mark.lives
