@@ -15,7 +15,6 @@ from pathlib import PurePath
 
 import keel.cli
 import keel.mesh
-from keel.mesh.etcd.cluster import disk_age
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.node import spec_file, store
 from tests.fakes import etcd as fake_etcd
@@ -61,7 +60,6 @@ def install():
     _replace(key_pairs.verify, lambda key, message, value: value == _signature(key, message))
     # A start that the guard refuses is repeated forever, and would use most of the time.
     fake_etcd.RESTART_SECONDS = 30.0
-    disk_age.PAUSE_SECONDS = 10.0
 
 
 def _import_keel():

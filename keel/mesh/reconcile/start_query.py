@@ -10,7 +10,7 @@ Invariants:
 (Q3) After a boot or an outage, the node first exchanges rosters, because any member may have the
      record of a reset. If that fails on this node, the other checks are still made.
 (Q4) The start is refused if the roster or an answer shows that a reset has replaced this node's
-     cluster. If no member answers in time, the disk age is not checked.
+     cluster. If no member answers in time, only this node's own roster can show a restored disk.
 """
 
 import contextlib
@@ -55,15 +55,14 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     silent = [one.address for one in capable_others(state.node) if one.key not in present]
     silent_peers.refuse_connections(host, silent)
     if not answers:
-        host.console.say("No member has answered, so keel cannot check for a restored disk.")
+        host.console.say("No member has answered, so keel may miss that this disk was restored.")
         return None
     ages = [self_record.disk_age_in(state.node, one.newest_of_you) for one in answers.values()]
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     running = [member for member, answer in answers.items() if answer.etcd is not None]
     unknown = [one for one in replies if one not in answers and not _timed_out(replies[one])]
     return PeerReport(
-        # A member that is catching up answers no probe, but has sent its records.
-        remembered_age=max(state.node.published_age, *ages),
+        remembered_age=max(ages),
         may_serve=tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running))),
     )
 

@@ -28,14 +28,13 @@ from keel.mesh.etcd.cluster import (
     add_learners,
     bootstrap,
     defragmentation,
-    disk_age,
     etcd_package,
     member_place,
     member_removal,
     reset,
 )
 from keel.mesh.etcd.credentials import client_port, programs as credentials
-from keel.mesh.etcd.local import corruption, service as local_etcd, status as local_status
+from keel.mesh.etcd.local import corruption, disk_age, service as local_etcd, status as local_status
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
 from keel.mesh.etcdstate import files

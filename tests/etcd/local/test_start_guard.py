@@ -213,13 +213,19 @@ def test_without_its_record_a_member_starts_with_what_was_installed(node):
     assert (node.paths.etcd_config / "etcd.env").read_bytes() == ENV
 
 
-@pytest.mark.parametrize("name", ["cluster.json", "record", "trust.pem", "lived"])
+@pytest.mark.parametrize("name", ["cluster.json", "record", "trust.pem"])
 def test_an_empty_state_file_stops_the_start_and_is_named(node, name):
     (install(node).paths.etcd / name).write_bytes(b"")
     with pytest.raises(StateCorrupt) as caught:
         run(node)
     assert caught.value.path == node.paths.etcd / name
     assert marker_of(node) is None
+
+
+def test_an_empty_disk_age_stops_a_start_with_data_and_is_named(node):
+    with_data(install(node)).paths.disk_age.write_bytes(b"")
+    with pytest.raises(StateCorrupt, match="lived"):
+        run(node)
 
 
 def test_an_empty_marker_stops_the_start_and_is_named(node):

@@ -22,8 +22,8 @@ from keel.mesh import etcdstate
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import enrol
-from keel.mesh.etcd.cluster import add_learners, disk_age, non_member, replacement_checks
-from keel.mesh.etcd.local import machine_check, status as local_status
+from keel.mesh.etcd.cluster import add_learners, non_member, replacement_checks
+from keel.mesh.etcd.local import disk_age, machine_check, status as local_status
 from keel.mesh.etcdmsg import AskPlace, AskReplace, PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdstate import Queued, Stage, Wanted, files
 from keel.mesh.etcdstate.signer import lost_refusal, revive_or_replace, signer_member

@@ -34,10 +34,15 @@ from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET, DURING_A_RE
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca import health_probe
-from keel.mesh.etcd.cluster import disk_age, member_list, non_member, reset_checks, reset_record
+from keel.mesh.etcd.cluster import member_list, non_member, reset_checks, reset_record
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import cluster_token
-from keel.mesh.etcd.local import data_identity, service as local_etcd, status as local_status
+from keel.mesh.etcd.local import (
+    data_identity,
+    disk_age,
+    service as local_etcd,
+    status as local_status,
+)
 from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
@@ -234,7 +239,7 @@ def inspect_own_data(host: Host) -> LogAnswer:
         raise Refused("reset-no-data", why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
     # No voter has the ID 0. So the log of a restored disk is compared, but is no vote.
-    return replace(log, member=0) if disk_age.is_behind(host, store.require(host)) else log
+    return replace(log, member=0) if disk_age.is_restored(host, store.require(host)) else log
 
 
 def _has_log(host: Host) -> bool:
@@ -277,7 +282,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
-        disk_age.adopt(host, store.require(host))
+        disk_age.outrun_all(host, store.require(host))
         host.files.write(host.paths.etcd_record, signed.record)
         host.save(host.paths.etcd_cluster, new_cluster)
 

@@ -28,7 +28,7 @@ from keel import codec
 from keel.errors import DeadlinePassed, EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
-from keel.mesh.etcd.local import machine_check, quota, status as local_status
+from keel.mesh.etcd.local import disk_age, machine_check, quota, status as local_status
 from keel.mesh.etcd.local.in_use import Loaded, loaded_settings
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
@@ -156,7 +156,9 @@ def refuse_next_start(host: Host) -> None:
     No other member is queried, unless the quota is lowered, or the data has outgrown the quota.
     """
     runs = host.units.state(ETCD_UNIT).runs
-    view = replace(_observe(host), foreign=etcd_overrides.find_unit_override(runs))
+    foreign = etcd_overrides.find_unit_override(runs)
+    restored = disk_age.is_restored(host, store.load(host))
+    view = replace(_observe(host), foreign=foreign, restored=restored)
     judge_start(view, host.clock.now())
     quota.refuse_restart(host, _next_quota(host, runs.environment), _other_members(view))
 
@@ -263,26 +265,28 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
 def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView:
     """The data may be an old copy, or from before a reset."""
     # A copy that must wait sends no query: each packet takes the tunnel from the original.
-    view = _with_roster(host, view, is_cut_off=True)
+    view = _with_roster(host, view, None)
     if view.removed or view.clone_check:
         return view
-    # After a reset the data is valid at any disk age, and the other members may be lost.
+    # After a reset, the other members may be lost.
     is_only_member = view.record is not None and view.record.members == (view.address,)
     alone = is_only_member and view.cluster.stage is Stage.STARTING
     report = peers.report(patient=not alone)
-    view = _with_roster(host, view, is_cut_off=report is None)  # Records may have arrived.
-    if report is None or alone:
+    view = _with_roster(host, view, report)  # Records may have arrived.
+    if report is None:
         return view
     may_serve = tuple(one for one in report.may_serve if one in _other_members(view))
-    return replace(view, remembered_age=report.remembered_age, may_serve=may_serve)
+    return replace(view, may_serve=may_serve)
 
 
-def _with_roster(host: Host, view: StartView, *, is_cut_off: bool) -> StartView:
-    """Add whether this node was removed, and whether it may be a copy."""
+def _with_roster(host: Host, view: StartView, report: PeerReport | None) -> StartView:
+    """Add whether this node was removed, whether it may be a copy, and whether it was restored."""
     node = store.load(host)
+    remembered = report.remembered_age if report else 0
+    view = replace(view, restored=disk_age.is_restored(host, node, remembered))
     if node is None:
         return view
-    wait = machine_check.wait_before_start(host, node, is_cut_off=is_cut_off)
+    wait = machine_check.wait_before_start(host, node, is_cut_off=report is None)
     return replace(view, removed=node.is_removed, clone_check=wait)
 
 
@@ -338,7 +342,6 @@ def _observe(host: Host) -> StartView:
         data=host.overlay.data_state(),
         marker=files.load_marker(host),
         identity=host.overlay.data_identity(),
-        disk_age=files.load_disk_age(host).counter,
     )
 
 

@@ -9,8 +9,7 @@ Invariants:
 (G3) etcd never starts without data once this member has served. Two wiped members of three would
      otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
 (G4) etcd does not start from a disk that is older than the other members remember. Such a member
-     has forgotten writes that it acknowledged. This check is skipped if no member responds, and
-     for the first start after a reset on this node.
+     has forgotten writes that it acknowledged (keel.mesh.etcd.local.disk_age).
 (G5) etcd does not start with data on a node that knows that it was removed, or on a machine that
      may be a copy of a running member (keel.mesh.etcd.local.machine_check).
 (G6) etcd does not start with harmful changes to its unit, without its mesh address, or with an
@@ -40,7 +39,7 @@ from keel.ports.local_etcd import DataIdentity, DataState
 
 RESTORED = (
     "if you have the newer disk, boot from it and run `keel mesh etcd tend`. Otherwise run"
-    " `keel mesh etcd recover` to copy the data from the other members"
+    " `systemctl stop etcd`, then `keel mesh etcd recover` to copy the data from the other members"
 )
 
 
@@ -61,8 +60,7 @@ class StartView(Struct, frozen=True, kw_only=True):
     awaited: bool = False  # the running cluster is the record's, and this member never started
     served: bool = False  # the cluster lists this member as started, so the member had data
     foreign: str | None = None  # a harmful change to etcd's unit or environment
-    disk_age: int = 0
-    remembered_age: int | None = None  # the highest disk age that another member remembers
+    restored: bool = False  # the disk is known to be an old copy
     may_serve: tuple[IPv6Address, ...] = ()  # the members to ask for the size of the data
     removed: bool = False  # this node was removed from the mesh
     names: Mapping[IPv6Address, str] = field(default_factory=dict)  # the names of `leaders`
@@ -119,7 +117,7 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
         ) from error
     if (wait := view.clone_check) is not None:
         raise Refused("start-clone-check", f"cannot start etcd: {wait.why}", wait.remedy)
-    if view.remembered_age is not None and view.remembered_age > view.disk_age:
+    if view.restored:
         raise Refused(
             "start-restored",
             "cannot start etcd: this disk was restored or copied. The other members remember a"

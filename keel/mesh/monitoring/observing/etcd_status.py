@@ -12,6 +12,7 @@ from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import (
+    disk_age,
     in_use,
     plan as local_plan,
     quota,
@@ -187,7 +188,7 @@ def _collect(
         stalled=local.stalled,
         starting=stage is Stage.FORMED and unit.comes_up,
         obstacle=obstacle,
-        disk_restored=in_cluster and node.published_age > files.load_disk_age(host).counter,
+        disk_restored=in_cluster and disk_age.is_restored(host, node),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
         quotas=_quotas(state, members, roles, local.status),

@@ -1,14 +1,21 @@
 """The disk age: how a member counts it, and how the start guard asks other members for it."""
 
+import pytest
+
 from keel.mesh.channel import catch_up
-from keel.mesh.etcd.cluster import disk_age
+from keel.mesh.etcd.local import disk_age
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import self_record
+from keel.mesh.node import self_record, store
 from keel.mesh.reconcile.start_query import ask_members
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
+from tests.flow.commands import document, typed
+from tests.flow.etcd.cluster.reset_kit import reset
+from tests.flow.growing import three_voters
+from tests.flow.held import codes
 from tests.flow.monitoring.status_kit import formed
+from tests.flow.replace.replace_kit import die
 from tests.flow.world import World
 from tests.records import replace
 
@@ -21,6 +28,7 @@ def two_members(scratch):
 
 
 pair = given(two_members)
+three = given(three_voters)
 
 
 def test_another_member_remembers_the_highest_published_disk_age(pair):
@@ -97,3 +105,65 @@ def test_each_hour_raises_the_disk_age_once(world):
         world.tend("b")
         world.tend("b")
         assert files.load_disk_age(world.host("b")).counter == before + counted
+
+
+def remember_later_age(world, name, *, at):
+    """The member's disk had run for two more hours before it was restored."""
+    host, node = world.host(name), world.loaded(name)
+    age = files.load_disk_age(host).counter + 2
+    record = self_record.due(host, world.spec(name), node, lived=age)
+    sealed = node.seal("self", replace(record, counter=record.counter + 20))
+    for holder in at:
+        store.merge_into(world.host(holder), world.loaded(holder), [sealed])
+
+
+def start_alone(world, name, *, boots):
+    die(world, "abc" if boots else set("abc") - {name})
+    if boots:
+        world.boot(name)
+    else:
+        world.net.nodes[name].units.restart(UNIT)
+
+
+@pytest.mark.parametrize("boots", [True, False], ids=["boot", "restart"])
+def test_a_disk_that_knows_of_its_restore_does_not_start_without_the_others(three, boots):
+    remember_later_age(three, "c", at="abc")
+    start_alone(three, "c", boots=boots)
+    assert "c" not in three.etcd.processes
+    assert {error.rule for name, error in three.refused if name == "c"} == {"start-restored"}
+    assert "restored" in codes(three, "c")
+
+
+@pytest.mark.parametrize("boots", [True, False], ids=["boot", "restart"])
+def test_an_intact_disk_starts_without_the_others(three, boots):
+    start_alone(three, "c", boots=boots)
+    assert "c" in three.etcd.processes
+
+
+@pytest.mark.lives
+def test_a_restored_disk_that_started_unaware_stays_restored_until_its_recovery(three):
+    remember_later_age(three, "c", at="ab")
+    three.timers(*"abc", seconds=3700.0, rounds=4)
+    assert "restored" in codes(three, "c")
+    assert document(three, "c", "mesh etcd restart")[1]["rule"] == "start-restored"
+    assert "c" in three.etcd.processes
+
+    three.net.nodes["c"].units.stop(UNIT)
+    assert typed(three, "c", "mesh etcd recover")[0] == 0
+    three.rest(*"abc")
+    assert three.formed("abc")
+    assert "restored" not in codes(three, "c")
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize("knows", ["abc", "bc"], ids=["before the reset", "after the reset"])
+def test_a_reset_ends_the_restore_whenever_the_proof_arrives(three, knows):
+    remember_later_age(three, "a", at=knows)
+    die(three, "bc")
+    reset(three, "b", "c")
+    for name in "bc":
+        three.boot(name)
+    three.timers(*"abc", rounds=2)
+    assert "restored" not in codes(three, "a")
+    three.net.nodes["a"].units.restart(UNIT)
+    assert "a" in three.etcd.processes

@@ -2,18 +2,21 @@
 
 A member whose disk was restored has forgotten writes that it acknowledged, and must not vote. The
 other members remember each member's count, so a restored or copied disk shows a lower count than
-they do. The start guard makes that comparison. The state and the messages call the count `lived`.
+they do. The state and the messages call the count `lived`.
 
 Invariants:
 (A1) The count only rises: by one after a start of etcd, by one each hour, and by (A5). While this
-     node has a clone, a disk that is not behind also counts each pass.
-(A2) Except for (A5), the count rises only while etcd is running, so the guard has already compared
-     it. etcd must also have a leader, unless this node has a clone that must fall behind.
+     node has a clone, each pass counts too.
+(A2) Except for (A5), the count rises only while etcd is running, and never on a disk that is known
+     to be restored. etcd must also have a leader, unless this node has a clone that must fall
+     behind.
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
      with a higher count, and the disk would look restored.
 (A4) A remembered count is accepted only from a self record that this node has signed.
 (A5) A restored disk adopts the remembered count only when it abandons its member ID, in a
      replacement or a reset.
+(A6) `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
+     not depend on which members respond.
 """
 
 from __future__ import annotations
@@ -31,18 +34,24 @@ from keel.record_types import replace
 COUNT_SECONDS = 3600.0
 
 
+def is_restored(host: Host, node: Node | None, remembered: int = 0) -> bool:
+    """Whether this disk is known to be an old copy. `remembered` is a count that a member has just
+    reported, and that the roster may still lack."""
+    published = node.published_age if node else 0
+    return max(published, remembered) > files.load_disk_age(host).counter
+
+
 def count_disk_age(state: State) -> StepResult:
     """Raise and publish the count if that is due. A step of the tend.
 
     The step also saves the machine's identity and etcd's member ID, which the guard compares too.
     """
     host, node = state.host, state.node
+    if is_restored(host, node):
+        return nothing("the age of a restored disk is not counted")
     start = loaded.invocation if (loaded := in_use.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
-    outruns_copy = (
-        clone_watch.is_cloned(host, node)
-        and node.published_age <= files.load_disk_age(host).counter
-    )
+    outruns_copy = clone_watch.is_cloned(host, node)
     counted = _counted_lately(host, start) and not outruns_copy
     lacks_id = state.cluster.stage is Stage.FORMED and state.cluster.member_id is None
     if counted and _is_published(host, node) and not lacks_id:
@@ -66,11 +75,6 @@ def count_disk_age(state: State) -> StepResult:
     return nothing(f"the disk age is {age.counter}")
 
 
-def is_behind(host: Host, node: Node) -> bool:
-    """Whether the roster shows that this disk was restored. The guard then refuses its data."""
-    return node.published_age > files.load_disk_age(host).counter
-
-
 def adopt(host: Host, node: Node, remembered: int = 0) -> None:
     """Adopt the count that other members remember, or the guard would reject this disk (A5).
 
@@ -82,6 +86,15 @@ def adopt(host: Host, node: Node, remembered: int = 0) -> None:
         # A disk age without cluster.json would look as if that file had been lost.
         host.save(host.paths.etcd_cluster, files.load_cluster(host))
         files.save_disk_age(host, replace(age, counter=remembered))
+
+
+def outrun_all(host: Host, node: Node) -> None:
+    """Raise the count above any that a member may remember, for the survivor of a reset (A5).
+
+    A member that was declared dead may return, and prove that this disk was restored before the
+    reset. No count rises as fast as the clock's seconds. The caller holds the lock.
+    """
+    adopt(host, node, int(host.clock.now().timestamp()))
 
 
 def _note_member_id(host: Host, status: EtcdStatus) -> None:
