@@ -16,6 +16,14 @@ class WgBackend(StrEnum):
     USERSPACE = "wireguard-go"
 
 
+class Bbr(StrEnum):
+    """Whether new TCP connections into the mesh use the congestion control BBR."""
+
+    ON = "on"
+    OFF = "off"
+    MISSING = "missing"  # off, and the kernel has not loaded the algorithm
+
+
 class WgPeer(Struct, frozen=True, kw_only=True):
     key: WgKey
     allowed: IPv6Address
@@ -71,12 +79,18 @@ class WireGuard(Protocol):
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
         ipv4: IPv4Interface | None = None,
+        *,
+        bbr: bool = False,
     ) -> None:
         """Make this the interface's only overlay address, and route the prefix to the interface.
 
         With `relay_address`, do the same for that address and the relay network, and for `ipv4`
-        and its network. Any other IPv4 /32 is then removed.
+        and its network. Any other IPv4 /32 is then removed. With `bbr`, the routes select that
+        congestion control if the kernel has it or can load it.
         """
+
+    def bbr(self, interface: str) -> Bbr:
+        """What the interface's routes select."""
 
     def interfaces(self) -> tuple[str, ...]:
         """The names of all WireGuard interfaces, including those that keel does not manage."""

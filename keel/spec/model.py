@@ -72,6 +72,7 @@ class WireGuardSpec(Struct, frozen=True, kw_only=True):
 class Network(Struct, frozen=True, kw_only=True):
     wireguard: WireGuardSpec = WireGuardSpec()
     tcp_bound: TcpBound = TcpBound.AUTO
+    bbr: Switch = Switch.ON
     hosts_file: Switch = Switch.ON
     ipv4_range: IPv4Network | None = None  # None: this node has no IPv4 address in the mesh
     bridges: tuple[str, ...] = ()  # the bridges whose containers may use the mesh

@@ -374,6 +374,7 @@ READERS: Mapping[str, Reader] = {
     "network.wireguard.endpoints": _endpoints,
     "network.wireguard.keepalive": partial(_number, 1, MAX_KEEPALIVE),
     "network.tcp_bound": _tcp_bound,
+    "network.bbr": _switch,
     "network.hosts_file": _switch,
     "network.ipv4_range": partial(_parse, parse_ipv4_range),
     "network.bridges": _bridges,

@@ -37,6 +37,7 @@ from keel.ports import (
     WgPeer,
     WgPeerState,
 )
+from keel.ports.wireguard import Bbr
 from keel.spec.model import MIN_MTU
 from keel.system.files import disk_errors
 from keel.types import RELAY_NETWORK, Endpoint, Secret, WgKey
@@ -54,6 +55,8 @@ up."""
 
 _NO_KERNEL_WIREGUARD = ("Unknown device type", "Operation not supported")
 _NO_KERNEL_INTERFACE = b"Protocol not supported"
+_SELECT_BBR = " congctl bbr"
+_FIRST_COMMAND_FAILED = "Command failed -:1"
 _UNIT_LACKS_TUN = "Assertion failed"  # see AssertPathExists= in keel-wireguard@.service
 _BACKENDS = {"wireguard": WgBackend.KERNEL, "tun": WgBackend.USERSPACE}
 
@@ -73,6 +76,7 @@ class WireGuardTools:
         self._clock = clock
         self._ping_port = ping_port
         self._ipv6 = root / "proc/sys/net/ipv6"
+        self._algorithms = root / "proc/sys/net/ipv4/tcp_available_congestion_control"
         self._counters = root / "proc/net"
         self._tun = root / "dev/net/tun"
         self._wireguard_go = root / "usr/bin/wireguard-go"
@@ -175,6 +179,8 @@ class WireGuardTools:
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
         ipv4: IPv4Interface | None = None,
+        *,
+        bbr: bool = False,
     ) -> None:
         """Set the address as a /128 and route the prefix, then remove any other overlay address."""
         link = self._link(interface)
@@ -185,16 +191,39 @@ class WireGuardTools:
                 self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
         if wanted not in current:
             self._proc.run(["ip", "-6", "address", "add", str(wanted), "dev", interface, "nodad"])
-        commands = [f"route replace {prefix} dev {interface}"]
+        options = _SELECT_BBR if bbr else ""
+        commands = [f"route replace {prefix} dev {interface}{options}"]
         if relay_address is not None:
             present = link.ipv4_addresses if link is not None else ()
-            commands += _ipv4_commands(interface, relay_address, ipv4, present)
-        # Every sync runs these commands, so they share one process.
-        script = "".join(f"{command}\n" for command in commands)
-        self._proc.run(["ip", "-batch", "-"], stdin=script.encode())
+            commands += _ipv4_commands(interface, relay_address, ipv4, present, options)
+        self._run_batch(commands)
         for other in current:
             if other.ip != address:
                 self._proc.run(["ip", "-6", "address", "del", str(other), "dev", interface])
+
+    def _run_batch(self, commands: Iterable[str]) -> None:
+        """Every sync runs these commands, so they share one process.
+
+        The kernel loads BBR for the first route, unless it lacks the module or keel runs in an
+        unprivileged container. The batch then ends before it has changed anything.
+        """
+        argv = ["ip", "-batch", "-"]
+        script = "".join(f"{command}\n" for command in commands)
+        try:
+            self._proc.run(argv, stdin=script.encode())
+        except ProcFailed as error:
+            if _SELECT_BBR not in script or _FIRST_COMMAND_FAILED not in error.stderr_tail:
+                raise
+            self._proc.run(argv, stdin=script.replace(_SELECT_BBR, "").encode())
+
+    def bbr(self, interface: str) -> Bbr:
+        routes = self._proc.run(["ip", "-6", "route", "show", "dev", interface], check=False)
+        if _SELECT_BBR.encode() in routes.stdout:
+            return Bbr.ON
+        with contextlib.suppress(OSError):  # Old kernels hide the list from a container.
+            if "bbr" in self._algorithms.read_text().split():
+                return Bbr.OFF
+        return Bbr.MISSING
 
     def set_peer(self, interface: str, peer: WgPeer) -> None:
         """Add or change one peer. If the endpoint is None, WireGuard keeps the learned endpoint."""
@@ -341,11 +370,12 @@ def _ipv4_commands(
     relay: IPv4Address,
     own: IPv4Interface | None,
     present: tuple[IPv4Interface, ...],
+    options: str,
 ) -> list[str]:
     """Return the commands for `ip -batch` that set the IPv4 addresses and route their networks.
 
     A relayed packet is larger than the interface's MTU. With the locked MTU of the route, the
-    kernel passes it to WireGuard without fragments.
+    kernel passes it to WireGuard without fragments. `options` are for the route of `own`.
     """
     wanted = [IPv4Interface(relay)]
     routes = [f"{RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}"]
@@ -353,7 +383,8 @@ def _ipv4_commands(
         # With two addresses, each route must name its source. The kernel deletes such a route
         # together with that address.
         wanted.append(IPv4Interface(own.ip))
-        routes = [f"{routes[0]} src {relay}", f"{own.network} dev {interface} src {own.ip}"]
+        routes[0] += f" src {relay}"
+        routes.append(f"{own.network} dev {interface} src {own.ip}{options}")
     return [
         *(f"address add {new} dev {interface}" for new in wanted if new not in present),
         *(f"address del {other} dev {interface}" for other in present if other not in wanted),

@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from keel.errors import ProcFailed, Refused
 from keel.mesh.wireguard.wgconf import peer_for
 from keel.ports import WgBackend, WgDevice, WgPeer, WgPeerState
+from keel.ports.wireguard import Bbr
 from keel.spec.model import MIN_MTU
 from keel.types import Endpoint, Secret, WgKey
 from tests.fakes.effects import Effects
@@ -55,6 +56,7 @@ class Device:
     relay_address: IPv4Address | None = None
     ipv4: IPv4Interface | None = None
     sends_batches: bool = False
+    uses_bbr: bool = False
     peers: dict[WgKey, Peer] = field(default_factory=dict)
 
     @property
@@ -90,6 +92,7 @@ class FakeWireGuard:
         """Names of WireGuard interfaces that keel does not manage."""
         self.ports_taken: set[int] = set()
         self.is_supported = True
+        self.has_bbr = True
         self.fragmented = 0
         self.on_ping: Callable[[IPv6Address], None] | None = None
         """The network, which carries the pings."""
@@ -131,12 +134,20 @@ class FakeWireGuard:
         prefix: IPv6Network,
         relay_address: IPv4Address | None = None,
         ipv4: IPv4Interface | None = None,
+        *,
+        bbr: bool = False,
     ) -> None:
         self.effects.happen(f"wg address {interface} {address}")
         device = self._device(interface)
         device.address, device.prefix = address, prefix
         device.relay_address = relay_address or device.relay_address
         device.ipv4 = ipv4 if relay_address else device.ipv4
+        device.uses_bbr = bbr and self.has_bbr
+
+    def bbr(self, interface: str) -> Bbr:
+        if (device := self.devices.get(interface)) and device.uses_bbr:
+            return Bbr.ON
+        return Bbr.OFF if self.has_bbr else Bbr.MISSING
 
     def interfaces(self) -> tuple[str, ...]:
         return (*self.devices, *self.unmanaged)

@@ -11,6 +11,7 @@ import pytest
 from keel.errors import BadValue, DeadlinePassed, DiskTrouble, Exit, PortTaken, ProcFailed, Refused
 from keel.mesh.membership.key_pairs import wg_pair
 from keel.ports import Completed, WgBackend, WgPeer
+from keel.ports.wireguard import Bbr
 from keel.system.wireguard import WireGuardTools
 from keel.types import Endpoint, Secret, WgKey
 from tests.cases import cases
@@ -287,6 +288,56 @@ def test_a_new_ipv4_address_replaces_the_old_one_and_each_route_names_its_source
         f"{RELAY_ROUTE.strip()} src 245.0.0.3",
         "route replace 10.77.0.0/16 dev keel0 src 10.77.0.5",
     ]
+
+
+BATCH = ("ip", "-batch", "-")
+
+
+def route_with_bbr(played):
+    played.proc.answers[SHOW_LINK] = _link(addresses=(f"{ADDRESS}/128",))
+    relay, own = IPv4Address("245.0.0.3"), IPv4Interface("10.77.0.5/16")
+    played.tools.set_address("keel0", ADDRESS, PREFIX, relay, own, bbr=True)
+    return [stdin.decode() for _, stdin in played.changes()]
+
+
+def test_bbr_is_selected_for_the_prefix_and_for_the_ipv4_range(played):
+    (script,) = route_with_bbr(played)
+    assert [line for line in script.splitlines() if "congctl" in line] == [
+        "route replace fd00:1:2::/64 dev keel0 congctl bbr",
+        "route replace 10.77.0.0/16 dev keel0 src 10.77.0.5 congctl bbr",
+    ]
+
+
+def test_without_the_module_the_same_routes_are_set_without_bbr(played):
+    refusal = _failed("Error: Unknown tcp congestion algorithm.\nCommand failed -:1\n")
+    played.proc.answers[BATCH] = lambda call: refusal if b"congctl" in call.stdin else b""
+    first, second = route_with_bbr(played)
+    assert second == first.replace(" congctl bbr", "") != first
+
+
+def test_another_failure_of_the_batch_is_not_hidden(played):
+    played.proc.answers[BATCH] = _failed("Error: Invalid prefsrc address.\nCommand failed -:4\n")
+    with pytest.raises(ProcFailed):
+        route_with_bbr(played)
+    assert len(played.changes()) == 1
+
+
+@cases(
+    "options, algorithms, expected",
+    {
+        "selected": ("congctl bbr", "reno cubic bbr", Bbr.ON),
+        "loaded": ("", "reno cubic bbr", Bbr.OFF),
+        "not loaded": ("", "reno cubic", Bbr.MISSING),
+        "hidden": ("", None, Bbr.MISSING),
+    },
+)
+def test_bbr_is_read_from_the_route(played, tmp_path, options, algorithms, expected):
+    route = f"{PREFIX} metric 1024 {options} pref medium\n"
+    played.proc.answers["ip", "-6", "route", "show", "dev", "keel0"] = route.encode()
+    if algorithms:
+        (tmp_path / "proc/sys/net/ipv4").mkdir()
+        (tmp_path / "proc/sys/net/ipv4/tcp_available_congestion_control").write_text(algorithms)
+    assert played.tools.bbr("keel0") is expected
 
 
 def test_the_peers_are_read_with_one_program(played):

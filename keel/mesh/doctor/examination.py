@@ -111,6 +111,7 @@ class _Examination:
         if self.is_set_up:  # Otherwise keel's port and interface may be unknown.
             self._run(Topic.FIREWALL, self._firewall)
         self._run(Topic.BRIDGES, self._bridges)
+        self._run(Topic.BBR, self._bbr)
         self._run(Topic.DISK, self._disk)
         self._run(Topic.UNITS, self._units)
         self._run(Topic.PROXY, self._proxy)
@@ -336,6 +337,12 @@ class _Examination:
         options = self.spec.etcd
         quota_mb = options.stated("quota_mb") or quota.installed(self.host) or options.quota_mb
         return machine_checks.memory(self.host.machine.memory_bytes(), quota_mb)
+
+    def _bbr(self) -> Check | None:
+        """Only the interface's first route shows whether the kernel can load the module."""
+        if self.node is None or self.device is None:
+            return None
+        return machine_checks.bbr(self.host.wireguard.bbr(self.device.name), self.spec.network.bbr)
 
     def _sockets(self) -> Check | None:
         if self.host.machine.can_close_connections():

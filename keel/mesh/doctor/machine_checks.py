@@ -15,7 +15,8 @@ from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
 from keel.ports.local_etcd import ForeignEtcd
-from keel.spec.model import TcpBound
+from keel.ports.wireguard import Bbr
+from keel.spec.model import Switch, TcpBound
 from keel.types import NAME_DOMAIN
 
 STATE_BYTES = 16 << 20  # keel's own state is small, even with a large roster.
@@ -123,6 +124,17 @@ def kept_sockets(tcp_bound: TcpBound) -> Check:
         return Check(Topic.SOCKETS, detail, is_known=False)
     evidence = "`ss -K` has not closed a test socket. That command needs CONFIG_INET_DIAG_DESTROY"
     return Check(Topic.SOCKETS, SEE_BELOW, (finding(Code.SOCKETS_KEPT, evidence),))
+
+
+def bbr(routes: Bbr, wanted: Switch) -> Check:
+    if routes is Bbr.ON:
+        return Check(Topic.BBR, "new TCP connections inside the mesh use BBR")
+    if wanted is Switch.OFF:
+        return Check(Topic.BBR, "network.bbr is off")
+    if routes is Bbr.OFF:
+        return Check(Topic.BBR, "the next sync turns BBR on", is_known=False)
+    evidence = "net.ipv4.tcp_available_congestion_control lacks bbr"
+    return Check(Topic.BBR, SEE_BELOW, (finding(Code.BBR_MISSING, evidence),))
 
 
 def foreign_etcd(foreign: ForeignEtcd, listeners: Sequence[Listener]) -> Check:

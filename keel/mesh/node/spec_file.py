@@ -61,17 +61,19 @@ def _from_state(host: Host, error: SpecError) -> Spec:
     if me is None or settings is None:
         raise error
     capable = me.capable
+    cached = _load_cached(host) or Spec()
     spec = Spec(
         installation=Installation(mode=Mode.CLOUD_ADVANCED if capable else Mode.CLOUD),
         node=model.Node(name=me.name),
         network=Network(
             tcp_bound=TcpBound.OFF,  # The passes leave the host's TCP alone.
-            hosts_file=(_load_cached(host) or Spec()).network.hosts_file,
+            bbr=cached.network.bbr,
+            hosts_file=cached.network.hosts_file,
         ),
         overlays=Overlays(etcd=Overlay.ENABLED if capable else Overlay.DISABLED),
         monitor=cached_monitor(host),  # The error must still cause an alert.
         backup=_cached_backup(host),
-        etcd=(_load_cached(host) or Spec()).etcd,  # Otherwise etcd's next start loses its options.
+        etcd=cached.etcd,  # Otherwise etcd's next start loses its options.
         unread=error.summary(),
     )
     return net_settings.with_settings(spec, settings)

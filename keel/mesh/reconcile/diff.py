@@ -19,6 +19,7 @@ from keel.mesh.node import pending_change
 from keel.mesh.node.pending_change import Settings, settings_of
 from keel.outcome import Plan, Step
 from keel.ports import CHANNEL_PORT, UnitState, WgDevice
+from keel.ports.wireguard import Bbr
 from keel.spec.model import Spec, Switch, TcpBound
 from keel.types import Capability
 
@@ -60,6 +61,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     capability: Capability
     units: Mapping[str, UnitState]
     channel_drop_in: bytes | None
+    bbr: Bbr = Bbr.MISSING
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
@@ -108,6 +110,8 @@ def _describe_step(change: Difference) -> str:
             return "update the members' names in /etc/hosts"
         case Action.ANNOUNCE:
             return f"announce {change.name} to the other members"
+        case Action.RAISE if change.name == "bbr":
+            return f"turn {change.wanted} BBR for new TCP connections inside the mesh"
         case Action.RESET if change.name in pending_change.ACCESS_SETTINGS:
             if change.wanted == ABSENT:
                 return f"turn off network.{change.name}"
@@ -158,6 +162,8 @@ def _access(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     yield _tcp_bound(spec, view)
+    if view.device and view.bbr is not Bbr.MISSING:  # `apply` may be unable to load the module.
+        yield Difference("bbr", view.bbr.value, spec.network.bbr.value, Action.RAISE)
     yield _channel_address(view)
     yield _alert_channels(spec, view)
     if view.words is not None:

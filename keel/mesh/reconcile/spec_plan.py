@@ -68,6 +68,7 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         capability=self_record.own_capability(host, spec),
         units=dict(zip(ENABLED_UNITS, host.units.states(*ENABLED_UNITS), strict=True)),
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
+        bbr=host.wireguard.bbr(spec.network.wireguard.interface),
         in_force=net_settings.load(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
         words=words_of(node.me) if node.me else None,

@@ -46,7 +46,7 @@ from keel.mesh.wireguard import access_rules, firewall, silent_peers, wgconf
 from keel.outcome import Plan
 from keel.ports import CHANNEL_PORT, Host, WgDevice, WgPeer
 from keel.record_types import replace
-from keel.spec.model import Spec, TcpBound
+from keel.spec.model import Spec, Switch, TcpBound
 from keel.types import RecordHash, SigningKey, WgKey
 
 Invites = tuple[InviteState, ...]
@@ -76,7 +76,10 @@ def bring_up(host: Host, spec: Spec, node: Node, invites: Invites | None = None)
     number = _own_number(node)
     relay_address = relay_addresses.own_address(number)
     ipv4 = _own_ipv4(spec, node)
-    host.wireguard.set_address(wanted.interface, node.address, node.prefix, relay_address, ipv4)
+    bbr = spec.network.bbr is Switch.ON
+    host.wireguard.set_address(
+        wanted.interface, node.address, node.prefix, relay_address, ipv4, bbr=bbr
+    )
     access = _access(host, spec, node, ipv4)
     _load_firewall(host, access, number)
     _change_peers(host, node, device, wanted_peers(spec, node, invites, host.clock.now()))

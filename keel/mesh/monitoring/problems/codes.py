@@ -135,6 +135,7 @@ class Code(StrEnum):
     ROUTE_DIVERTED = "route-diverted"
     ROUTE_TO_ENDPOINT = "route-to-endpoint"
     SOCKETS_KEPT = "sockets-kept"
+    BBR_MISSING = "bbr-missing"
     UDP_SILENT = "udp-silent"
 
 

@@ -59,6 +59,13 @@ ENTRIES: Mapping[Code, Entry] = {
         " `keel spec apply`. In a rotation, follow the hint of `keel mesh etcd rotate-ca`",
         topic=Topic.SOCKETS,
     ),
+    Code.BBR_MISSING: advice(
+        "this node cannot use BBR. Over a long link that loses packets, its TCP connections inside"
+        " the mesh then carry a tenth of the data or less, also for etcd and PostgreSQL",
+        "run `modprobe tcp_bbr`. In a container, run that command on the host, and add the line"
+        " tcp_bbr to the host's /etc/modules. Then run `keel spec apply`",
+        topic=Topic.BBR,
+    ),
     Code.ETCD_FOREIGN: warning(
         "this node has an etcd that keel does not manage",
         "run `systemctl status etcd`. If that etcd is not needed, {detail}",

@@ -51,6 +51,7 @@ class Topic(StrEnum):
     DISK = "disk"
     MEMORY = "memory"
     SOCKETS = "sockets"
+    BBR = "bbr"
     FOREIGN_ETCD = "foreign-etcd"
     UNITS = "units"
     UDP = "udp"
