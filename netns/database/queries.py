@@ -75,7 +75,7 @@ def report_of(address: str, candidate: str) -> Report:
 
 def current_standbys() -> None:
     config = patroni.read_config(HOST)
-    primary = Primary(host=HOST, config=config, name="a", address=PRIMARY, run="")
+    primary = Primary(host=HOST, config=config, name="a", address=PRIMARY, timeline=1, run="")
     with unreplayed_commit():
         assert primary.current_standbys() == set()
     until(lambda: primary.current_standbys() == {"b"})

@@ -9,6 +9,9 @@ failed_rewind() {
     as_postgres pg_ctl promote -D "$copy"
     sql 'insert into orders values (2); checkpoint' --port 5433
 
+    echo '{"members": [{"name": "b", "host": "127.0.0.1", "role": "leader", "state": "running"}]}' |
+        install -m 644 /dev/stdin /tmp/patroni/cluster
+    echo '{"role": "primary", "timeline": 2, "postmaster_start_time": ""}' >/tmp/patroni/primary
     echo '{"keel_promotion": {}, "keel_passed_over": {"a": true}}' | install -m 644 /dev/stdin /tmp/patroni/config
     fails_with 'not rewound' as_postgres sh /tmp/rewind -D "$data" --source-server port=5433
     echo '{"keel_promotion": {}}' >/tmp/patroni/config

@@ -252,6 +252,85 @@ def test_a_primary_that_takes_the_lock_back_passes_over_its_successor(cluster):
     assert not cluster.elect(successor)
 
 
+@pytest.mark.parametrize("passes", [0, 1], ids=["before the record", "after the record"])
+def test_the_third_host_keeps_the_commits_that_a_woken_primary_lacks(cluster, passes):
+    former, _, third = cluster.wake_former_primary()
+    former.run_timer(passes)
+    with pytest.raises(Failure, match="may have commits"):
+        failover.main(third.host, ["may-rewind"])
+    health.main(former.host, ["standbys", *"ac"])
+    assert "c does not stream, and may have commits" in former.host.said[-1]
+    third.run_timer(UNTIL_COPY)
+    third.finish_copy()
+    for node in (former, third, third):
+        node.run_timer()
+    (kept,) = third.host.layout.old_data.glob("*/passed-over/commits")
+    assert (kept.read_text(), third.commits) == ("commit1 commit2", ["commit1"])
+    assert cluster.settings["keel_passed_over"] == {"b": True}
+
+
+def test_old_data_stays_although_a_standby_has_all_of_a_woken_primary_s_log(tmp_path):
+    _, _, third, fourth, _ = Cluster(tmp_path, "abcde").wake_former_primary()
+    (third.host.layout.old_data / "earlier/data").mkdir(parents=True)
+    assert fourth.streams
+    third.run_timer()
+    assert (third.host.layout.old_data / "earlier/passed-over").is_dir()
+
+
+def test_a_primary_that_wakes_after_a_forced_promotion_passes_over_the_others(cluster):
+    lagging, former, confirming = cluster.nodes
+    assert cluster.elect(former)
+    former.hangs = True
+    confirming.power_off()
+    failover.main(lagging.host, ["consent"])
+    assert cluster.elect(lagging)
+    assert lagging.timeline == former.timeline
+    cluster.leader, former.hangs = former, False
+    cluster.follow()
+    former.host.gateway = lambda _: Reply(status=0)
+    former.run_timer()
+    assert "b" in cluster.settings["keel_passed_over"], "b has not recorded its return"
+    former.host.gateway = cluster.transact
+    former.run_timer()
+    with pytest.raises(Failure, match="may have commits"):
+        failover.main(lagging.host, ["may-rewind"])
+
+
+@pytest.mark.parametrize("holder", ["no host", "a candidate", "a host that hangs"])
+def test_no_host_is_rewound_while_the_primary_is_unknown(cluster, holder):
+    former, successor, third = cluster.wake_former_primary()
+    successor.power_on()
+    cluster.leader = {"no host": None, "a candidate": successor}.get(holder, former)
+    former.hangs = True
+    with pytest.raises(Failure, match="no primary with the lock responds"):
+        failover.main(third.host, ["may-rewind"])
+
+
+def test_a_rewind_waits_for_a_primary_that_is_silent_for_a_moment(cluster):
+    former, successor, _ = cluster.nodes
+    assert cluster.elect(successor)
+    successor.hangs = True
+    cluster.clock.on_sleep.append(lambda: setattr(successor, "hangs", False))
+    assert failover.main(former.host, ["may-rewind"]) == 0
+
+
+@pytest.mark.parametrize("event", ["failover", "switchover"])
+@pytest.mark.parametrize("record", ["current", "outdated", "of an earlier release"])
+def test_an_ordinary_promotion_lets_the_other_hosts_be_rewound(cluster, event, record):
+    former, successor, third = cluster.nodes
+    former.run_timer()
+    before = cluster.settings
+    if event == "failover":
+        cluster.commit(former)
+        former.power_off()
+    assert cluster.elect(successor)
+    former.power_on()
+    cluster.settings = {"current": cluster.settings, "outdated": before}.get(record, {"ttl": 42})
+    for _ in ("before the primary's timer", "after it"):
+        assert [failover.main(one.host, ["may-rewind"]) for one in (former, third)] == [0, 0]
+        successor.run_timer()
+
+
 def test_the_old_data_stays_if_the_reply_to_the_order_is_lost(cluster):
     _, other, broken = cluster.nodes
     other.power_off()

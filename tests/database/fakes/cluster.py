@@ -248,6 +248,21 @@ class Cluster:
         self.promotions.append(node.name)
         return True
 
+    def wake_former_primary(self) -> list[Node]:
+        """Let the first host hang, and take the lock back after its successor's commit and death.
+
+        The third host has confirmed that commit. Return all hosts.
+        """
+        former, successor, third, *_ = self.nodes
+        former.hangs = True
+        assert self.elect(successor)
+        self.commit(successor, third)
+        third.write_files()
+        successor.power_off()
+        self.leader, former.hangs = former, False
+        self.follow()
+        return self.nodes
+
     def lost(self) -> list[str]:
         """Return the acknowledged commits that the primary lacks."""
         assert self.leader

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from keel_postgresql import patroni, room
 from keel_postgresql.failover import guard, record
 from keel_postgresql.host import Failure, Host, SqlError
-from keel_postgresql.repair.primary import find_healthy
+from keel_postgresql.repair.primary import find_healthy, find_promoted
 from keel_postgresql.retry import repeat
 
 RECORD_ATTEMPTS = 5
@@ -23,8 +23,13 @@ RECORD_ATTEMPTS = 5
 
 def require_rewindable(host: Host) -> None:
     config = patroni.read_config(host)
-    known = repeat(host, lambda: record.read(host, config.api), attempts=RECORD_ATTEMPTS, pause=2)
-    if known.must_keep_data(config.name):
+
+    def must_keep_data() -> bool:
+        if (primary := find_promoted(host, config)) is None:
+            raise Failure("This host is not rewound, because no primary with the lock responds.")
+        return primary.may_lack_commits()
+
+    if repeat(host, must_keep_data, attempts=RECORD_ATTEMPTS, pause=2):
         raise Failure(
             "This host is not rewound, because it may have commits that the primary lacks."
             " postgresql-repair keeps its data, and makes a new copy."

@@ -46,14 +46,14 @@ def complete_record(host: Host, config: Config, status: Document) -> None:
     """Record a primary that the guard has not promoted, and the hosts that stream from it."""
     known = record.read(host, config.api)
     last, own = known.last, Promotion(name=config.name, timeline=status["timeline"])
-    if last is None or (last != own and last.timeline <= own.timeline):
+    if last != own and not known.is_former(own):
         record.note_promotion(host, config, own)
-    elif last != own and keys.has_lock(host, config):
+    elif last and last != own and keys.has_lock(host, config):
         # Patroni 4.0.7 renews an expired lock without a look at the history, if its cache is old.
-        record.note_promotion(host, config, own, passed_over=known.hosts & {last.name})
+        record.note_promotion(host, config, own, passed_over=known.hosts - {config.name})  # (L4)
         host.say(
-            f"This primary has taken the lock back after the promotion of {last.name}. That host"
-            " keeps its data, which may have commits that this primary lacks."
+            f"This primary has taken the lock back after the promotion of {last.name}. The other"
+            " hosts keep their data, which may have commits that this primary lacks."
         )
     rows = status.get("replication", [])
     names = {row["application_name"] for row in rows if row["state"] == "streaming"}

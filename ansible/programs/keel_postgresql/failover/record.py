@@ -8,6 +8,8 @@ Invariants:
 (L2) A host leaves the list only after a standby that stays has received all of the primary's log.
 (L3) A host that was passed over may have commits that the primary lacks, even on a timeline with
      the same number. It takes no part in a promotion, and its data is not deleted.
+(L4) A former primary that takes the lock back passes over all other hosts, because any of them may
+     have confirmed its successor's commits. They keep their data even before that is recorded.
 """
 
 from __future__ import annotations
@@ -37,9 +39,18 @@ class Record:
     passed_over: frozenset[str]
     """The hosts that may have commits which a primary has left behind."""
 
-    def must_keep_data(self, standby: str) -> bool:
-        """If that standby was promoted last, a former primary has taken the lock back."""
-        return standby in self.passed_over or (self.last is not None and self.last.name == standby)
+    def is_former(self, primary: Promotion) -> bool:
+        """Return whether this primary has taken the lock back after a later promotion.
+
+        The timelines alone do not show that, because a forced promotion can repeat a number.
+        """
+        if self.last is None or self.last == primary:
+            return False
+        return self.last.timeline > primary.timeline or primary.name in self.passed_over
+
+    def must_keep_data(self, standby: str, primary: Promotion) -> bool:
+        """(L3), (L4). Observe the primary first, so that the record is not older."""
+        return standby in self.passed_over or self.is_former(primary)
 
     def foresee(
         self,

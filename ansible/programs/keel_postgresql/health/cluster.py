@@ -15,7 +15,7 @@ Invariants:
      shows a dead host as streaming until its key expires.
 (H3) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no other.
 (H4) No gate approves a switchover that the guard would refuse for a lack of hosts.
-(H5) No hint offers to drop the data of a host that the record lists as passed over.
+(H5) No hint offers to drop the data of a host that a primary has passed over.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from typing import Any
 from keel_postgresql import patroni, plugin, room
 from keel_postgresql.failover import record
 from keel_postgresql.failover.record import Record
-from keel_postgresql.failover.rule import Impasse
+from keel_postgresql.failover.rule import Impasse, Promotion
 from keel_postgresql.host import MB, Failure, Host
 from keel_postgresql.patroni import PATRONICTL
 from keel_postgresql.plugin import CRITICAL, UNKNOWN, WARNING, Problem
@@ -218,9 +218,12 @@ def ask_all(host: Host, addresses: Mapping[str, str]) -> Cluster:
         cluster = dict(zip(addresses, pool.map(ask, addresses.values()), strict=True))
     with suppress(Problem, Failure):  # Without a primary or etcd, Patroni drops no data either.
         if faulty := [name for name in standby_problems(cluster) if cluster[name]]:
-            known = record.read(host, patroni.api_of(addresses[find_primary(cluster)]), seconds=3)
-            for name in filter(known.must_keep_data, faulty):
-                cluster[name] = {**cluster[name], MUST_KEEP_DATA: True}
+            leader = find_primary(cluster)
+            primary = Promotion(name=leader, timeline=cluster[leader].get("timeline", 0))
+            known = record.read(host, patroni.api_of(addresses[leader]), seconds=3)
+            for name in faulty:
+                if known.must_keep_data(name, primary):
+                    cluster[name] = {**cluster[name], MUST_KEEP_DATA: True}
     return cluster
 
 

@@ -3,8 +3,8 @@
 Invariants:
 (R1) A standby counts as stuck only while it has made no progress under one healthy primary.
 (R2) The old data is given up only if another standby has all that the primary has, or if that data
-     is an unfinished copy. Otherwise it stays beside the new copy. It also stays if a forced
-     promotion has passed over this host, because the primary may then lack commits.
+     is an unfinished copy. Otherwise it stays beside the new copy. It also stays if a primary
+     has passed over this host, because that primary may lack commits.
 (R3) A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
      Patroni itself repeats a transfer that fails, at the pace of transfer.py.
 """

@@ -10,6 +10,8 @@ import shlex
 from dataclasses import dataclass
 
 from keel_postgresql import patroni, sql
+from keel_postgresql.failover import record
+from keel_postgresql.failover.rule import Promotion
 from keel_postgresql.host import Host, Row
 from keel_postgresql.patroni import Config
 from keel_postgresql.repair.policy import Refusal
@@ -29,8 +31,18 @@ class Primary:
     config: Config
     name: str
     address: str
+    timeline: int
     run: str
     """Changes with every start and promotion."""
+
+    @property
+    def promotion(self) -> Promotion:
+        return Promotion(name=self.name, timeline=self.timeline)
+
+    def may_lack_commits(self) -> bool:
+        """Return whether the host that asks must keep its data. Raises Failure."""
+        known = record.read(self.host, self.config.api)
+        return known.must_keep_data(self.config.name, self.promotion)
 
     def query(self, statement: str) -> list[Row]:
         """Raises SqlError."""
@@ -58,17 +70,29 @@ class Primary:
             )
 
 
-def find_healthy(host: Host, config: Config) -> Primary | None:
-    """Return the primary, which may be this host. Raises SqlError."""
+def find_promoted(host: Host, config: Config) -> Primary | None:
+    """Return the host with the lock, if its Patroni reports a primary."""
     leader = next((one for one in patroni.members(host, config) if one.role == "leader"), None)
     if leader is None:
         return None
     status = patroni.document(host, patroni.api_of(leader.address), "/primary")
     if status.get("role") != "primary" or "timeline" not in status:
         return None
-    with sql.connect_to(
-        host, leader.address, config.replicator, replication="true", **NAME
-    ) as session:
-        session.query("IDENTIFY_SYSTEM")
-    run = f"{status['timeline']} {status['postmaster_start_time']}"
-    return Primary(host=host, config=config, name=leader.name, address=leader.address, run=run)
+    return Primary(
+        host=host,
+        config=config,
+        name=leader.name,
+        address=leader.address,
+        timeline=status["timeline"],
+        run=f"{status['timeline']} {status['postmaster_start_time']}",
+    )
+
+
+def find_healthy(host: Host, config: Config) -> Primary | None:
+    """Return the primary, which may be this host. Raises SqlError."""
+    if primary := find_promoted(host, config):
+        with sql.connect_to(
+            host, primary.address, config.replicator, replication="true", **NAME
+        ) as session:
+            session.query("IDENTIFY_SYSTEM")
+    return primary

@@ -89,8 +89,7 @@ def copy_database(host: Host, primary: Primary) -> bool:
     if primary.config.name in standbys:
         return False
     is_worthless = is_unfinished_copy(data)
-    known = record.read(host, primary.config.api)
-    is_passed_over = known.must_keep_data(primary.config.name) and not is_worthless
+    is_passed_over = primary.may_lack_commits() and not is_worthless
     keeps = policy.keeps_old_data(
         measure_room(host, primary),
         copies=len(list(host.layout.old_data.glob("*"))),
@@ -127,7 +126,7 @@ def delete_old_data(host: Host, config: Config) -> None:
     """Delete the data that a copy has replaced, once no commit depends on it. Raises SqlError."""
     kept = sorted(host.layout.old_data.glob("*/data"))
     primary = find_healthy(host, config) if kept else None
-    if primary and config.name in record.read(host, config.api).passed_over:
+    if primary and primary.may_lack_commits():
         record.protect_old_data(host)
     elif primary and (standbys := primary.current_standbys()):
         for path in kept:

@@ -47,7 +47,8 @@ def has_returned(host: Host, config: Config, status: Document) -> bool:
         return True
     if not known.last or status.get("timeline") != known.last.timeline:
         return False
-    if not find_healthy(host, config):
+    primary = find_healthy(host, config)
+    if not primary or known.is_former(primary.promotion):
         return False
     record.note_return(host, config, known)
     return True
