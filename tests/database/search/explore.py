@@ -16,11 +16,16 @@ class Result(NamedTuple):
     """The events that break a promise, and then that promise."""
 
 
-def broken_promise(state: State) -> str | None:
-    if (primary := state.primary) and not state.acknowledged.issubset(primary.log):
+def broken_promise(state: State, *, excuses_waking: bool) -> str | None:
+    is_excused = excuses_waking and state.has_woken
+    primary = state.primary
+    if primary and not is_excused and not state.acknowledged.issubset(primary.log):
         return "the primary lacks an acknowledged commit"
-    if any(all(commit not in one.log for one in state.hosts) for commit in state.acknowledged):
+    logs = [*(one.log for one in state.hosts), *(log for _, log in state.kept)]
+    if any(all(commit not in log for log in logs) for commit in state.acknowledged):
         return "no disk has an acknowledged commit"
+    if is_excused:
+        return None
     if len(set(state.begun)) < len(state.begun):
         return "a timeline was begun twice"
     are_all_back = all(one.log and one == Host(one.log, Role.STANDBY) for one in state.hosts)
@@ -42,19 +47,32 @@ def without_names(state: State) -> Hashable:
     number = {old: new for new, old in enumerate(order)} | {NOBODY: NOBODY}
     renamed = tuple((hosts[one].log, hosts[one].role, number[hosts[one].source]) for one in order)
     rest = state._replace(hosts=(), lock=number[lock], recorded_host=number[recorded])
+    if state.passed_over or state.kept:
+        rest = rest._replace(
+            passed_over=frozenset(number[one] for one in state.passed_over),
+            kept=frozenset((number[one], log) for one, log in state.kept),
+        )
     return renamed, rest
 
 
 def explore(
-    hosts: int, bounds: Bounds, safeguards: Safeguards, *, without: Set[str] = frozenset()
+    hosts: int,
+    bounds: Bounds,
+    safeguards: Safeguards,
+    *,
+    without: Set[str] = frozenset(),
+    excuses_waking: bool = True,
 ) -> Result:
-    """`without` has events to leave out, which shows another way to a broken promise."""
+    """`without` has events to leave out, which shows another way to a broken promise.
+
+    With `excuses_waking`, a renewal of an expired lock leaves only the promise about the disks.
+    """
     first = model.first_state(hosts, bounds)
     seen = {without_names(first)}
     queue: deque[tuple[State, tuple[str, ...]]] = deque([(first, ())])
     while queue:
         state, story = queue.popleft()
-        if promise := broken_promise(state):
+        if promise := broken_promise(state, excuses_waking=excuses_waking):
             return Result(len(seen), (*story, promise))
         for index in range(hosts):
             for event, after in model.events(state, index, safeguards):

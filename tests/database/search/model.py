@@ -6,7 +6,8 @@ late. So a standby lags for as long as it does not receive, and a Patroni hangs 
 does not follow.
 
 Not modeled: outages of etcd, Patroni's pause and its failsafe mode, changes of the list of hosts,
-old data, and the operator's consent. The guard's survey and its record are one step.
+old data, and the operator's consent. The guard's survey and its record are one step, and so are a
+repair that keeps a host's data and its copy.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from itertools import product
 from typing import NamedTuple
 
 from keel_postgresql.failover import rule
+from keel_postgresql.failover.record import Record
 from keel_postgresql.failover.rule import Answer, Position, Promotion, Report, Survey
 
 NAMES = "abcde"
@@ -34,6 +36,9 @@ class Safeguards(NamedTuple):
     copies_only_a_primary: bool
     only_hosts_confirm: bool
     guard_ends_timeline: bool
+    keeps_data_before_record: bool
+    """Without this and the next safeguard, a woken primary spares only its successor's data."""
+    timer_passes_over_all: bool
 
 
 class Bounds(NamedTuple):
@@ -76,6 +81,11 @@ class State(NamedTuple):
     """The timeline that Patroni's key `history` leads to."""
     begun: tuple[int, ...] = (1,)
     acknowledged: frozenset[Entry] = frozenset()
+    has_woken: bool = False
+    """A primary has renewed its expired lock."""
+    passed_over: frozenset[int] = frozenset()
+    kept: frozenset[tuple[int, Log]] = frozenset()
+    """The hosts that keep an earlier log for the operator, with that log."""
 
     def with_host(self, index: int, host: Host) -> State:
         return self._replace(hosts=(*self.hosts[:index], host, *self.hosts[index + 1 :]))
@@ -88,10 +98,25 @@ class State(NamedTuple):
     def without_lock_of(self, index: int) -> State:
         return self._replace(lock=NOBODY) if self.lock == index else self
 
-    def confirming(self, log: Log, primary: Host) -> State:
+    def confirming(self, log: Log, index: int) -> State:
         """Only the clients of that primary still wait for their commits."""
-        commits = {entry for entry in log if entry[0] == primary.timeline and entry[1]}
+        if self.has_woken and self.record.is_former(self.promotion_of(index)):
+            return self  # The manual excepts these commits, until the timer has recorded that.
+        timeline = self.hosts[index].timeline
+        commits = {entry for entry in log if entry[0] == timeline and entry[1]}
         return self._replace(acknowledged=self.acknowledged | commits)
+
+    def promotion_of(self, index: int) -> Promotion:
+        return Promotion(name=NAMES[index], timeline=self.hosts[index].timeline)
+
+    @property
+    def record(self) -> Record:
+        return Record(
+            last=Promotion(name=NAMES[self.recorded_host], timeline=self.recorded_timeline),
+            hosts=frozenset(NAMES[: len(self.hosts)]),
+            is_list_stored=True,
+            passed_over=frozenset(NAMES[index] for index in self.passed_over),
+        )
 
     @property
     def primary(self) -> Host | None:
@@ -122,7 +147,7 @@ def events(state: State, index: int, safeguards: Safeguards) -> Events:
     if host.role is Role.PRIMARY:
         yield from _of_primary(state, index, safeguards)
     else:
-        yield from _of_standby(state, index)
+        yield from _of_standby(state, index, safeguards)
 
 
 def _of_empty_host(state: State, index: int, safeguards: Safeguards) -> Events:
@@ -137,7 +162,9 @@ def _faults(state: State, index: int) -> Events:
     if state.left.stops and host.role is not Role.OFF:
         yield "stops", unlocked.with_host(index, Host(host.log, Role.OFF)).spending("stops")
     if state.left.lost_disks:
-        yield "loses its disk", unlocked.with_host(index, Host((), Role.OFF)).spending("lost_disks")
+        emptied = unlocked.with_host(index, Host((), Role.OFF)).spending("lost_disks")
+        kept = frozenset(one for one in state.kept if one[0] != index)
+        yield "loses its disk", emptied._replace(kept=kept)
     if state.left.hangs and state.lock == index and host.role is not Role.STANDBY:
         yield "hangs beyond its lock", unlocked.spending("hangs")
 
@@ -156,14 +183,34 @@ def _of_patroni(state: State, index: int, safeguards: Safeguards) -> Events:
         if state.lock == NOBODY and (host.role is Role.STANDBY or is_current):
             yield "takes the lock", state._replace(lock=index)  # Ha.is_healthiest_node
         elif state.lock == NOBODY and host.role is Role.PRIMARY and state.left.outdated_caches:
-            renewed = state._replace(lock=index).spending("outdated_caches")
+            renewed = state._replace(lock=index, has_woken=True).spending("outdated_caches")
             yield "renews its expired lock", renewed  # Etcd3._update_leader
     elif host.role is Role.PRIMARY:  # Ha.update_cluster_history
         yield "writes the history", state._replace(history=host.timeline)
+        if state.has_woken:
+            yield from _of_timer(state, index, safeguards)
     elif host.role is Role.STANDBY:
         yield "releases the lock", state.without_lock_of(index)
         if state.left.promotions and guard_may_allow(state, index):
             yield from _allowed(state.spending("promotions"), index, safeguards)
+
+
+def _of_timer(state: State, index: int, safeguards: Safeguards) -> Events:
+    """election.complete_record, and standby.has_returned."""
+    own = state.promotion_of(index)
+    if state.record.is_former(own):
+        hosts = set(range(len(state.hosts)))
+        others = hosts - {index} if safeguards.timer_passes_over_all else {state.recorded_host}
+        recorded = state._replace(recorded_host=index, recorded_timeline=own.timeline)
+        yield "records its return", recorded._replace(passed_over=state.passed_over | others)
+    elif state.record.last == own:
+        log = state.hosts[index].log
+        for place in state.passed_over:
+            host = state.hosts[place]
+            streams = host.log and host == Host(log[: len(host.log)], Role.STANDBY, index)
+            if place == index or (streams and host.timeline == own.timeline):
+                returned = state._replace(passed_over=state.passed_over - {place})
+                yield "has a host back", returned
 
 
 def _allowed(state: State, index: int, safeguards: Safeguards) -> Events:
@@ -182,21 +229,29 @@ def _of_primary(state: State, index: int, safeguards: Safeguards) -> Events:
         yield "writes a commit", state.with_host(index, longer).spending("commits")
     # SyncHandler.set_synchronous_standby_names
     if not safeguards.only_hosts_confirm and all(one.source != index for one in state.hosts):
-        yield "has a foreign client confirm", state.confirming(host.log, host)
+        yield "has a foreign client confirm", state.confirming(host.log, index)
 
 
-def _of_standby(state: State, index: int) -> Events:
+def _of_standby(state: State, index: int, safeguards: Safeguards) -> Events:
     host = state.hosts[index]
     if host.source == NOBODY or (source := state.hosts[host.source]).role is Role.OFF:
         return
     if source.log[: len(host.log)] == host.log:
         log = source.log[: len(host.log) + 1]
         after = state.with_host(index, host._replace(log=log))
-        yield "receives", after.confirming(log, source) if source.role is Role.PRIMARY else after
+        is_awaited = source.role is Role.PRIMARY
+        yield "receives", after.confirming(log, host.source) if is_awaited else after
     if host.source != state.lock or not state.primary:
         return
-    if source.log[: len(host.log)] != host.log:  # Rewind._check_timeline_and_lsn
-        yield "is rewound", state.with_host(index, host._replace(log=source.log))
+    copied = state.with_host(index, host._replace(log=source.log))
+    is_diverged = source.log[: len(host.log)] != host.log  # Rewind._check_timeline_and_lsn
+    if _must_keep_data(state, index, safeguards):
+        if is_diverged:
+            kept, rest = state.kept | {(index, host.log)}, state.passed_over - {index}
+            yield "keeps its data, and copies", copied._replace(kept=kept, passed_over=rest)
+        return
+    if is_diverged:
+        yield "is rewound", copied
     others = (one for place, one in enumerate(state.hosts) if place != index)
     # (R2) in repair/policy.py
     if state.left.repairs and Host(source.log, Role.STANDBY, state.lock) in others:
@@ -204,8 +259,21 @@ def _of_standby(state: State, index: int) -> Events:
         yield "gives up its data for a repair", emptied.spending("repairs")
 
 
+def _must_keep_data(state: State, index: int, safeguards: Safeguards) -> bool:
+    if safeguards.keeps_data_before_record:
+        return state.record.must_keep_data(NAMES[index], state.promotion_of(state.lock))
+    return index in state.passed_over or index == state.recorded_host
+
+
 def guard_may_allow(state: State, index: int) -> bool:
-    return _may_allow(state.hosts, index, state.recorded_host, state.recorded_timeline)
+    """A host that was passed over is no candidate, and is not asked."""
+    if index in state.passed_over:
+        return False
+    hosts = tuple(
+        Host((), Role.OFF) if place in state.passed_over else one
+        for place, one in enumerate(state.hosts)
+    )
+    return _may_allow(hosts, index, state.recorded_host, state.recorded_timeline)
 
 
 @cache

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from keel_postgresql.failover import cli as failover
+from keel_postgresql.host import Failure
 from tests.database.fakes.cluster import Cluster
 from tests.database.search.explore import explore
 from tests.database.search.model import UNLIMITED, Bounds, Safeguards
@@ -12,6 +14,15 @@ from tests.database.search.model import UNLIMITED, Bounds, Safeguards
 ROLE = Path(__file__).parents[3] / "ansible/roles/postgresql"
 ANY_OUTAGES = {"stops": UNLIMITED, "hangs": UNLIMITED}
 LOSS = "the primary lacks an acknowledged commit"
+TOTAL_LOSS = "no disk has an acknowledged commit"
+WAKING = Bounds(commits=1, promotions=1, hangs=1, outdated_caches=1, lost_disks=1)
+
+
+def keeps_data(node):
+    try:
+        return failover.main(node.host, ["may-rewind"]) != 0
+    except Failure:
+        return True
 
 
 @pytest.fixture
@@ -23,6 +34,9 @@ def safeguards(tmp_path):
     cluster.leader = candidate
     empty.finish_copy()
     assert cluster.elect(candidate)
+    former, _, third = Cluster(tmp_path / "waking").wake_former_primary()
+    keeps_at_once = keeps_data(third)
+    former.run_timer()
     defaults = (ROLE / "templates/defaults.conf.j2").read_text()
     (needed,) = re.findall(r"^synchronous_standby_names = 'ANY (\d+) ", defaults, re.MULTILINE)
     is_strict = "synchronous_mode_strict: false" not in (ROLE / "vars/main.yml").read_text()
@@ -30,6 +44,8 @@ def safeguards(tmp_path):
         copies_only_a_primary=not empty.serves,
         only_hosts_confirm=int(needed) == 99 and not is_strict,
         guard_ends_timeline=[row[0] for row in cluster.history] == [1],
+        keeps_data_before_record=keeps_at_once,
+        timer_passes_over_all=keeps_data(third),
     )
 
 
@@ -42,6 +58,7 @@ def large(hosts, **bounds):
     [
         (3, Bounds(commits=1, promotions=1, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES)),
         (3, Bounds(commits=1, promotions=2, hangs=UNLIMITED)),
+        (3, WAKING),
         large(3, commits=2, promotions=2, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
         large(5, commits=1, promotions=1, lost_disks=1, stops=1),
         large(5, commits=1, promotions=1, stops=2),
@@ -77,6 +94,7 @@ def test_a_primary_that_wakes_would_lose_its_successor_s_commit(safeguards):
 def test_a_successor_that_returns_would_lose_the_commit_of_a_primary_that_woke(safeguards):
     unsafe = safeguards._replace(guard_ends_timeline=False)
     shortcuts = {"b writes a commit", "c takes the lock", "a passes the guard", "b is rewound"}
+    shortcuts.add("b keeps its data, and copies")
     bounds = Bounds(commits=1, promotions=2, stops=2, hangs=1)
     story = explore(3, bounds, unsafe, without=shortcuts).story
     assert {"a hangs beyond its lock", "b stops", "a takes the lock", "a stops"} <= set(story)
@@ -85,9 +103,18 @@ def test_a_successor_that_returns_would_lose_the_commit_of_a_primary_that_woke(s
 
 def test_a_primary_that_wakes_with_an_outdated_cache_can_lose_a_commit(safeguards):
     bounds = Bounds(commits=1, promotions=1, stops=1, hangs=1, outdated_caches=1)
-    assert explore(3, bounds, safeguards).story[-2:] == ("a renews its expired lock", LOSS)
+    story = explore(3, bounds, safeguards, excuses_waking=False).story
+    assert story[-2:] == ("a renews its expired lock", LOSS)
+
+
+@pytest.mark.parametrize("safeguard", ["keeps_data_before_record", "timer_passes_over_all"])
+def test_a_rewind_of_the_third_host_would_lose_the_only_copy(safeguards, safeguard):
+    story = explore(3, WAKING, safeguards._replace(**{safeguard: False})).story
+    assert {"b loses its disk", "a renews its expired lock", "c is rewound"} <= set(story)
+    assert ("a records its return" in story) == (safeguard == "timer_passes_over_all")
+    assert story[-1] == TOTAL_LOSS
 
 
 def test_two_lost_disks_can_lose_a_commit(safeguards):
     story = explore(3, Bounds(commits=1, promotions=0, lost_disks=2), safeguards).story
-    assert story[-1] == "no disk has an acknowledged commit"
+    assert story[-1] == TOTAL_LOSS
