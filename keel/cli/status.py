@@ -105,7 +105,8 @@ def _wait(host: Host, time: str) -> Status:
         awaited = readiness.awaited(found)
         if awaited is None:
             break
-        host.console.waiting(f"Waiting for {awaited}")
+        copies = found.etcd.data_copies
+        host.console.waiting(copies[0].text if copies else f"Waiting for {awaited}")
         gc.collect()  # keel.__main__ disables the automatic collection.
     return found
 

@@ -153,6 +153,7 @@ def _etcd_text(etcd: EtcdSummary) -> str:
         lines.append(_NO_CLUSTER)
     if etcd.voters:
         lines += _cluster_lines(etcd)
+    lines += [copy.text for copy in etcd.data_copies]
     for wait in etcd.waiting:
         lines.append(f"{wait.what} is waiting for {wait.waiting_for}: {wait.why}")
     for failure in etcd.failures:

@@ -137,6 +137,8 @@ def _notes(found: Status) -> Iterator[str]:
         yield "Run `keel mesh invite` to add a member."
     yield from _path_notes(found)
     etcd = found.etcd
+    for copy in etcd.data_copies:
+        yield from _wrap(f"{copy.text}.")
     if found.rotation is not None:
         yield from _wrap(status_details.rotation_text(found.rotation))
         if etcd.signer is not None:  # Otherwise the warning signer-lost has the next step.

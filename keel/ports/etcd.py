@@ -1,6 +1,6 @@
 """The API of a running etcd, and the records that it returns."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -106,6 +106,16 @@ class LogSyncs(Struct, frozen=True, kw_only=True):
     slow: int = 0
 
 
+class Transfers(Struct, frozen=True, kw_only=True):
+    """What an etcd exchanges with the other members, which are named by their IDs."""
+
+    sends_to: frozenset[int] = frozenset()  # It is sending its whole database to these.
+    receives_from: frozenset[int] = frozenset()  # It is receiving a whole database from these.
+    received_bytes: Mapping[int, int] = {}  # since its start
+    db_used_bytes: int = 0
+    has_leader: bool = False
+
+
 class EtcdApi(Protocol):
     """One member's etcd. Every failure raises EtcdError. A change that failed with a timeout may
     still be committed."""
@@ -121,6 +131,9 @@ class EtcdApi(Protocol):
 
     def listed(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
         """This etcd's own copy of the member list. It needs no quorum, and may be stale."""
+
+    def peer_port_members(self, *, timeout_seconds: float = ...) -> tuple[EtcdMember, ...]:
+        """The same from the peer port, which also responds on a learner and during the start."""
 
     def commit_noop(self, *, timeout_seconds: float = ...) -> None:
         """Add an entry that changes nothing to the log, and wait until this voter applies it."""
@@ -151,6 +164,9 @@ class EtcdApi(Protocol):
 
     def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:
         """The counts since etcd's start."""
+
+    def transfers(self, *, timeout_seconds: float = ...) -> Transfers:
+        """At ::1, this also works during etcd's start."""
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         """Revision 0 is the newest. The count is read through the leader unless `local`."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from datetime import datetime
 from pathlib import Path
 from typing import Protocol
 
@@ -13,6 +14,11 @@ class SnapshotFiles(Protocol):
     """Files that may be too large for memory. A failure raises DiskTrouble, never OSError."""
 
     def size(self, path: Path) -> int: ...
+
+    def full_size(self, path: Path) -> int | None:
+        """The size that a database states in its first page, even if the rest is still missing."""
+
+    def changed_at(self, path: Path) -> datetime: ...
 
     def head(self, path: Path, size: int) -> bytes:
         """The first bytes of a file that the operator named. It may be a symbolic link."""

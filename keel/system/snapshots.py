@@ -4,6 +4,7 @@ import hashlib
 import os
 import sys
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, TypeVar
@@ -90,6 +91,17 @@ class SnapshotDisk:
         if sys.flags.no_site:  # The packaged keel has chosen Debian's libraries.
             return (sys.executable, "-IS", "-c", f"import sys; sys.path = {sys.path!r}; {code}")
         return (sys.executable, "-P", "-c", code)
+
+    def full_size(self, path: Path) -> int | None:
+        from keel.system import boltdb  # a sync must stay cheap
+
+        with files.disk_errors(path), disk.open_descriptor(path, os.O_RDONLY) as descriptor:
+            header = boltdb.read_header(descriptor)
+        return header.size_bytes if header else None
+
+    def changed_at(self, path: Path) -> datetime:
+        with files.disk_errors(path):
+            return datetime.fromtimestamp(path.lstat().st_mtime, UTC)
 
     def size(self, path: Path) -> int:
         with files.disk_errors(path):

@@ -11,9 +11,10 @@ from keel.errors import EtcdError, Internal
 from keel.mesh import etcdclient
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
+from keel.mesh.etcdclient.answers import parse_transfers
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
-from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue
+from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue, Transfers
 from keel.types import LOCALHOST, Secret
 from tests.etcdclient.gateway import serve, write_files
 from tests.fakes.clock import VirtualClock
@@ -119,6 +120,32 @@ def test_the_slow_syncs_are_read_from_the_histogram(gateway):
     gateway.says(b"".join(line % bucket for bucket in buckets.items()))
     syncs = gateway.client.log_syncs()
     assert (syncs.total, syncs.slow) == (1_000_009, 9)
+
+
+def test_the_transfers_are_read_from_the_metrics():
+    metrics = b"""\
+etcd_mvcc_db_total_size_in_use_in_bytes 2.0709376e+07
+etcd_network_peer_received_bytes_total{From="0"} 7920
+etcd_network_peer_received_bytes_total{From="8e5cd8f72c83eac5"} 1.454703e+06
+etcd_network_snapshot_receive_inflights_total{From="8e5cd8f72c83eac5"} 1
+etcd_network_snapshot_send_inflights_total{To="3348ebb438408427"} 0
+etcd_network_snapshot_send_inflights_total{To="b"} 1
+etcd_server_has_leader 1
+"""
+    assert parse_transfers(metrics) == Transfers(
+        sends_to=frozenset({0xB}),
+        receives_from=frozenset({0x8E5CD8F72C83EAC5}),
+        received_bytes={0: 7920, 0x8E5CD8F72C83EAC5: 1_454_703},
+        db_used_bytes=20_709_376,
+        has_leader=True,
+    )
+    assert parse_transfers(b"") == Transfers()
+
+
+def test_the_peer_port_lists_members_in_a_format_of_its_own(gateway):
+    gateway.says(b'[{"id":16159031958264087075,"peerURLs":["https://[fd74::1]:2380"],"name":"x"}]')
+    (member,) = gateway.client.peer_port_members()
+    assert (member.id, str(member.address)) == (16159031958264087075, "fd74::1")
 
 
 def test_metrics_without_the_histogram_are_an_error(gateway):

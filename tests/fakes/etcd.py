@@ -49,6 +49,7 @@ from keel.ports.etcd import (
     KeyValue,
     LogSyncs,
     RaisedAlarms,
+    Transfers,
 )
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
@@ -161,6 +162,9 @@ class Process:
     hung: EtcdStatus | None = None
     """The status that it has repeated since its disk began to hang."""
     write_seconds: float = 0.0
+    transfers: Transfers = field(default_factory=Transfers)
+    is_held: bool = False
+    """It does not become ready, because it lacks its data."""
 
     def __post_init__(self) -> None:
         self.shows = self.node.paths.etcd_config / "member.pem"
@@ -804,6 +808,15 @@ class FakeGateway:
     def quota(self, *, timeout_seconds: float = 20.0) -> int:
         return self._world.quota_of(self._serving(timeout_seconds))
 
+    def transfers(self, *, timeout_seconds: float = 20.0) -> Transfers:
+        ask = self._reached if self._address == LOCALHOST else self._serving
+        process = ask(timeout_seconds)
+        return replace(process.transfers, has_leader=self._world.led(process))
+
+    def peer_port_members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
+        members = self._reached(timeout_seconds).cluster.members
+        return tuple(member.listed() for member in members.values())
+
     def log_syncs(self, *, timeout_seconds: float) -> LogSyncs:
         return self._world.log_syncs.get(self._serving().node.name, LogSyncs())
 
@@ -905,7 +918,7 @@ class FakeGateway:
     def _serving(self, timeout_seconds: float = 20.0) -> Process:
         """The client port refuses connections until etcd has had its first leader."""
         process = self._reached(timeout_seconds)
-        if not process.published:
+        if process.is_held or not process.published:
             self._fail(GrpcCode.UNAVAILABLE, "the connection failed", 0)
         if self._world.users:
             raise EtcdError(GrpcCode.UNKNOWN, USERS_ENABLED)

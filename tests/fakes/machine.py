@@ -89,6 +89,8 @@ class FakeUnit:
     """ExecStartPre is running."""
     comes_up: bool = False
     """The program is running, but has not reported that it is ready."""
+    is_overdue: bool = False
+    """The same, for longer than systemd waits."""
     runs: UnitRuns = field(default_factory=UnitRuns)
 
 
@@ -125,8 +127,9 @@ class FakeUnits:
     def state(self, unit: str) -> UnitState:
         found = self.units.get(unit, FakeUnit())
         is_enabled = found.enabled and not found.shown_disabled
+        running = "activating" if found.is_overdue else "active"
         return UnitState(
-            active="failed" if found.failed else "active" if found.active else "inactive",
+            active="failed" if found.failed else running if found.active else "inactive",
             sub="start-pre" if found.starting else "running" if found.active else "dead",
             main_pid=1000 + found.starts if found.active and not found.starting else 0,
             invocation_id=f"{found.starts:032x}" if found.starts else "",
@@ -134,6 +137,7 @@ class FakeUnits:
             stale=found.stale,
             runs=found.runs,
             comes_up=found.comes_up,
+            is_overdue=found.is_overdue,
             restarts=found.restarts,
         )
 
@@ -248,7 +252,7 @@ class FakeUnits:
     def _stop(self, unit: str) -> None:
         found = self.unit(unit)
         was_active = found.active
-        found.active = found.failed = False
+        found.active = found.failed = found.is_overdue = False
         if was_active:
             self.on_stop.get(unit, lambda: None)()
 

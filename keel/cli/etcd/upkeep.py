@@ -1,6 +1,8 @@
 """The small commands of `keel mesh etcd`: env, restart, alert, leader, defrag and recover."""
 
+import contextlib
 import shlex
+import sys
 
 from keel.cli.command_types import Report, argument, changes, flag, reads, report
 from keel.errors import Exit, LockHeld, Refused
@@ -11,11 +13,14 @@ from keel.mesh.etcd.cluster import (
     non_member,
     restart as restart_flow,
 )
-from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.local import data_copy, status as local_status
+from keel.mesh.etcd.local.copy_progress import FOLLOW
+from keel.mesh.etcd.local.plan import A_COPY
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.alerting import notify, trial
 from keel.mesh.monitoring.observing import heartbeat
 from keel.mesh.node import spec_file, store
+from keel.mesh.node.store import Node
 from keel.mesh.reconcile import etcd_client, tend
 from keel.outcome import Plan, Waiting
 from keel.ports import Host
@@ -73,7 +78,8 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     """Restart etcd on this member, and wait until it serves again.
 
     The command first checks with the other voters, so that two voters are never down at the same
-    time. It refuses the restart while another voter is down or is being restarted.
+    time. It refuses the restart while another voter is down or is being restarted, and while this
+    member sends its database to another member.
 
     If this member's etcd is down, has no leader or does not vote yet, etcd is restarted without
     that check. An etcd that runs but does not respond may only be slow, and still be needed for the
@@ -81,12 +87,12 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     --hung.
 
     The exit status is 4 if etcd was restarted, but is not serving yet. While etcd is still
-    starting, the command only waits for that start, unless you add --hung.
+    starting or copying the data, the command only waits, unless you add --hung.
     """
     with non_member.explaining(host, "start-"), store.between_passes(host):
         node = store.require(host)
-        if restart_flow.is_starting(host) and not hung:
-            return _wait_for_start(host)
+        if restart_flow.is_starting(host, node) and not hung:
+            return _wait_for_start(host, node)
         waiting = restart_flow.restart(host, node, hung=hung)
     if waiting is restart_flow.NOT_SERVING_YET:
         return report(
@@ -102,21 +108,24 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     return report("keel.restart/1", "Restarted etcd. This member is serving again.", restarted=True)
 
 
-def _wait_for_start(host: Host) -> Report:
+def _wait_for_start(host: Host, node: Node) -> Report:
     host.begin(Plan(waiting=(restart_flow.NOT_SERVING_YET,)))
     text = "etcd was still starting, so it was not restarted."
     waiting = restart_flow.wait_until_served(host)
     if waiting is None:
         return report("keel.restart/1", f"{text} This member is serving now.", restarted=False)
+    notes = (
+        waiting.text,
+        f"hint: run `keel mesh status`, and follow its hints. {restart_flow.IF_HUNG}",
+    )
+    if copy := data_copy.incoming(host, node):
+        notes = (f"etcd is {copy.describe(node.view)}", f"hint: {FOLLOW}")
     return report(
         "keel.restart/1",
         f"{text} This member is not serving yet.",
         restarted=False,
         waiting=waiting.text,
-        notes=(
-            waiting.text,
-            f"hint: run `keel mesh status`, and follow its hints. {restart_flow.IF_HUNG}",
-        ),
+        notes=notes,
         exit=Exit.INCOMPLETE,
     )
 
@@ -191,6 +200,7 @@ def defrag(host: Host) -> Report:
 
     The members are defragmented one at a time, the leader last. A member does not respond while it
     is being defragmented. Every member of etcd must be a healthy voter, unless a database is full.
+    The command is refused while a member sends its database to another member.
 
     If a database has reached 80 % of its quota, the command first discards old revisions of the
     keys. If a database is full, the command leaves out learners and members that are down. It
@@ -235,9 +245,17 @@ def recover(host: Host, **_: bool) -> Report:
     The signer must be reachable, and the other voters must be a quorum. The command is refused
     while this member's etcd is serving.
 
-    If the command is interrupted, run it again.
+    On a terminal, the command shows the progress of the copy. Ctrl-C then ends only that display.
+
+    If the command is interrupted, run it again. It does not restart a copy that progresses.
     """
-    outcome = member_place.recover(host, spec_file.load(host), store.require(host))
+    node = store.require(host)
+    if copy := data_copy.incoming(host, node):
+        progress = f"etcd is already {copy.describe(node.view)}"
+        host.begin(Plan(waiting=(Waiting(what=A_COPY, waiting_for="the data", why=progress),)))
+        text = _follow_copy(host) or f"Nothing to do: {progress}."
+        return report("keel.recover/1", text, text=text)
+    outcome = member_place.recover(host, spec_file.load(host), node)
     if isinstance(outcome, Waiting):
         lines = ["Requested the replacement. The etcd timer completes it automatically."]
         lines.append(f"Pending: {outcome.text}")
@@ -251,5 +269,18 @@ def recover(host: Host, **_: bool) -> Report:
             lines += [f"Pending: {step.waiting[0].text}" for step in steps if step.waiting]
         except LockHeld:
             lines.append("The etcd timer is running, and continues the replacement.")
+        if copied := _follow_copy(host):
+            lines = ["Added this member to etcd again.", copied]
     text = "\n".join(lines)
     return report("keel.recover/1", text, text=text)
+
+
+def _follow_copy(host: Host) -> str | None:
+    """Return a sentence if the copy has ended. A script does not wait: a copy may take hours."""
+    if not sys.stderr.isatty():
+        return None
+    host.console.say("etcd copies the data in the background. Ctrl-C ends only this display.")
+    with contextlib.suppress(KeyboardInterrupt):
+        if restart_flow.follow_copy(host):
+            return "etcd has copied the data. A learner becomes a voter automatically."
+    return None

@@ -32,6 +32,7 @@ class WorkerRequest(StrEnum):
     LOG = "log"  # Return the position of etcd's raft log.
     TYPED = "typed"  # Return the log of the operator's commands.
     REFUSED_CLIENTS = "refused-clients"  # Return the clients that etcd has refused.
+    DATA_COPY = "data-copy"  # Return the progress of the copy that etcd is receiving.
 
 
 ANSWERED = frozenset(WorkerRequest) - {

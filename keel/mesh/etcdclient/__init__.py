@@ -1,21 +1,19 @@
 """A client for etcd's JSON gateway, for keel and for other programs.
 
-`gateway` makes the calls. `answers` and `handshake` parse what etcd sends.
+`gateway` makes the calls through `transport`. `answers` and `handshake` parse what etcd sends.
 """
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import MAX_ERROR_WORDS
 from keel.mesh.etcdclient.gateway import (
-    CONNECT_SECONDS,
-    GRPC_SHARE,
-    MAX_ANSWER_BYTES,
     NOT_DECIDED,
     ClientFiles,
     GatewayClient,
     Ports,
     those_with_leader,
 )
+from keel.mesh.etcdclient.transport import CONNECT_SECONDS, GRPC_SHARE, MAX_ANSWER_BYTES
 from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyPage, KeyValue
 
 __all__ = [

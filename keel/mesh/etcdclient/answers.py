@@ -14,7 +14,15 @@ from msgspec import Meta, Struct, field
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import NAMELESS, GrpcCode
-from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyValue, LogSyncs, RaisedAlarms
+from keel.ports.etcd import (
+    Alarm,
+    EtcdMember,
+    EtcdStatus,
+    KeyValue,
+    LogSyncs,
+    RaisedAlarms,
+    Transfers,
+)
 from keel.record_types import fields_of
 
 MAX_ERROR_WORDS = 300
@@ -49,6 +57,16 @@ class Member(_Bounded, frozen=True, kw_only=True):
 
     def to_member(self) -> EtcdMember:
         return EtcdMember(**fields_of(self))
+
+
+class PeerPortMember(_Bounded, frozen=True, kw_only=True):
+    """The peer port spells the ID in lower case."""
+
+    id: Number
+    name: str = ""
+    peer_urls: tuple[str, ...] = field(default=(), name="peerURLs")
+    client_urls: tuple[str, ...] = field(default=(), name="clientURLs")
+    learner: bool = field(default=False, name="isLearner")
 
 
 class AlarmEntry(_Bounded, frozen=True, kw_only=True):
@@ -118,8 +136,11 @@ def parse_answer(raw: bytes, kind: type[T]) -> T:
 
 def parse_quota(metrics: bytes) -> int | None:
     """Find the quota in etcd's metrics, such as 2.68435456e+08. A negative value means no quota."""
-    pattern = rb"^etcd_server_quota_backend_bytes " + _NUMBER
-    found = re.search(pattern, metrics, re.MULTILINE)
+    return _gauge(metrics, b"etcd_server_quota_backend_bytes")
+
+
+def _gauge(metrics: bytes, name: bytes) -> int | None:
+    found = re.search(rb"^" + name + rb" " + _NUMBER, metrics, re.MULTILINE)
     return int(float(found[1])) if found else None
 
 
@@ -131,6 +152,27 @@ def parse_log_syncs(metrics: bytes) -> LogSyncs:
         raise EtcdError(GrpcCode.INTERNAL, "the metrics lack the durations of the log's syncs")
     fast, total = counts
     return LogSyncs(total=total, slow=total - fast)
+
+
+def parse_transfers(metrics: bytes) -> Transfers:
+    """etcd lists a member in a metric only after the first transfer."""
+
+    def by_member(name: bytes) -> dict[int, int]:
+        pattern = rb"^etcd_network_" + name + rb'\{(?:From|To)="([0-9a-f]{1,16})"\} ' + _NUMBER
+        found = re.findall(pattern, metrics, re.MULTILINE)
+        return {int(member, 16): int(float(value)) for member, value in found}
+
+    def in_flight(direction: bytes) -> frozenset[int]:
+        counts = by_member(b"snapshot_" + direction + b"_inflights_total")
+        return frozenset(member for member, count in counts.items() if count)
+
+    return Transfers(
+        sends_to=in_flight(b"send"),
+        receives_from=in_flight(b"receive"),
+        received_bytes=by_member(b"peer_received_bytes_total"),
+        db_used_bytes=_gauge(metrics, b"etcd_mvcc_db_total_size_in_use_in_bytes") or 0,
+        has_leader=bool(_gauge(metrics, b"etcd_server_has_leader")),
+    )
 
 
 def parse_error(status: int, raw: bytes) -> EtcdError:

@@ -17,29 +17,26 @@ Invariants:
 """
 
 import ssl
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from ipaddress import IPv6Address
 from pathlib import Path
-from typing import Any, TypeVar
-
-import msgspec
+from typing import TypeVar
 
 from keel.argument_types import checked_methods
 from keel.errors import EtcdError, Internal
-from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
-from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
-from keel.mesh.etcdclient import handshake
+from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
-    MAX_ERROR_WORDS,
     Answer,
+    PeerPortMember,
     StatusAnswer,
     known_alarms,
     parse_answer,
-    parse_error,
     parse_log_syncs,
     parse_quota,
+    parse_transfers,
 )
+from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, Json, Transport
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline
 from keel.ports.etcd import (
@@ -52,21 +49,15 @@ from keel.ports.etcd import (
     KeyPage,
     KeyValue,
     LogSyncs,
+    Transfers,
 )
-from keel.record_types import public_record, replace
-from keel.system.http_answer import TooLarge, connect, read_answer
+from keel.record_types import fields_of, public_record, replace
 
 T = TypeVar("T")
-Json = Mapping[str, Any]
-MAX_ANSWER_BYTES = 4 << 20
 # A single key has higher limits, because an operator may have raised etcd's request limit.
 ONE_KEY_BYTES = 32 << 20
 ONE_KEY_SECONDS = 120.0
-CONNECT_SECONDS = 10.0
 ALARM_SECONDS = 2.0  # A status must not wait long for a quorum that may just have been lost.
-GRPC_SHARE = 0.75
-"""Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
-own request timeout with keel's election timeout."""
 NOT_DECIDED = "not_decided"
 
 
@@ -85,6 +76,7 @@ class Ports:
 
     client: int = CLIENT_PORT
     peer: int = PEER_PORT
+    metrics: int = METRICS_PORT
 
 
 @checked_methods
@@ -98,6 +90,7 @@ class GatewayClient:
         self._files = files
         self._clock = clock
         self._ports = ports or Ports()
+        self._transport = Transport(address, files.trust, clock)
 
     def status(
         self, *, credential: Path | None = None, timeout_seconds: float = 20.0
@@ -106,7 +99,7 @@ class GatewayClient:
         of keel's own."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         presented = credential or self._files.client
-        with self._connect(self._ports.client, presented, deadline) as sock:
+        with self._transport.connect(self._ports.client, presented, deadline) as sock:
             answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
         return self._with_alarm_list(answer.to_status(), deadline)
 
@@ -117,7 +110,7 @@ class GatewayClient:
         status = None
         members = None
         try:
-            with self._connect(self._ports.client, self._files.client, deadline) as sock:
+            with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
                 answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
                 status = answer.to_status()
                 if status.leader and not status.learner:
@@ -270,10 +263,28 @@ class GatewayClient:
         """Count the syncs of etcd's log since etcd's start, and the slow ones among them."""
         return parse_log_syncs(self._metrics(timeout_seconds))
 
+    def transfers(self, *, timeout_seconds: float = 20.0) -> Transfers:
+        """Read what etcd exchanges with the other members. At ::1 this uses the port for metrics,
+        because the client port does not respond before a new member has its data."""
+        if not self._address.is_loopback:
+            return parse_transfers(self._metrics(timeout_seconds))
+        deadline = Deadline.after(self._clock, timeout_seconds)
+        with self._transport.connect_plain(self._ports.metrics, deadline) as sock:
+            return parse_transfers(self._transport.request(sock, deadline, "GET /metrics"))
+
+    def peer_port_members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
+        """Read this etcd's own copy of the member list from the peer port, which also responds on a
+        learner and during the start."""
+        deadline = Deadline.after(self._clock, timeout_seconds)
+        with self._transport.connect(self._ports.peer, self._files.member, deadline) as sock:
+            raw = self._transport.request(sock, deadline, "GET /members")
+        listed = parse_answer(raw, tuple[PeerPortMember, ...])
+        return tuple(EtcdMember(**fields_of(member)) for member in listed)
+
     def _metrics(self, timeout_seconds: float) -> bytes:
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._connect(self._ports.client, self._files.client, deadline) as sock:
-            return self._request(sock, deadline, "GET /metrics")
+        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
+            return self._transport.request(sock, deadline, "GET /metrics")
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})
@@ -286,52 +297,29 @@ class GatewayClient:
         """Whether this etcd has ever seen a leader. The request goes to the peer port, because the
         client port does not respond before the first leader is elected."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._connect(self._ports.peer, self._files.member, deadline) as sock:
-            answer = parse_answer(self._request(sock, deadline, "GET /version"), Answer)
+        with self._transport.connect(self._ports.peer, self._files.member, deadline) as sock:
+            answer = parse_answer(self._transport.request(sock, deadline, "GET /version"), Answer)
         # The first leader writes the cluster's version to the log, and the version stays set.
         return answer.etcdcluster not in ("", NOT_DECIDED)
 
     def served(self, *, timeout_seconds: float = 20.0) -> tuple[bytes, bytes]:
         """The unverified certificates (DER) that the client port and the peer port present."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        client, _ = self._handshake(self._ports.client, self._files.client, deadline)
-        peer, _ = self._handshake(self._ports.peer, self._files.member, deadline)
+        client, _ = self._transport.handshake(self._ports.client, self._files.client, deadline)
+        peer, _ = self._transport.handshake(self._ports.peer, self._files.member, deadline)
         return client, peer
 
     def accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:
         """The names (DER) of the CAs that the running etcd accepts on both ports."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        _, client = self._handshake(self._ports.client, self._files.member, deadline)
-        _, peer = self._handshake(self._ports.peer, self._files.member, deadline)
+        _, client = self._transport.handshake(self._ports.client, self._files.member, deadline)
+        _, peer = self._transport.handshake(self._ports.peer, self._files.member, deadline)
         return client & peer
 
     def peer_port_accepts(self, *, timeout_seconds: float = 20.0) -> frozenset[bytes]:
         """The same for the peer port alone, which also responds while etcd waits for a quorum."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        return self._handshake(self._ports.peer, self._files.member, deadline)[1]
-
-    def _handshake(
-        self, port: int, credential: Path, deadline: Deadline
-    ) -> tuple[bytes, frozenset[bytes]]:
-        """Return the server's certificate, and the CAs that the server accepts. The certificate is
-        not verified, because its root may not be trusted any more."""
-        messages: dict[int, bytes] = {}
-
-        def trace(*event: Any) -> None:
-            *_, kind, message = event
-            messages[kind] = message
-
-        context = self._context(credential)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-        context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public API
-        with (
-            _network_errors("the TLS handshake"),
-            connect(self._address, port, deadline.timeout(self._clock)) as plain,
-            context.wrap_socket(plain) as secured,
-        ):
-            leaf = secured.getpeercert(binary_form=True) or b""
-        return leaf, handshake.authorities(messages.get(handshake.CERTIFICATE_REQUEST, b""))
+        return self._transport.handshake(self._ports.peer, self._files.member, deadline)[1]
 
     def _post(
         self,
@@ -342,66 +330,18 @@ class GatewayClient:
         max_bytes: int = MAX_ANSWER_BYTES,
     ) -> Answer:
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._connect(self._ports.client, self._files.client, deadline) as sock:
-            raw = self._request(sock, deadline, f"POST /v3/{path}", request, max_bytes=max_bytes)
+        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
+            raw = self._transport.request(
+                sock, deadline, f"POST /v3/{path}", request, max_bytes=max_bytes
+            )
         return parse_answer(raw, Answer)
 
     def _call(
         self, sock: ssl.SSLSocket, path: str, request: Json, deadline: Deadline, kind: type[T]
     ) -> T:
-        return parse_answer(self._request(sock, deadline, f"POST /v3/{path}", request), kind)
-
-    @contextmanager
-    def _connect(self, port: int, credential: Path, deadline: Deadline) -> Iterator[ssl.SSLSocket]:
-        address = self._address.compressed
-        context = self._context(credential)
-        with _network_errors("the connection"):
-            timeout = min(CONNECT_SECONDS, deadline.timeout(self._clock))
-            with (
-                connect(self._address, port, timeout) as plain,
-                context.wrap_socket(plain, server_hostname=address.encode()) as secured,
-            ):
-                yield secured
-
-    def _request(
-        self,
-        sock: ssl.SSLSocket,
-        deadline: Deadline,
-        what: str,
-        request: Json | None = None,
-        *,
-        max_bytes: int = MAX_ANSWER_BYTES,
-    ) -> bytes:
-        body = "" if request is None else msgspec.json.encode(request).decode()  # bytes as base64
-        left = deadline.timeout(self._clock)
-        head = (
-            f"{what} HTTP/1.0",  # with HTTP/1.1, long responses would be chunked
-            "Connection: keep-alive",
-            "Content-Type: application/json",
-            f"Content-Length: {len(body)}",
-            f"Grpc-Timeout: {round(left * GRPC_SHARE * 1000)}m",
+        return parse_answer(
+            self._transport.request(sock, deadline, f"POST /v3/{path}", request), kind
         )
-        sock.settimeout(left)
-        sock.sendall("\r\n".join((*head, "", body)).encode("ascii"))
-        status, raw = read_answer(sock, self._clock, deadline, max_bytes=max_bytes)
-        if status != 200:
-            raise parse_error(status, raw)
-        return raw
-
-    def _context(self, credential: Path) -> ssl.SSLContext:
-        """Create a new TLS context for each call, because certificates change while keel runs."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.set_alpn_protocols(["http/1.1"])  # the peer port breaks HTTP/2 streams
-        try:
-            if self._files.trust.is_fifo() or credential.is_fifo():
-                raise OSError("a file is a named pipe")  # OpenSSL would wait for a writer
-            context.load_verify_locations(self._files.trust)
-            context.load_cert_chain(credential)
-        except OSError as error:  # this includes ssl.SSLError
-            text = f"cannot load keel's certificate or trusted roots: {error.strerror or error}"
-            raise EtcdError(GrpcCode.UNAUTHENTICATED, text) from error
-        return context
 
 
 def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json]:
@@ -415,21 +355,6 @@ def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json
 def _unless_present(put: KeyValue) -> Json:
     absent = {"key": put.key, "target": "CREATE", "result": "EQUAL", "createRevision": "0"}
     return {"requestTxn": {"compare": [absent], "success": _operations([put], ())}}
-
-
-@contextmanager
-def _network_errors(what: str) -> Iterator[None]:
-    """Convert a network error into an EtcdError. The text has no address, because the caller knows
-    the member's name."""
-    try:
-        yield
-    except TimeoutError as error:
-        raise EtcdError(GrpcCode.DEADLINE, f"{what} timed out") from error
-    except TooLarge as error:
-        raise EtcdError(GrpcCode.EXHAUSTED, "the response is too large") from error
-    except OSError as error:  # also a rejected certificate, which TLS 1.3 reports at the first read
-        text = f"{what} failed: {error.strerror or error}"
-        raise EtcdError(GrpcCode.UNAVAILABLE, text[:MAX_ERROR_WORDS]) from error
 
 
 def those_with_leader(

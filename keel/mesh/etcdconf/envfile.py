@@ -28,8 +28,7 @@ from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
 from keel.types import LOCALHOST, parse_version
 
 QUOTA_DEFAULT_BYTES = 256 * 1024 * 1024
-"""The quota is small, because a new member copies the whole database. Over a bad link, that copy
-runs at 43 KB/s to 0.75 MB/s."""
+"""The quota is small, because a new member copies the whole database, often over a bad link."""
 
 CATCH_UP_ENTRIES = 3000
 """etcd keeps at least this many writes in memory. A member that has missed more of them must copy

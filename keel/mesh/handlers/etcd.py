@@ -25,7 +25,7 @@ from keel.mesh.etcd.credentials import (
     signing as credential_signing,
 )
 from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import status as local_status
+from keel.mesh.etcd.local import data_copy, status as local_status
 from keel.mesh.etcd.rotation import kept_connections, member
 from keel.mesh.etcd.rotation.refused_clients import RefusedAnswer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
@@ -40,6 +40,7 @@ from keel.mesh.handlers import call_back
 from keel.mesh.membership.records import (
     ALERT_LOG,
     CALL_BACK,
+    DATA_COPY,
     ELECTION,
     HEALTH,
     HISTORY,
@@ -110,6 +111,7 @@ def kinds() -> Mapping[str, Handler]:
         PACKAGE: Handler(Ask, etcd_package.answer),
         ELECTION: Handler(Ask, election_timeout.answer),
         QUOTA: Handler(Ask, newcomer.answer_quota),
+        DATA_COPY: Handler(Ask, data_copy.answer),
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
         RECOVERY_SEED: Handler(seed_offer.Offer, seed_offer.answer),

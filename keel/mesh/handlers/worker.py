@@ -7,9 +7,12 @@ from keel import codec
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.form import measure
+from keel.mesh.etcd.local import data_copy
+from keel.mesh.etcd.local.copy_progress import CopyAnswer
 from keel.mesh.etcd.rotation import refused_clients
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import command_log
+from keel.mesh.node import store
 from keel.ports import Host
 from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 
@@ -37,6 +40,8 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(command_log.TypedAnswer(commands=command_log.read(host)))
         case WorkerRequest.REFUSED_CLIENTS:
             return codec.dumps(refused_clients.read(host))
+        case WorkerRequest.DATA_COPY:
+            return codec.dumps(CopyAnswer(copy=data_copy.incoming(host, store.require(host))))
         case WorkerRequest.READY:
             pass  # The request has started the worker, which is all that it asks for.
         case kick:

@@ -62,6 +62,7 @@ SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's client port
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
+DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 
 LOWEST_VERSION = "0.5"
 """The oldest release whose members work in one mesh with this release."""
@@ -426,6 +427,7 @@ _MESSAGES = (
     PORT_CERTIFICATE,
     SETTINGS,
     QUOTA,
+    DATA_COPY,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES, *FEATURES)))
 

@@ -11,6 +11,8 @@ Invariants:
 (E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
 (E4) The quota alarm is disarmed only after the database of every serving member is below that
      member's own quota. A member whose quota cannot be read is not checked.
+(E5) Nothing is defragmented while a member sends its database. That member would wait for the end
+     of the copy, and answer no request meanwhile.
 """
 
 import contextlib
@@ -24,7 +26,8 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import member_list, restart
 from keel.mesh.etcd.cluster.learner_promotion import MAX_LAG
-from keel.mesh.etcd.local import in_use, work
+from keel.mesh.etcd.local import data_copy, in_use, work
+from keel.mesh.etcd.local.copy_progress import how_to_end
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership import commands
@@ -76,6 +79,7 @@ def defragment(host: Host, node: Node) -> Defragmented:
         _refuse_down(host, node, down)
         _refuse_learner(databases)
     before = [db for db in databases if not db.status.learner]  # etcd refuses it on a learner.
+    _refuse_sender(host, node, before)
     _refuse_small_disks(host, node, before)
     leader = before[-1].address
     # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
@@ -103,6 +107,18 @@ def defragment(host: Host, node: Node) -> Defragmented:
         after_bytes=tuple(db.size for db in after if not db.status.learner),
         left_out=(*down.values(), *(db.name for db in databases if db.status.learner)),
     )
+
+
+def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> None:
+    """A former leader may still be sending, so every member is asked (E5)."""
+    for db in databases:
+        if names := data_copy.receivers(host, node, db.address):
+            raise Refused(
+                "space-copying",
+                f"cannot defragment {db.name} while it sends its database to {join_names(names)}",
+                "run this command again when `keel mesh status` shows that the copy has ended. Or"
+                f" {how_to_end(names)}",
+            )
 
 
 def _is_filling(host: Host, db: Database) -> bool:

@@ -19,6 +19,8 @@ Invariants:
      consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
 (S8) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script that
      repeats the command would keep a slow etcd from ever serving.
+(S9) `in_turn` interrupts no etcd that receives or sends a copy of the data, unless the operator
+     declares that it hangs.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,7 +35,7 @@ from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_list
 from keel.mesh.etcd.errors import DISABLE_USERS
-from keel.mesh.etcd.local import start_guard, status as local_status
+from keel.mesh.etcd.local import data_copy, start_guard, status as local_status
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RestartAnswer
 from keel.mesh.etcdstate.state import State
@@ -58,6 +60,7 @@ SERVES_SECONDS = 60.0
 ALONE_SECONDS = 60.0
 """The start guard takes this much longer if no other member responds, as after a reset."""
 POLL_SECONDS = 0.25
+FOLLOW_SECONDS = 2.0
 TURN_SECONDS = 15.0  # Long enough for two other voters to restart.
 BACKOFF_SECONDS = 1.0
 REACH_SECONDS = 5.0
@@ -92,9 +95,10 @@ def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
     return in_turn(host, node, lambda: _restart(host), what=RESTARTING, hung=hung)
 
 
-def is_starting(host: Host) -> bool:
-    """Whether etcd has been started, and has neither failed nor begun to serve (S8)."""
-    return host.units.state(ETCD_UNIT).comes_up
+def is_starting(host: Host, node: Node) -> bool:
+    """Whether etcd is copying data, or has neither failed nor begun to serve after a start (S8)."""
+    unit = host.units.state(ETCD_UNIT)
+    return unit.comes_up or data_copy.incoming(host, node, unit) is not None
 
 
 def not_now(waiting: Waiting) -> Refused:
@@ -111,6 +115,8 @@ def in_turn(
     host: Host, node: Node, act: Callable[[], None], *, what: str = MAINTENANCE, hung: bool = False
 ) -> Waiting | None:
     """Run `act`, which interrupts etcd for a few seconds, once all other voters consent."""
+    if not hung and (copying := data_copy.until_copied(host, node, what)):
+        return copying
     turn = Deadline.after(host.clock, TURN_SECONDS)
     while True:
         own = _own_status(host)
@@ -133,6 +139,8 @@ def in_turn(
 
 def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
     start_guard.refuse_next_start(host)
+    if not hung and (copying := data_copy.until_copied(host, node, RESTARTING)):
+        return Plan(waiting=(copying,))
     own = _ask_own(host)
     objection = _ask_voters(host, node, own, RESTARTING) if _needs_consent(own, hung=hung) else None
     if objection is not None:
@@ -218,8 +226,30 @@ def wait_until_served(host: Host) -> Waiting | None:
         if _has_caught_up(host):
             host.files.remove(host.paths.restart)
             return None
-        host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
+        if not _show_copy(host):
+            host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
     return NOT_SERVING_YET
+
+
+def follow_copy(host: Host) -> bool:
+    """Show the progress of a copy for as long as there is any. Return whether etcd then serves."""
+    patience = Deadline.after(host.clock, SERVES_SECONDS)
+    while not patience.passed(host.clock):
+        if _show_copy(host):
+            patience = Deadline.after(host.clock, SERVES_SECONDS)
+        elif _has_caught_up(host):
+            return True
+        else:
+            host.console.waiting("Waiting for etcd to receive the data")
+        host.clock.sleep(FOLLOW_SECONDS)
+    return False
+
+
+def _show_copy(host: Host) -> bool:
+    node = store.require(host)
+    if copy := data_copy.incoming(host, node):
+        host.console.waiting(f"etcd is {copy.describe(node.view)}")
+    return copy is not None
 
 
 def _has_caught_up(host: Host) -> bool:

@@ -8,6 +8,7 @@ from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcd.local import (
     corruption,
+    data_copy,
     failure,
     ipv4_loopback,
     machine_check,
@@ -50,7 +51,7 @@ DONE: Mapping[Action, str] = {
 
 
 def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = None) -> Plan:
-    """Plan the next steps for this node's etcd. No other member is queried.
+    """Plan the next steps for this node's etcd. Only a copy's progress may need another member.
 
     `own` and `unit` are the status of etcd and of its unit, if the caller already has them.
     """
@@ -69,6 +70,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     is_first_start = cluster.stage is Stage.STARTING and not has_served
     is_formed = cluster.stage is Stage.FORMED
     drop_in = _drop_in(state, own.status)
+    copy = data_copy.incoming(host, node, unit)
     view = MemberView(
         address=node.address,
         capable=self_record.is_capable(host, spec),
@@ -101,6 +103,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         running=own.status,
         barred=own.barred,
         stalled=own.stalled,
+        copy=copy.describe(node.view) if copy else None,
         stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),
         first_version=host.machine.etcd_version() if is_first_start else None,
         names={member.address: member.display for member in node.view.members},

@@ -11,6 +11,7 @@ from keel.majority import majority_of
 from keel.mesh.etcd.cluster.listing import MemberList
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
+from keel.mesh.etcd.local.copy_progress import DataCopy
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdmsg.credentialmessages import Program
 from keel.mesh.etcdstate import Failure
@@ -96,6 +97,9 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     refuses_keel: bool = False
     stalled: bool = False  # This node's etcd responds, but does no work.
     starting: bool = False
+    start_overdue: bool = False  # systemd no longer waits for the start, which continues.
+    data_copies: Mapping[SigningKey, DataCopy] = {}  # By the member that receives the copy.
+    sends_to: tuple[str, ...] = ()  # Who copies this node's database. Read only if that fills.
     obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
     disk_restored: bool = False  # The roster has a higher disk age than this disk.
     corrupt_ids: frozenset[int] = frozenset()

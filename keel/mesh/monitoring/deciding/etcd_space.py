@@ -5,8 +5,9 @@ is in use rises with every write, and falls at each hourly compaction. So a larg
 an alert only if it outlasts a compaction, while a nearly full file raises an alert at once.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
+from keel.mesh.etcd.local.copy_progress import how_to_end
 from keel.mesh.etcd.local.quota_policy import (
     FILLING_PERCENT,
     NEARLY_FULL_PERCENT,
@@ -73,6 +74,8 @@ def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
     status, quotas = etcd.status, etcd.quotas
     if status is None or not is_measured(etcd, own_name):
         return None
+    if etcd.sends_to:
+        return _filling_while_sending(status.db_used_bytes, quotas[own_name], etcd.sends_to)
     smallest = min(quotas.values())
     data = percent(smallest, status.db_used_bytes)
     file = percent(quotas[own_name], status.db_size_bytes)
@@ -96,3 +99,19 @@ def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
     else:
         return None
     return replace(found, at_once=True) if max(data, file) >= NEARLY_FULL_PERCENT else found
+
+
+def _filling_while_sending(used_bytes: int, quota_mb: int, names: Sequence[str]) -> Problem | None:
+    """etcd reuses no new page until the copy ends, so no compaction helps, and no defragmentation
+    is possible. The file grows only when its unused part is gone."""
+    used = percent(quota_mb, used_bytes)
+    if used < FILLING_PERCENT:
+        return None
+    detail = (
+        f"{used} % of this node's quota of {quota_mb} MB, and grows with every write while this"
+        f" node sends it to {join_names(names)}"
+    )
+    remedy = (
+        f"pause the programs that write to etcd until the copy has ended. Or {how_to_end(names)}"
+    )
+    return replace(warn(Code.ETCD_FILLS, detail=detail, remedy=remedy), at_once=True)

@@ -15,6 +15,7 @@ from keel.mesh.etcd.cluster.version_policy import Versions
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT, id_text
 from keel.mesh.etcd.local import plan as local_plan
+from keel.mesh.etcd.local.copy_progress import FOLLOW
 from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -54,6 +55,7 @@ PROGRAM_SOON = timedelta(days=30)
 ROOT_SOON = timedelta(days=730)
 """A rotation takes minutes, but can wait a long time for a member that is offline."""
 AWAIT_LEARNER = "keep the learner online. keel makes it a voter once it has copied the data"
+COPYING = "is copying the data, and is not serving yet"
 CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
 
 # Values of `StatusWarning.reason`.
@@ -135,17 +137,21 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:
         return [warn(Code.ETCD_REMOVED)]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
-        return [*warnings, _why_down(etcd)] if local_plan.is_failing(etcd.waiting) else warnings
+        return (
+            [*warnings, _why_down(mesh, etcd)] if local_plan.is_failing(etcd.waiting) else warnings
+        )
     if etcd.refuses_keel:
         return [*warnings, warn(Code.ETCD_AUTH)]
     if not warnings and _is_down(mesh, etcd):
-        warnings.append(_why_down(etcd))
+        warnings.append(_why_down(mesh, etcd))
     warnings += _alarms(etcd)
     if not etcd.known.leader and (etcd.status is not None or etcd.spare_voters < 0):
         return [*warnings, _no_quorum(mesh, etcd)]
     for voter in etcd.silent_voters:
         code, name = why_silent(voter, mesh, etcd)
-        if code == Code.ETCD_VOTER_SILENT:
+        if code == Code.ETCD_VOTER_SILENT and voter.key in etcd.data_copies:
+            warnings.append(warn(code, subject=name, detail=COPYING, remedy=FOLLOW))
+        elif code == Code.ETCD_VOTER_SILENT:
             detail = "is not serving" if etcd.role_of(voter) else "did not report its state"
             warnings.append(warn(code, subject=name, detail=detail))
     warnings += path_warnings.voters_apart(mesh, etcd)
@@ -172,15 +178,22 @@ def _unit_changes(etcd: EtcdReport) -> Iterator[Problem]:
 def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
     """Whether this node's etcd is not serving, for a reason other than a lost quorum."""
     if etcd.status is None:
-        return etcd.roles.get(mesh.node.key) is not Role.STARTING
+        return etcd.roles.get(mesh.node.key) is not Role.STARTING or _start_hangs(mesh, etcd)
     return etcd.stalled or (etcd.status.leader == 0 and etcd.known.leader != 0)
+
+
+def _start_hangs(mesh: MeshReport, etcd: EtcdReport) -> bool:
+    """Without a leader, or during a copy, a long start is normal."""
+    return etcd.start_overdue and bool(etcd.known.leader) and mesh.node.key not in etcd.data_copies
 
 
 def has_lost_data(etcd: EtcdReport) -> bool:
     return etcd.obstacle == DATA_MISSING
 
 
-def _why_down(etcd: EtcdReport) -> Problem:
+def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
+    if mesh.node.key in etcd.data_copies:
+        return replace(warn(Code.ETCD_STARTING, remedy=FOLLOW), text=f"etcd on this node {COPYING}")
     if etcd.stalled:
         return warn(Code.ETCD_DOWN, detail=local_plan.STALLED.why, remedy=local_plan.STALLED.remedy)
     if etcd.status is not None:
@@ -192,6 +205,13 @@ def _why_down(etcd: EtcdReport) -> Problem:
         return warn(Code.ETCD_DOWN, detail="etcd.service is masked", remedy=remedy)
     if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
         return warn(Code.ETCD_DOWN, detail=wait.why, remedy=wait.remedy, reason=etcd.obstacle)
+    if _start_hangs(mesh, etcd):
+        detail = "its start has lasted more than ten minutes, and it receives no data"
+        remedy = (
+            f"run `journalctl -u etcd` to see the reason. {CHECK_FIREWALL}. To repeat the start,"
+            " run `keel mesh etcd restart`"
+        )
+        return warn(Code.ETCD_DOWN, detail=detail, remedy=remedy)
     if etcd.starting:
         return warn(Code.ETCD_STARTING)
     return warn(Code.ETCD_DOWN, detail=f"it does not respond on port {CLIENT_PORT}")

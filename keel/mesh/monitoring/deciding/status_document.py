@@ -136,6 +136,15 @@ class WaitRow(Struct, frozen=True, kw_only=True):
     why: str
 
 
+class DataCopyRow(Struct, frozen=True, kw_only=True):
+    member: str
+    source: str | None = field(name="from")
+    received_bytes: int
+    total_bytes: int | None
+    seconds_left: int | None
+    text: str
+
+
 class FailureRow(Struct, frozen=True, kw_only=True):
     code: str
     text: str
@@ -161,6 +170,7 @@ class EtcdSummary(Struct, frozen=True, kw_only=True):
     certificates: tuple[CertificateRow, ...]
     package: Versions | None
     crl: CrlSummary
+    data_copies: tuple[DataCopyRow, ...] = ()
     waiting: tuple[WaitRow, ...]
     failures: tuple[FailureRow, ...]
 
@@ -362,6 +372,7 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> EtcdSummary:
         ),
         package=etcd.package,
         crl=CrlSummary(number=etcd.crl_number, next_update=etcd.crl_next_update),
+        data_copies=tuple(_data_copies(mesh, etcd)),
         waiting=tuple(
             WaitRow(what=wait.what, waiting_for=wait.waiting_for, since=wait.since, why=wait.why)
             for wait in etcd.waiting
@@ -371,6 +382,20 @@ def _etcd(mesh: MeshReport, etcd: EtcdReport) -> EtcdSummary:
             for failure in etcd.failures
         ),
     )
+
+
+def _data_copies(mesh: MeshReport, etcd: EtcdReport) -> Iterator[DataCopyRow]:
+    node = mesh.node
+    for key in sorted(etcd.data_copies, key=node.name_of):
+        name, copy = node.name_of(key), etcd.data_copies[key]
+        yield DataCopyRow(
+            member=name,
+            source=copy.source_name(node.view),
+            received_bytes=copy.received_bytes,
+            total_bytes=copy.total_bytes,
+            seconds_left=copy.seconds_left,
+            text=f"etcd on {name} is {copy.describe(node.view)}",
+        )
 
 
 def _etcd_member(member: ClusterMember, etcd: EtcdReport) -> EtcdMemberRow:

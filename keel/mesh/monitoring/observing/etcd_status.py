@@ -12,6 +12,7 @@ from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import (
+    data_copy,
     disk_age,
     in_use,
     plan as local_plan,
@@ -19,6 +20,7 @@ from keel.mesh.etcd.local import (
     service as local_etcd,
     status as local_status,
 )
+from keel.mesh.etcd.local.copy_progress import DataCopy
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, percent
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcd.rotation.member import may_be_open
@@ -150,7 +152,7 @@ def _collect(
     # Members that have a leader are not at fault, even if their etcd rejects this node's
     # certificate. The role already shows that a learner is waiting for its promotion.
     if known.leader or (voters and stage is Stage.FORMED):
-        obsolete = (local_plan.A_LEADER, local_plan.A_VOTE)
+        obsolete = (local_plan.A_LEADER, local_plan.A_VOTE, local_plan.A_COPY)
         waiting = [wait for wait in waiting if wait.what not in obsolete]
     # If the successor was removed, this node's copy of the root key may be the last one.
     record = state.signing_record
@@ -160,6 +162,7 @@ def _collect(
     unusable = quota.unusable(state, local.status)
     if stage is Stage.FORMED and local.status is None:
         unusable = quota.unusable_for_recovery(state, voters)
+    quotas = _quotas(state, members, roles, local.status)
     return EtcdReport(
         phase=phase,
         roles=roles,
@@ -187,11 +190,14 @@ def _collect(
         refuses_keel=local.barred,
         stalled=local.stalled,
         starting=stage is Stage.FORMED and unit.comes_up,
+        start_overdue=unit.is_overdue,
+        data_copies=_data_copies(state, roles, unit),
+        sends_to=_receivers(state, local.status, quotas.get(node.name)),
         obstacle=obstacle,
         disk_restored=in_cluster and disk_age.is_restored(host, node),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
-        quotas=_quotas(state, members, roles, local.status),
+        quotas=quotas,
         unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
         recent_elections=elections.in_last_hour(host) if local.status else 0,
         disk_stalls=local.status is not None and slow_disk.stalls(host),
@@ -199,6 +205,22 @@ def _collect(
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
+
+
+def _data_copies(state: State, roles: Roles, unit: UnitState) -> dict[SigningKey, DataCopy]:
+    """Only the members whose etcd does not serve are asked, so a healthy mesh needs no request."""
+    host, node = state.host, state.node
+    asked = (one for one in others(node) if roles.get(one.key) in (Role.STARTING, Role.SILENT))
+    copies = {member.key: copy for member, copy in data_copy.ask(host, node, asked).items()}
+    if own := data_copy.incoming(host, node, unit):
+        copies[node.key] = own
+    return copies
+
+
+def _receivers(state: State, own: EtcdStatus | None, quota_mb: int | None) -> tuple[str, ...]:
+    if own is None or not quota_mb or percent(quota_mb, own.db_size_bytes) < FILLING_PERCENT:
+        return ()
+    return data_copy.receivers(state.host, state.node, state.node.address)
 
 
 def _quotas(
