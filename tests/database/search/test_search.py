@@ -60,6 +60,7 @@ def large(hosts, **bounds):
         (3, Bounds(commits=1, promotions=2, hangs=UNLIMITED)),
         (3, WAKING),
         large(3, commits=2, promotions=2, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
+        large(3, **WAKING._replace(stops=1, repairs=1)._asdict()),
         large(5, commits=1, promotions=1, lost_disks=1, stops=1),
         large(5, commits=1, promotions=1, stops=2),
         large(5, commits=1, promotions=1, stops=1, hangs=1),
