@@ -175,9 +175,10 @@ def join_for_replacement(
     lines += [f"{name}: {invite.token}" for name, invite in invites.items()]
     notes = []
     if invites:
+        token = "the token" if len(invites) == 1 else "each member's token"
         notes.append(
-            f"hint: run `keel mesh join` on {join_names(invites)}, and paste the token of that"
-            " name. Leave out a member that is dead"
+            f"hint: run `keel mesh join` on {join_names(invites)}, and paste {token}. Leave out a"
+            " member that is dead"
         )
     notes.append(
         "`keel mesh replace` finishes once the members reach each other. If that command has"

@@ -171,7 +171,6 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
         )
     if given is None:
         _show(
-            f"keel: This removes {name} from the mesh permanently.\n"
             f"keel: If {name} joins again, it gets new keys and a new address.\n"
             "keel: Type this node's name to continue: "
         )

@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 from keel import codec
+from keel.cli import next_steps
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.errors import UsageError
 from keel.mesh.membership.members import Member, join_names
@@ -62,7 +63,8 @@ def recovery_key(
         return _check(host, check)
     public = read_key_options(file, recipient, "--recipient")
     created = recovery_keys.create(host, file, public, replace=replace, old_key=key)
-    return _created(host, file, created=created, replace=replace, lacking=rollout.distribute(host))
+    lacking = rollout.distribute(host)
+    return _created(host, file, key, created=created, replace=replace, lacking=lacking)
 
 
 def read_key_options(file: Path | None, text: str | None, option: str) -> str | None:
@@ -97,7 +99,13 @@ def next_step(file: Path | None) -> str:
 
 
 def _created(
-    host: Host, file: Path | None, *, created: bool, replace: bool, lacking: list[Member]
+    host: Host,
+    file: Path | None,
+    old_key: Path | None,
+    *,
+    created: bool,
+    replace: bool,
+    lacking: list[Member],
 ) -> Report:
     recipient = recovery_keys.require(store.require(host)).recipient
     unchanged = "Nothing to do: this key is already the recovery key of the mesh."
@@ -107,6 +115,8 @@ def _created(
     if names:
         notes.append(f"the recovery files have not reached {join_names(names)} yet. keel retries")
     notes.append(next_step(file))
+    if old_key != file:
+        notes += next_steps.as_notes(next_steps.delete_key(old_key))
     if file is not None and replace and not created:
         notes.append("hint: to replace this key with a new one, name a file that does not exist")
     return report(
@@ -138,6 +148,7 @@ def _check(host: Host, file: Path) -> Report:
         notes.append(
             "this node encrypts its copies of snapshots to backup.recipient, not to this key"
         )
+    notes += next_steps.as_notes(next_steps.delete_key(file))
     return report(
         "keel.recovery-check/1",
         "\n".join(lines),

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
-from keel.cli import prompt, render
+from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.cli.help_text import special
 from keel.errors import Exit, Refused, UsageError
@@ -129,9 +129,9 @@ def remove(
         confirm_block=partial(_confirm_block, host, typed=confirm, may_ask=may_ask),
     )
     if isinstance(outcome, Incomplete):
-        return report_pending(outcome)
+        return report_pending(outcome, key)
     text = removal_text(outcome.value, changed=bool(outcome.changed))
-    return _report(outcome.value, text, removal_notes(outcome.value))
+    return _report(outcome.value, text, removal_notes(outcome.value, key))
 
 
 def _remove_stolen(host: Host, member: str, key: Path | None, confirm: str | None) -> Report:
@@ -144,7 +144,11 @@ def _remove_stolen(host: Host, member: str, key: Path | None, confirm: str | Non
     text = f"{removed.name} is already removed from the mesh."
     if done.changed:
         text = removal_text(removed, changed=True)
-    return _report(removed, text, (*removal_notes(removed), *_theft_notes(removed)))
+    steps = ["check `keel mesh status` for members that you do not know"]
+    when = "after those commands, " if removed.next_commands else ""
+    steps += [f"{when}{step}" for step in next_steps.delete_key(key)]
+    hints = (f"hint: {step}" for step in steps)  # The commands are already a numbered list.
+    return _report(removed, text, (*removal_notes(removed), *_theft_notes(removed), *hints))
 
 
 def _theft_notes(removed: remove_flow.Removed) -> Iterator[str]:
@@ -164,7 +168,6 @@ def _theft_notes(removed: remove_flow.Removed) -> Iterator[str]:
         if first:
             yield f"if {first} is lost too, follow the hints of `keel mesh status` instead"
     yield "\n".join(("the thief still has:", *(f"  - {item}" for item in removed.exposed)))
-    yield "hint: check `keel mesh status` for members that you do not know"
 
 
 def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Report:
@@ -222,14 +225,19 @@ def _confirm_block(
     )
 
 
-def report_pending(outcome: Incomplete[pending_change.PendingChange]) -> Report:
+def report_pending(
+    outcome: Incomplete[pending_change.PendingChange], key: Path | None = None
+) -> Report:
     """Report a network change that only the operator can confirm."""
     return report(
         "keel.window/1",
         "",
         waiting=outcome.missing,
         undone_at=outcome.value.ends,
-        notes=(*outcome.missing, f"hint: {outcome.remedy}"),
+        notes=(
+            *outcome.missing,
+            *next_steps.as_notes((str(outcome.remedy), *next_steps.delete_key(key))),
+        ),
         exit=outcome.exit,
     )
 
@@ -255,7 +263,7 @@ def removal_text(removed: remove_flow.Removed, *, changed: bool) -> str:
     return f"Nothing to do: {name} is already blocked on this node."
 
 
-def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
+def removal_notes(removed: remove_flow.Removed, key: Path | None = None) -> tuple[str, ...]:
     """Return the notes on how far the removal has got, and on what is left to do."""
     name = removed.name
     record = "vote" if removed.means is Means.VOTE else "removal"
@@ -269,15 +277,16 @@ def removal_notes(removed: remove_flow.Removed) -> tuple[str, ...]:
         lines.append(removed.etcd)
     lines += removed.enforced.holds
     lines += [f"not finished yet: {wait.text}" for wait in removed.enforced.waiting]
+    steps = []
     if removed.is_notified:
-        lines.append(f"hint: {name} knows of its removal. To clean up, run `keel mesh leave` there")
+        steps.append(f"run `keel mesh leave` on {name}, which knows of its removal")
     elif removed.counts and not removed.exposed:
         lines.append(
             f"{name} may not know of its removal. If that machine runs, see"
             ' "A node that was removed while it was offline" in docs/members.md'
         )
     if removed.counts:
-        return tuple(lines)
+        return (*lines, *next_steps.as_notes((*steps, *next_steps.delete_key(key))))
     if removed.means is Means.VOTE:
         # Another member's vote may be on its way, so this must not say that the member stays.
         lines.append(f"{name} is removed from the mesh as soon as the votes reach a majority")

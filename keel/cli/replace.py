@@ -2,12 +2,12 @@
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cache, partial
 from pathlib import Path
 
 from keel import codec
-from keel.cli import prompt, render
+from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, report
 from keel.cli.help_text import special
 from keel.cli.invite import token_rows
@@ -27,7 +27,9 @@ from keel.mesh.replace.replace import Replaced
 from keel.mesh.replace.successor_first import LostRelay
 from keel.mesh.replace.survey import Order, Survey
 from keel.ports import Host
-from keel.remedy import Remedy, documents
+from keel.remedy import documents
+from keel.spec import sharing
+from keel.spec.model import Spec
 
 
 @changes(
@@ -108,7 +110,7 @@ def replace(
     if result.found.must_wait:
         yield _waiting(result, waits=False)
     else:
-        yield _replaced(host, result, order, accept.notes_on_tokens(host, spec))
+        yield _replaced(host, spec, result, order)
 
 
 def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_state.SignerState:
@@ -121,7 +123,7 @@ def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_sta
 
 def _dry_run(found: Survey, order: Order) -> Report:
     plan = replace_flow.plan(found)
-    cautions = [*_cautions(found, order), *_already_replaced(found, order)]
+    cautions = [*_cautions(found, order, of_disks=True), *_already_replaced(found, order)]
     return report(
         "keel.plan/1",
         "\n\n".join((render.plan_text(plan), *cautions)),
@@ -157,8 +159,11 @@ def _confirm(host: Host, order: Order, found: Survey, *, yes: bool) -> None:
         )
 
 
-def _cautions(found: Survey, order: Order) -> Iterator[str]:
-    """What the operator has to know before the replacement. No sentence has a line break."""
+def _cautions(found: Survey, order: Order, *, of_disks: bool = False) -> Iterator[str]:
+    """What the operator has to know before the replacement. No sentence has a line break.
+
+    Only a dry run speaks `of_disks`, because a real run has that advice in its next steps.
+    """
     if found.lost_relay is not None:
         yield _cut_off(found, found.lost_relay)
     dead = join_names(member.display for member in found.dead)
@@ -168,10 +173,11 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
             for one in found.targets
             if one.member
         )
+        erase = "Erase a dead machine's disk before you give it away, because it still has keys."
         yield _paragraph(
             f"Switch {old} off permanently.",
             "keel cannot tell a dead machine from a broken link.",
-            "Erase a dead machine's disk before you give it away, because it still has keys.",
+            *([erase] if of_disks else []),
         )
     if len(found.dead) > max(1, len(found.survivors)) and not found.must_wait:
         yield _paragraph(
@@ -211,7 +217,7 @@ def _cautions(found: Survey, order: Order) -> Iterator[str]:
             "etcd restarts on all members, and credentials created with --out stop working.\n"
             "If an offline member has the key, start that member. For an export, add --from."
         )
-    if found.signer_files is not None:
+    if of_disks and found.signer_files is not None:
         yield (
             "The old signer's disk has the key of etcd's root certificate. If you cannot"
             " erase that disk, replace the root afterwards.\n"
@@ -283,56 +289,56 @@ def _waiting(result: Replaced, *, waits: bool) -> Report:
     return _report(result, "", notes, exit=Exit.INCOMPLETE)
 
 
-def _replaced(host: Host, result: Replaced, order: Order, token_notes: Sequence[str]) -> Report:
-    invites = {one.successor.name: one for one in result.invites if one.successor}
+def _replaced(host: Host, spec: Spec, result: Replaced, order: Order) -> Report:
     notes = [f"not finished yet: {wait.text}" for wait in result.waiting]
     found = result.found
     has_repaired = found.takes_over or found.needs_reset
     if not has_repaired:
         notes += _already_replaced(found, order)
-    if invites:
-        expires = codec.format_time(min(invite.expires for invite in invites.values()))
-        notes.append(
-            f"hint: run `keel mesh join` on the new {join_names(invites)} before {expires}, and"
-            " paste the token of that name"
-        )
-        notes += token_notes
-    joined = join_names(
-        {one.name for one in found.targets if one.newcomer and (one.member or has_repaired)}
-    )
-    if invites or joined:
-        notes.append(_how_to_copy_settings(State(host).node.name))
-    notes += _hints(State(host), result)
-    if joined:
-        return _report(result, f"Replaced {joined}.", notes)
-    return _report(result, "Nothing to do.", notes)
+    if result.invites:
+        notes += accept.notes_on_tokens(host, spec)
+    joined = {one.name for one in found.targets if one.newcomer and (one.member or has_repaired)}
+    steps = (*_steps(State(host), spec, result, joined), *next_steps.delete_key(order.key_file))
+    text = f"Replaced {join_names(joined)}." if joined else "Nothing to do."
+    return _report(result, text, (*notes, *next_steps.as_notes(steps)))
 
 
-def _how_to_copy_settings(source: str) -> str:
-    return (
-        "a new machine needs the settings for alerts, copies and IPv4. Without --token-file, its"
-        f" join offers them. Otherwise run `keel spec copy {source}` there after the join"
-    )
-
-
-def _hints(state: State, result: Replaced) -> list[str]:
-    """The command for a new root names the signer, so it comes before a move of the signer.
-
-    That command is not in `next`, because a script for keel 0.4 runs those without a condition.
-    """
-    hints: list[str] = []
-    moves: list[str] = []
+def _steps(state: State, spec: Spec, result: Replaced, joined: Collection[str]) -> Iterator[str]:
+    """The command for a new root names the signer, so it comes before a move of the signer."""
+    awaited = [one.successor.name for one in result.invites if one.successor]
+    if awaited:
+        expires = codec.format_time(min(invite.expires for invite in result.invites))
+        token = "the token" if len(awaited) == 1 else "each machine's token"
+        names = join_names(awaited)
+        yield f"run `keel mesh join` on the new {names} before {expires}, with {token}"
+    moves = []
     for one in result.next_commands:
-        if one.on:
-            group = moves if one.command.startswith(next_commands.MOVE_SIGNER) else hints
-            group.append(f"hint: run `{one.command}` on {one.on} ({one.why})")
-    if signer := signer_member(state):
-        first = ". Do that before you move the signer" if moves else ""
-        for name in exposed_root.holders(state, (one.key for one in result.found.targets)):
-            keep = f"keep the disk of {name} safe, because it has the key of etcd's root"
-            remedy = Remedy.of(keep, exposed_root.if_stolen(name, signer.display))
-            hints.append(f"hint: {remedy}{first}")
-    return hints + moves
+        step = f"run `{one.command}` on {one.on} ({one.why})"
+        if one.command.startswith(next_commands.MOVE_SIGNER):
+            moves.append(step)
+        elif one.on:
+            yield step
+    if (new := join_names({*awaited, *joined})) and sharing.offer_of(spec).values:
+        yield f"run `keel spec copy {state.node.name}` on the new {new}"
+    yield from _erase_disks(state, result.found)
+    yield from moves
+
+
+def _erase_disks(state: State, found: Survey) -> Iterator[str]:
+    """These commands are not in `next`, because a script for keel 0.4 runs those in any case."""
+    signer = signer_member(state)
+    holders = {one.name for one in found.targets if exposed_root.holders(state, (one.key,))}
+    for name in sorted({target.name for target in found.targets}):
+        erase = f"erase the old {name}'s disk"
+        if signer is None or name not in holders:
+            yield erase
+        else:
+            on = signer.display
+            (at_once,) = exposed_root.replace_root(on, "").commands
+            yield (
+                f"{erase}, which has etcd's root key. If you cannot, run `keel mesh etcd rotate-ca"
+                f" start --follow` on {on}. After a theft, run `{at_once.command}` on {on}"
+            )
 
 
 def _report(result: Replaced, text: str, notes: Sequence[str], *, exit: Exit = Exit.DONE) -> Report:

@@ -16,7 +16,7 @@ def test_on_a_terminal_the_name_is_asked_for_on_stderr():
     said = io.StringIO()
     with streams(Typed(" web-3 \n"), said):
         assert ask_name("web-3", None, yes=False) == "web-3"
-    assert said.getvalue().startswith("keel: This removes web-3 from the mesh permanently.")
+    assert said.getvalue().startswith("keel: If web-3 joins again, it gets new keys")
     assert said.getvalue().endswith("Type this node's name to continue: ")
 
 

@@ -4,7 +4,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from keel import codec
-from keel.cli import render
+from keel.cli import next_steps, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.errors import Exit, LockHeld, taking_back
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
@@ -193,4 +193,7 @@ def decrypt(host: Host, *, file: Path, key: Path, to: Path) -> Report:
     encryption.begin_new_file(host, to)
     with taking_back():  # A partly decrypted file is removed.
         encryption.decrypt(host, file, key, to)
-    return report("keel.opened/1", str(to), path=str(to), verbatim=True)
+    # The operator's own computer is the right place for the key.
+    is_member = host.machine.is_root() and host.files.exists(host.paths.genesis)
+    notes = next_steps.as_notes(next_steps.delete_key(key) if is_member else ())
+    return report("keel.opened/1", str(to), path=str(to), notes=notes, verbatim=True)

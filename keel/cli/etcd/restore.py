@@ -6,7 +6,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from keel.cli import prompt, render
+from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.cli.values import UNSET_VARIABLE
 from keel.errors import Refused
@@ -189,6 +189,7 @@ def _restored(host: Host, result: restore_flow.Restored, request: Request) -> Re
     if result.undo and (result.survey.writes or result.interrupted):
         notes.append(_how_to_undo(result.undo, request, is_readable=result.can_undo))
     notes += (_still_unfinished(host, begun) for begun in result.unfinished)
+    notes += next_steps.as_notes(next_steps.delete_key(request.key))
     return report(
         "keel.restore/1",
         text,

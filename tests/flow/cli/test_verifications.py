@@ -96,18 +96,18 @@ def test_a_snapshot_by_hand_says_that_no_daily_one_follows(world):
 
 def test_the_check_of_the_recovery_key_looks_at_the_members_that_would_survive(world):
     check = f"mesh recovery-key --check {key_file(world)}"
-    assert typed(world, "a", check)[2] == []
+    assert typed(world, "a", check)[2][:-1] == []  # The last note says to delete the key.
     world.host("b").files.remove(world.host("b").paths.recovery)
     assert document(world, "a", check)[1]["not_reached"] == ["b"]
-    for command in typed(world, "a", check)[2][-1].split("`")[1::2]:
+    for command in typed(world, "a", check)[2][-2].split("`")[1::2]:
         typed(world, "b", command.removeprefix("keel "))
-    assert typed(world, "a", check)[2] == []
+    assert typed(world, "a", check)[2][:-1] == []
 
 
 def test_the_check_of_the_recovery_key_says_that_the_copies_need_another_key(world):
     recipient = typed(world, "a", f"mesh etcd backup key {key_file(world, 'backup.key')}")[1]
     add_to_spec(world, f"backup: {{recipient: '{recipient}'}}\n")
-    (note,) = typed(world, "a", f"mesh recovery-key --check {key_file(world)}")[2]
+    note, _ = typed(world, "a", f"mesh recovery-key --check {key_file(world)}")[2]
     assert "backup.recipient, not to this key" in note
 
 

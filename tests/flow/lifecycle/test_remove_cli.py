@@ -25,7 +25,7 @@ def test_a_removal_reports_its_result_and_the_unreachable_members(world):
     assert (status, out) == (0, "Removed b from the mesh.")
     assert err == [
         "keel: could not reach c. keel keeps trying to send the removal",
-        "keel: hint: b knows of its removal. To clean up, run `keel mesh leave` there",
+        "keel: hint: run `keel mesh leave` on b, which knows of its removal",
     ]
 
 

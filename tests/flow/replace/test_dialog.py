@@ -9,14 +9,17 @@ from tests.cli.typed import Typed, streams
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.replace.replace_kit import (
+    command,
     die,
     five,
+    join,
     key,
     machines,
     member_names,
     replace,
     signer_dead,
     two_dead,
+    until_voters,
 )
 
 pytestmark = pytest.mark.lives
@@ -86,11 +89,39 @@ def test_a_yes_to_the_plan_prints_a_labelled_token(world):
     status, output, count = asked(world, Typed("y\n"))
     assert (status, count) == (0, 1)
     assert world.net.nodes["b"].console.said[-3].startswith("This command will:\n")
-    token, hint, _, new_root = output.splitlines()
-    assert "If a is stolen, run `keel mesh etcd replace-ca-now " in new_root
+    token, _, first, disk, _ = output.splitlines()
+    assert "After a theft, run `keel mesh etcd replace-ca-now " in disk
     assert parse_token(token.removeprefix("a: ")).mesh == world.loaded("b").mesh
     assert token.startswith("a: keel1.")
-    assert hint.startswith("keel: hint: run `keel mesh join` on the new a before ")
+    assert first.startswith("  1. Run `keel mesh join` on the new a before ")
+
+
+def test_the_output_ends_with_short_steps_and_speaks_of_the_disk_once(world):
+    spec = world.host("b").paths.spec
+    spec.write_text(f"{spec.read_text()}backup: {{keep: 14}}\n")
+    _, _, (heading, *steps) = typed(world, "b", f"mesh replace a --key {key(world)} --yes")
+    assert heading == "keel: next steps:"
+    assert steps[0].endswith(", with the token.")
+    assert steps[1] == "  2. Run `keel spec copy b` on the new a."
+    assert steps[2].startswith("  3. Erase the old a's disk, which has etcd's root key.")
+    assert steps[3:] == [f"  4. Delete {key(world)} here, but keep a copy outside the mesh."]
+    assert sum(len(step.split()) - 1 for step in steps) <= 70
+    assert "disk" not in "".join(world.net.nodes["b"].console.said)
+
+
+def test_the_advice_for_a_disk_that_cannot_be_erased_works(world):
+    _, token, notes = typed(world, "b", f"mesh replace a --key {key(world)} --yes")
+    join(world, "x", token.removeprefix("a: "))
+    until_voters(world, "bcx")
+    start = command("".join(notes), "mesh etcd rotate-ca").removesuffix(" --follow")
+    assert typed(world, "b", start)[0] == 0
+
+
+def test_two_tokens_are_told_apart_and_only_the_signers_disk_has_the_root(tmp_path):
+    world = two_dead(tmp_path)
+    *_, first, of_a, of_b, _ = typed(world, "c", f"mesh replace a b --key {key(world)} --yes")[2]
+    assert first.endswith(", with each machine's token.")
+    assert ("root key" in of_a, of_b) == (True, "  3. Erase the old b's disk.")
 
 
 def test_a_slow_operator_is_asked_once_if_the_plan_still_holds(world):

@@ -62,9 +62,9 @@ def test_every_hint_finishes_the_replacement_of_the_old_machine(tmp_path):
     follow(world, "b", hint_of(world, "b", "name-twice"))
     assert f"Removing {old_name(world)} from etcd" in world.host("b").console.waited
     assert_recovered(world, "bcx")
-    status, out, (new_root, hint) = typed(world, "b", f"mesh replace {old_name(world)}")
-    assert f"If {old_name(world)} is stolen" in new_root
-    assert commands(new_root) == ["mesh etcd replace-ca-now --confirm b --follow"]
+    status, out, (_, new_root, hint) = typed(world, "b", f"mesh replace {old_name(world)}")
+    assert "the old a's disk, which has etcd's root key" in new_root
+    assert commands(new_root)[1:] == ["mesh etcd replace-ca-now --confirm b --follow"]
     assert (status, out, commands(hint)) == (0, "Nothing to do.", ["mesh etcd signer move a"])
 
 

@@ -199,7 +199,7 @@ def test_the_join_points_out_another_name_in_the_spec(tmp_path):
     assert f"keel: hint: set node.name in {spec} to a" in notes
 
 
-def test_replace_says_that_the_new_machine_needs_its_own_alerts_and_copies(tmp_path):
+def test_replace_says_nothing_of_settings_that_the_mesh_does_not_have(tmp_path):
     world = signer_dead(tmp_path)
     _, _, notes = typed(world, "b", f"mesh replace a --key {key(world)} --yes")
-    assert any("keel spec copy" in note for note in notes)
+    assert not any("keel spec copy" in note for note in notes)

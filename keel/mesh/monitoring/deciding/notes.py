@@ -52,10 +52,7 @@ def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
     for name in etcd.removed_root_holders:
         if_unerased = when(Case.UNERASED, [name], _rotate(etcd, etcd.signer))
         remedy = Remedy.of(remedies.if_stolen(name, etcd.signer), if_unerased, otherwise)
-        likely = (
-            f"if that member's disk is in your hands, ignore this advice, which {ends}. Otherwise"
-            " replace the root"
-        )
+        likely = f"erase that member's disk. If you cannot, replace the root. This advice {ends}"
         found = with_remedy(note(Code.ROOT_KEY_EXPOSED, subject=name), remedy)
         yield replace(found, text=call_old(found.text), likely=likely)
 

@@ -375,8 +375,11 @@ def test_commands_that_use_only_the_user_s_files_do_not_need_root(world, far, ke
     exported(world)
     home, node = file.parent, world.net.nodes["a"]
     (home / "copy").write_bytes(*far.took.values())
+    opens = f"mesh etcd backup open {home}/copy --key {file} --to {home}"
+    assert f"delete {file} here" in typed(world, "a", f"{opens}/as-root")[2][-1]
     node.machine.root = False
     node.proc.calls.clear()
+    assert typed(world, "a", f"{opens}/as-user")[2] == []
     assert typed(world, "a", f"mesh etcd backup key {home}/new")[0] == 0
     assert (
         typed(world, "a", f"mesh etcd backup open {home}/copy --key {file} --to {home}/db")[0] == 0
