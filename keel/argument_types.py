@@ -1,31 +1,34 @@
 """Refuses an argument that a public function would misread.
 
 Python passes any value. etcd would decode a `str` key as base64, and "off" would count as true.
-Only the types for which another value can pass unnoticed are checked.
+A value that has only one meaning is converted, such as 60.0 or "60" for an int. Any other value
+passes unchanged.
 """
 
 import dataclasses
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+import operator
+from collections.abc import Callable, Collection, Iterable, Sequence, Set
+from contextlib import suppress
 from enum import EnumType
-from functools import cache, partial, wraps
+from functools import cache, wraps
 from ipaddress import IPv6Address
-from os import PathLike
 from types import FunctionType, NoneType, UnionType
 from typing import Any, ParamSpec, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
 
 from keel.errors import BadValue
+from keel.record_types import replace
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_ACCEPTED: dict[type, tuple[type, ...]] = {
-    bytes: (bytes, bytearray, memoryview),
-    str: (str, PathLike),
-    int: (int,),
-    bool: (int, NoneType),
-    IPv6Address: (IPv6Address,),
+_MISREAD: dict[type, tuple[type, ...]] = {
+    bytes: (str,),
+    str: (bytes,),
+    int: (str, bytes),
+    bool: (str, bytes),
+    IPv6Address: (bytes,),
 }
 _annotations = cache(get_type_hints)
 
@@ -47,7 +50,9 @@ def checked(function: Callable[P, T]) -> Callable[P, T]:
 
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
-        read = partial(_read, _annotations(function))
+        def read(name: str, value: object) -> object:
+            return _read(name, value, _annotations(function).get(name))
+
         named = {name: read(name, value) for name, value in kwargs.items()}
         rest = args[len(positional) :]
         return untyped(*map(read, positional, args), *rest, **named)
@@ -63,37 +68,48 @@ def checked_methods(cls: type[T]) -> type[T]:
     return cls
 
 
-def _read(annotations: Mapping[str, Any], name: str, value: object) -> object:
-    """Convert the two kinds of text that have only one meaning. etcd writes numbers as text."""
-    kind = annotations.get(name)
-    if kind is int and isinstance(value, str) and value.isdecimal():
-        return int(value)
+def _read(name: str, value: Any, annotation: Any) -> object:
+    """Return the value as the function expects it, or else unchanged. Raises WrongType."""
+    kind = getattr(annotation, "__supertype__", annotation)  # of a NewType
+    origin, inner = get_origin(kind), get_args(kind)
+    if origin in (Union, UnionType):
+        return _read(name, value, inner[0]) if inner[1:] == (NoneType,) else value
+    if origin in (Sequence, Iterable, frozenset) or inner[1:] == (...,):
+        return _read_items(name, value, inner[0])
+    if type(value) is kind and (isinstance(value, Struct) or dataclasses.is_dataclass(value)):
+        return _read_fields(name, value, kind)
+    return _read_single(name, value, kind)
+
+
+def _read_single(name: str, value: Any, kind: Any) -> object:
     if kind is bytes and value == "":
         return b""
-    _check(name, value, kind)
+    if kind is int and isinstance(value, float) and value.is_integer():
+        return int(value)
+    is_enum = isinstance(kind, EnumType)
+    if isinstance(value, str) and (is_enum or kind in (int, IPv6Address)):
+        with suppress(ValueError):
+            return kind(value)
+    if isinstance(value, str if is_enum else _MISREAD.get(kind, ())):
+        raise WrongType(name, kind.__name__, value)
     return value
 
 
-def _check(name: str, value: object, annotation: Any) -> None:
-    kind = getattr(annotation, "__supertype__", annotation)  # of a NewType
-    origin = get_origin(kind)
-    if origin in (Union, UnionType):
-        first, *rest = get_args(kind)
-        if value is not None and rest == [NoneType]:
-            _check(name, value, first)
-    elif origin in (Sequence, Iterable, frozenset) or get_args(kind)[1:] == (...,):
-        _check_items(name, value, get_args(kind)[0])
-    elif kind in _ACCEPTED or isinstance(kind, EnumType):
-        if not isinstance(value, _ACCEPTED.get(kind, kind)):
-            raise WrongType(name, kind.__name__, value)
-    elif type(value) is kind and (isinstance(value, Struct) or dataclasses.is_dataclass(value)):
-        for field, field_kind in _annotations(kind).items():
-            _check(f"{name}.{field}", getattr(value, field), field_kind)
-
-
-def _check_items(name: str, items: object, kind: object) -> None:
-    if isinstance(items, str | bytes):
+def _read_items(name: str, items: object, kind: object) -> object:
+    if isinstance(items, str | bytes) and items:
         raise WrongType(name, "a list", items)
-    if isinstance(items, Collection):  # A check would use up an iterator.
-        for item in items:
-            _check(f"an item of {name}", item, kind)
+    if not isinstance(items, Collection):  # Reading would use up an iterator.
+        return items
+    read = tuple(_read(f"an item of {name}", item, kind) for item in items)
+    if all(map(operator.is_, read, items)):
+        return items
+    return frozenset(read) if isinstance(items, Set) else read
+
+
+def _read_fields(name: str, record: Any, kind: Any) -> object:
+    changes = {}
+    for field, field_kind in _annotations(kind).items():
+        value = getattr(record, field)
+        if (read := _read(f"{name}.{field}", value, field_kind)) is not value:
+            changes[field] = read
+    return replace(record, **changes) if changes else record

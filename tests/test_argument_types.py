@@ -6,7 +6,7 @@ import pytest
 
 from keel.api import KeelError, parse_token
 from keel.argument_types import checked
-from keel.mesh import etcdconf, etcdpki, etcdstate
+from keel.mesh import etcdconf, etcdstate
 from keel.mesh.etcdclient import GatewayClient, KeyValue
 from keel.system.etcd import EtcdUnit
 
@@ -29,8 +29,7 @@ CALLS = {
     "settings.token: expected str, not bytes": lambda: etcdconf.render_env(
         etcdconf.EtcdSettings(token=b"token", **SETTINGS)
     ),
-    "what: expected Wanted, not str": lambda: etcdstate.dequeue(etcdstate.Queue(), "relay", "k"),
-    "address: expected IPv6Address, not str": lambda: etcdpki.new_request(None, "fd00::1"),
+    "what: expected Wanted, not str": lambda: etcdstate.dequeue(etcdstate.Queue(), "any", "k"),
     "others: expected a list, not str": lambda: EtcdUnit.end_connections(None, "fd00::1"),
 }
 
@@ -49,3 +48,24 @@ def test_a_number_as_etcd_writes_it_and_an_empty_text_keep_working():
         return revision, value
 
     assert echo("5", value="") == (5, b"")
+
+
+class Recording(GatewayClient):
+    def _post(self, path, request, *_):
+        self.request = request
+
+
+def test_a_whole_float_and_a_missing_value_reach_etcd():
+    client = Recording(ADDRESS, files=None, clock=None)
+    client.grant_lease(7, 60.0)
+    assert client.request == {"ID": "7", "TTL": "60"}
+    client.put(b"key", None)
+    assert client.request == {"key": b"key", "value": None}
+
+
+def test_the_text_of_a_number_an_enum_or_an_address_means_that_value():
+    texts = {"address": "fd00::1", "members": ["fd00::1"], "state": "new", "election_ms": "3000"}
+    rendered = etcdconf.render_env(etcdconf.EtcdSettings(token="t", **texts))
+    assert rendered == etcdconf.render_env(
+        etcdconf.EtcdSettings(token="t", election_ms=3000, **SETTINGS)
+    )
