@@ -43,6 +43,8 @@ class PendingJoin(StateRecord, frozen=True, kw_only=True):
     admitted: Admitted | None = None
     heard_at: Endpoint | None = None
     """The endpoint from which that answer came."""
+    first_inviter: SigningKey | None = None
+    """The inviter that has seen the stored keys, if that is not `inviter`."""
 
 
 def load_pending_join(host: Host, mesh: MeshId) -> PendingJoin | None:

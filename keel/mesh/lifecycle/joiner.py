@@ -18,14 +18,13 @@ Invariants:
      A node that was a member before also deletes it if the inviter is no member.
 (N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
 (N6) A key gets no second admitter (keel.mesh.lifecycle.join_confirmation). A node that is in the
-     mesh shows the inviter its admission. Any other node takes new keys for another inviter.
+     mesh shows the inviter its admission. Any other node has other keys for each inviter.
 """
 
 import contextlib
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from functools import partial
-from pathlib import Path
 from typing import Protocol
 
 from msgspec import Struct
@@ -45,7 +44,7 @@ from keel.mesh.invite import messages
 from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_join
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
-from keel.mesh.lifecycle import create, join_contact, join_mode, join_plan
+from keel.mesh.lifecycle import create, join_contact, join_keys, join_mode, join_plan
 from keel.mesh.lifecycle.join_plan import KEY_REMOVED
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
@@ -183,7 +182,7 @@ def _abandon_reconnection(host: Host, node: Node, inviter: SigningKey) -> Refuse
 
 
 def _is_first_join(host: Host, mesh: MeshId) -> bool:
-    return all(map(host.files.exists, _pending_keys(host, mesh)))
+    return all(map(host.files.exists, join_keys.files(host, mesh)))
 
 
 def _confirmation(node: Node, inviter: Member) -> Iterator[Hello]:
@@ -244,12 +243,9 @@ def _first_contact(
     keys = derive(token.secret, mesh=token.mesh, invite=token.invite, prefix=prefix)
     host_names_lookup.resolve_own(host, spec, prefix)
     with store.locked(host):
-        if before is None:
-            _discard_keys_for_other_inviter(host, token)
-        identity = _identity(host, token.mesh, before)
+        identity = before.identity if before else join_keys.identity_for(host, token)
         if before is None:  # on a member, this could overwrite a join that is not confirmed yet
-            pending = PendingJoin(invite=token.invite, inviter=token.inviter)
-            save_pending_join(host, token.mesh, pending)
+            join_keys.begin_attempt(host, token)
         request = partial(
             JoinRequest,
             mesh=token.mesh,
@@ -286,27 +282,10 @@ def _first_contact(
     peer = join_contact.inviter_peer(host, spec, token)
     heard_at = peer.endpoint if peer else None
     with store.locked(host):
-        granted = PendingJoin(
-            invite=token.invite, inviter=token.inviter, admitted=admitted, heard_at=heard_at
-        )
+        granted = replace(join_keys.attempt_with(host, token), admitted=admitted, heard_at=heard_at)
         host.files.make_dir(host.paths.pending_join(token.mesh))
         save_pending_join(host, token.mesh, granted)
     return admitted, heard_at
-
-
-def _discard_keys_for_other_inviter(host: Host, token: Token) -> None:
-    """The other inviter may have admitted the keys, and removed them since (N6)."""
-    earlier = load_pending_join(host, token.mesh)
-    if earlier is None or earlier.inviter == token.inviter:
-        return
-    save_pending_join(host, token.mesh, replace(earlier, admitted=None))
-    for key in (*_pending_keys(host, token.mesh), host.paths.pending_etcd_key(token.mesh)):
-        host.files.remove(key)
-
-
-def _pending_keys(host: Host, mesh: MeshId) -> tuple[Path, Path]:
-    directory = host.paths.pending_join(mesh)
-    return directory / "signing.key", directory / "wireguard.key"
 
 
 def _use_temporary_key(host: Host, spec: Spec, token: Token, keys: InviteKeys) -> None:
@@ -315,13 +294,6 @@ def _use_temporary_key(host: Host, spec: Spec, token: Token, keys: InviteKeys) -
         wanted.interface, port=wanted.port, mtu=wanted.mtu, private=keys.pair.private
     )
     host.wireguard.set_address(wanted.interface, keys.address, addressing.prefix_of(token.mesh))
-
-
-def _identity(host: Host, mesh: MeshId, before: Node | None) -> Identity:
-    """Return a member's own keys, else the keys of an earlier attempt, else new keys (N1)."""
-    if before is not None:
-        return before.identity
-    return store.make_identity(host, *_pending_keys(host, mesh))
 
 
 def _undo_first_contact(host: Host, spec: Spec) -> None:
@@ -344,7 +316,7 @@ def _save_membership(
     records = roster.merge(records, admitted.roster).roster
     with store.locked(host):
         before = store.load(host)
-        identity = _identity(host, token.mesh, before)
+        identity = before.identity if before else join_keys.identity_for(host, token)
         is_known = members.view(records).knows(identity.signing.public)
         if before is None:
             root = TrustRoot(key=token.inviter, origin=Origin.JOINED, since=host.clock.now())
@@ -359,7 +331,10 @@ def _save_membership(
             raise PeerError(
                 "the inviter", "not-admitted", "the answer does not make this node a member"
             )
-        store.adopt_pending_keys(host, token.mesh)
+        if before is None:
+            store.save_key(host, host.paths.signing_key, identity.signing.seed)
+            store.save_key(host, host.paths.wireguard_key, identity.wireguard.private)
+        store.adopt_pending_etcd_files(host, token.mesh)
         store.save_trust(host, trust)
         store.save_roster(host, records)
         node = self_record.refresh(host, spec, node)

@@ -149,13 +149,10 @@ def save_key(host: Host, path: Path, key: Secret) -> None:
     host.files.write(path, base64.b64encode(key.reveal()) + b"\n")
 
 
-def adopt_pending_keys(host: Host, mesh: MeshId) -> None:
-    """Install the keys of a pending join. A member that joins again has no pending keys."""
+def adopt_pending_etcd_files(host: Host, mesh: MeshId) -> None:
+    """Install etcd's key and root of a pending join. A member that joins again has neither."""
     paths = host.paths
-    pending = paths.pending_join(mesh)
     for source, target in (
-        (pending / paths.signing_key.name, paths.signing_key),
-        (pending / paths.wireguard_key.name, paths.wireguard_key),
         (paths.pending_etcd_key(mesh), paths.intermediate(1) / "key.pem"),
         (paths.pending_etcd_root(mesh), paths.etcd_pinned),
     ):

@@ -11,6 +11,8 @@ from keel.mesh.membership.records import Admission
 from tests.fakes.effects import Crash
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
+from tests.flow.growing import three_voters
+from tests.flow.replace.replace_kit import join_line, run, until_voters
 from tests.flow.world import World
 
 
@@ -105,6 +107,49 @@ def test_a_new_node_takes_new_keys_for_another_inviter(before_the_join):
     (removed,) = world.loaded("b").view.removed
     only_the_founder_returns(world)
     assert world.join("d", world.invite("a")).node.key != removed
+
+
+@pytest.mark.parametrize("last", "ab")
+def test_both_tokens_outlast_interrupted_attempts_with_two_inviters(before_the_join, last):
+    world = before_the_join
+    tokens = {"b": world.invite("b")}
+    interrupt_join(world, "d", tokens["b"], "mesh/roster/")
+    only_the_founder_returns(world)
+    tokens["a"] = world.invite("a")
+    interrupt_join(world, "d", tokens["a"], "mesh/roster/")
+    world.boot("b")
+    world.join("d", tokens[last])
+    assert admitters(world, last, "d") == [last]
+
+
+@pytest.mark.lives
+def test_a_node_becomes_a_voter_with_the_keys_for_its_second_inviter(tmp_path):
+    world = three_voters(tmp_path)
+    world.node("d")
+    token = world.invite("a")
+    interrupt_join(world, "d", token, "mesh/roster/")
+    assert document(world, "a", f"mesh invite --cancel {token.invite}")[0] == 0
+    world.join("d", world.invite("b"))
+    until_voters(world, "abcd")
+    assert document(world, "d", "mesh status")[1]["warnings"] == []
+
+
+@pytest.mark.lives
+def test_a_refusal_by_a_second_inviter_does_not_spoil_the_first_token(tmp_path):
+    world = three_voters(tmp_path)
+    first = join_line(world, "d", run(world, "a", "mesh invite"))
+    node = world.net.nodes["d"]
+    node.effects.crash_on = lambda text: "mesh/roster/" in text
+    with pytest.raises(Crash):
+        run(world, "d", first)
+    node.new_life()
+    second = world.invite("b")
+    run(world, "b", f"mesh invite --cancel {second.invite}")
+    with pytest.raises(KeelError):
+        world.join("d", second)
+    run(world, "d", first)
+    until_voters(world, "abcd")
+    assert document(world, "d", "mesh status")[1]["warnings"] == []
 
 
 def test_a_node_that_has_its_own_removal_does_not_use_up_a_token(world):
