@@ -26,6 +26,7 @@ def main():
         "--records", type=Path, metavar="DIR", help="keep the records there, and reuse them"
     )
     options = parser.parse_args()
+    accepted = accepted_patterns()
     sequences = [file.resolve() for file in options.files or sorted(SEQUENCES.glob("*.txt"))]
     with tempfile.TemporaryDirectory(prefix="keel-compare-") as scratch:
         records = (options.records or Path(scratch)).resolve()
@@ -33,7 +34,7 @@ def main():
             _record(commit, records / (commit or "checkout")[:8], sequences)
             for commit in (options.old, options.new)
         )
-    return report(old, new, accepted_patterns())
+    return report(old, new, accepted)
 
 
 def _record(commit, directory, sequences):
@@ -50,9 +51,16 @@ def _record(commit, directory, sequences):
     return {one.stem: json.loads((directory / one.name).read_text()) for one in sequences}
 
 
-def accepted_patterns():
-    lines = (HERE / "accepted.txt").read_text().splitlines()
-    return [re.compile(line) for line in lines if line and not line.startswith("#")]
+def accepted_patterns(file=HERE / "accepted.txt"):
+    """Refuse a pattern that names no command, alert or metric, because it would hide any break."""
+    lines = file.read_text().splitlines()
+    patterns = [re.compile(line) for line in lines if line and not line.startswith("#")]
+    names = [sequence.stem for sequence in SEQUENCES.glob("*.txt")]
+    unknown = [f"{name}: {how}: anything" for name in names for how in ("gone", "changed")]
+    for pattern in patterns:
+        if any(map(pattern.match, unknown)):
+            sys.exit(f"{file.name}: this pattern accepts any difference: {pattern.pattern}")
+    return patterns
 
 
 def report(old, new, accepted):

@@ -41,3 +41,15 @@ def test_a_new_field_another_sentence_and_another_id_are_no_break():
 def test_the_check_fails_if_it_has_compared_nothing():
     failed = {"story": {"fault": "a dead end"}}
     assert report(failed, run(), []) == report(run(), failed, []) == 1
+
+
+@pytest.mark.parametrize(
+    "pattern", ["hints-in-a-circle:", "(x|hints-in-.*)", r"hints-in-a-circle: \w+: ", ".*: gone"]
+)
+def test_a_pattern_must_name_more_than_a_sequence(tmp_path, pattern):
+    file = tmp_path / "accepted.txt"
+    file.write_text("hints-in-a-circle: gone: alert member-down\n")
+    assert len(accepted_patterns(file)) == 1
+    file.write_text(pattern)
+    with pytest.raises(SystemExit, match="accepts any difference"):
+        accepted_patterns(file)
