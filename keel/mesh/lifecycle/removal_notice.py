@@ -1,20 +1,24 @@
 """Sends a running member its own removal. Otherwise that member would take the others for dead.
 
 The removal is signed only after the member's peer was dropped (keel.mesh.lifecycle.remove, V1). So
-the peer returns for this one message.
+the peer returns for this notice.
 
 Invariants:
 (T1) A stolen or lost member gets no tunnel back. A member that was blocked earlier gets one only in
      a removal with the recovery key, because only there can the operator declare a theft.
 (T2) The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
 (T3) The notice precedes the message to the other members, because one of them may be the relay.
+(T4) The member counts as notified only once it has all of this node's records, because a removal
+     means nothing without the records that authorize it, such as that of the recovery key.
 """
 
 from contextlib import suppress
 from datetime import timedelta
 
 from keel.errors import KeelError
-from keel.mesh.channel import broadcast
+from keel.mesh.channel import exchange, rpc
+from keel.mesh.channel.exchange import ROSTER, RosterAnswer, RosterRequest
+from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -22,7 +26,7 @@ from keel.mesh.reach import hints
 from keel.mesh.reach.usable_endpoints import usable
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import find_peer
-from keel.ports import Host, WgPeer
+from keel.ports import Deadline, Host, WgPeer
 from keel.spec.model import Spec
 from keel.types import Endpoint
 
@@ -53,12 +57,25 @@ def send(host: Host, spec: Spec, node: Node, member: Member, endpoint: Endpoint)
     )
     try:
         host.wireguard.set_peer(spec.network.wireguard.interface, peer)
-        reached, _ = broadcast.push_records(
-            host, node, (member,), records, timeout_seconds=NOTICE_SECONDS
-        )
+        return _deliver(host, node, member, records)
     except KeelError:
         return False
     finally:
         with suppress(KeelError), store.locked_node(host) as current:  # (T2)
             tunnel.update_peers(host, spec, current)
-    return bool(reached)
+
+
+def _deliver(host: Host, node: Node, member: Member, records: tuple[bytes, ...]) -> bool:
+    """Send the removal, and then the records that the member still lacks (T4)."""
+    host.console.waiting(f"Notifying {member.display}")
+    deadline, digest = Deadline.after(host.clock, NOTICE_SECONDS), roster.digest(node.roster)
+    sent: set[bytes] = set()
+    while not sent.issuperset(records) and not deadline.passed(host.clock):
+        sent.update(records)
+        ask, seconds = RosterRequest(digest=digest, records=records), deadline.remaining(host.clock)
+        reply = rpc.call(host, node, member, ROSTER, ask, RosterAnswer, timeout_seconds=seconds)
+        following = exchange.next_request(node.roster, reply.body)
+        if following is None or not following.records:
+            return True
+        records = following.records
+    return False

@@ -6,7 +6,7 @@ the pass.
 Invariants:
 (P1) At most one pass runs at a time. A pass may be killed at any point, and the next one continues.
 (P2) A step that fails does not stop the later steps, even if the cause is a bug.
-(P3) A step's failure stays in failures.json until that step succeeds.
+(P3) A step's failure stays in failures.json until that step succeeds, or no longer runs.
 (P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
 (P5) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
      Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
@@ -109,6 +109,12 @@ class Pass:
             vars(self).pop("etcd_unit", None)
         return replace(result, name=name)
 
+    def keep_only_failures_of(self, steps: tuple[TendStep, ...]) -> None:
+        """No pass would clear the failure of a step that this node no longer runs (P3)."""
+        stored = {failure.subject for failure in self.failures.entries}
+        for name in stored - {step.name for step in steps}:
+            self._record(name, None)
+
     def _timed_out_lately(self, step: str) -> bool:
         """Whether the fast timer should repeat a failed step (P5)."""
         now = self.host.clock.now()
@@ -160,6 +166,7 @@ def tend(host: Host, *, wait_seconds: float = 0.0) -> tuple[StepResult, ...]:
         node = current.state.node
         results: tuple[StepResult, ...]
         if node.is_removed:
+            current.keep_only_failures_of(tend_steps.AFTER_REMOVAL)
             results = tuple(map(current.run, tend_steps.AFTER_REMOVAL))
         elif not self_record.is_capable(host, current.state.spec):
             results = (CANNOT_RUN_ETCD, *_run_all(current, _steps_without_etcd(host)))
@@ -179,6 +186,7 @@ def _steps_without_etcd(host: Host) -> tuple[TendStep, ...]:
 
 def _run_all(current: Pass, steps: tuple[TendStep, ...]) -> tuple[StepResult, ...]:
     """Run these steps. Repeat at once if a step did what an earlier step may have waited for."""
+    current.keep_only_failures_of(steps)
     results: tuple[StepResult, ...] = ()
     deadline = Deadline.after(current.host.clock, ROUNDS_SECONDS)
     for _ in range(MAX_ROUNDS):
@@ -255,7 +263,9 @@ def _stop_removed(state: State) -> StepResult:
     state.host.files.remove(state.host.paths.installed_credentials)
     # Only a signed removal stops etcd. An inviter's statement is not proof enough.
     if state.node.key in state.node.view.removed and local_etcd.is_installed(state.host):
-        state.host.overlay.stop()
+        # A mask would outlast a removal that proves void. The start guard refuses any start.
+        state.host.units.stop(ETCD_UNIT)
+        state.host.units.disable(ETCD_UNIT)
     raise refusal(state.host)
 
 

@@ -11,7 +11,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import four_voters, voters
 from tests.flow.held import codes
 from tests.flow.monitoring.alerting_kit import CHANNELS, HOOK
-from tests.flow.replace.replace_kit import create_key, key
+from tests.flow.replace.replace_kit import create_key, die, hint_of, key, run, until_voters
 from tests.flow.world import World
 
 
@@ -140,3 +140,42 @@ def test_the_key_is_named_before_a_block_is_offered(world):
     typed(world, "b", "mesh remove d")
     assert said[0].startswith("To remove d from the mesh, run `keel mesh remove d --key FILE`")
     assert len(said[0].splitlines()) == 2
+
+
+def test_a_member_that_lacks_the_record_of_the_recovery_key_gets_it_with_its_removal(fresh):
+    fresh.mesh("abcd", mode="cloud")
+    fresh.net.partition("abc", "d")
+    run(fresh, "a", f"mesh recovery-key {key(fresh)}")
+    fresh.kicks.clear()
+    fresh.net.heal()
+    assert fresh.loaded("d").view.recovery_key is None
+    assert remove(fresh, "b", f"d --key {key(fresh)}")
+    assert fresh.loaded("d").is_removed
+
+
+@pytest.mark.lives
+def test_a_voter_whose_removal_proves_void_serves_again_without_a_warning(tmp_path):
+    world = four_voters(tmp_path)
+    world.admit("e", by="d")
+    until_voters(world, "abcde")
+    world.net.partition("abc", "de")
+    assert not remove(world, "a", "d")
+    assert typed(world, "d", "mesh remove e --without-quorum --end-cluster --confirm e")[0] == 4
+    world.confirm("d")
+    world.timers("e", rounds=2)
+    assert (codes(world, "e"), "e" in world.etcd.processes) == (["node-removed"], False)
+    world.net.heal()
+    world.timers(*"abce", rounds=6)
+    assert (voters(world), codes(world, "e")) == ("abce", [])
+
+
+@pytest.mark.lives
+def test_two_members_that_were_removed_while_off_are_told_of_that_possibility(fresh):
+    fresh.mesh("abcde", mode="cloud")
+    die(fresh, "de")
+    for name in "de":
+        remove(fresh, "a", name)
+    for name in "de":
+        fresh.boot(name)
+    fresh.timers(rounds=2)
+    assert "this node may have been removed" in hint_of(fresh, "d", "member-down")

@@ -173,7 +173,7 @@ def test_a_node_that_hears_no_member_for_ten_minutes_may_have_been_removed(world
     told = warned(world)[0]
     assert told["code"] == "all-silent"
     assert told["text"].startswith("no packet has arrived from any other member for 11 minutes")
-    assert "a different list of members, run `keel mesh invite` on that" in told["remedy"]
+    assert "In that case, run `keel mesh invite` on that" in told["remedy"]
 
 
 def test_all_silent_hides_member_down_in_the_status_but_not_in_the_alerts(world):

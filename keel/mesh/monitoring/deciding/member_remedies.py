@@ -85,8 +85,9 @@ def _way_back(silent: Sequence[str] = ()) -> Remedy:
         when(Case.UNKNOWN, [Place.ANOTHER], rejoin(Place.THAT)),
     )
     return in_short(
-        "if `keel mesh status --long` on another member shows a different list of members, run"
-        " `keel mesh invite` on that member, and `keel mesh join` on this node",
+        "if `keel mesh status --long` on another member shows a different list of members, this"
+        " node may have been removed while it was offline. In that case, run `keel mesh invite` on"
+        " that member, and `keel mesh join` on this node",
         cases,
     )
 

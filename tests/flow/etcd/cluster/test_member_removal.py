@@ -314,7 +314,7 @@ def test_a_node_that_learns_of_its_removal_stops_etcd_and_gives_a_hint(world):
     (kept,) = files.load_failures(host).entries
     assert (kept.code, "keel mesh leave" in kept.remedy) == ("node-removed", True)
     state = host.units.state(UNIT)
-    assert (state.active, state.enabled) == ("inactive", "masked")
+    assert (state.active, state.enabled) == ("inactive", "disabled")
 
 
 def test_a_removed_node_does_not_start_etcd_after_a_boot(world):
