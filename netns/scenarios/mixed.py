@@ -67,7 +67,7 @@ def apply_settings(lab: Lab, report: Report) -> None:
         matches = partial(succeeds, lab, name, ("keel", "diff"))
         lab.wait(matches, PATIENCE_SECONDS, f"etcd on {name} to run with the new settings")
         variables = lab.exec(name, ["sh", "-c", ETCD_VARIABLES]).stdout
-        report.expect("CATCHUP_ENTRIES" in variables, f"etcd on {name} runs with the shorter log")
+        report.expect("BATCH_INTERVAL" in variables, f"etcd on {name} runs with longer batches")
 
 
 def receive_alerts(lab: Lab) -> None:
