@@ -7,6 +7,7 @@ import pytest
 from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.etcd.local.copy_progress import DataCopy, seconds_left
+from keel.mesh.membership.records import DATA_COPY, VERSIONS
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
 from tests.fakes import boltdb
@@ -16,6 +17,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import three_and_a_learner, three_voters
 from tests.flow.held import codes, status_json
 from tests.flow.monitoring.warning_causes_kit import hint_of
+from tests.records import replace
 
 MB = 1 << 20
 PROGRESS = "copying the data from a: 1 of 4 MB, about 5 minutes left"
@@ -66,6 +68,14 @@ def test_every_member_shows_the_copy(copying, at):
     assert (row["total_bytes"] >> 20, row["seconds_left"]) == (4, 302)
     for command in ("mesh status", "mesh etcd status"):
         assert f"etcd on c is {PROGRESS}" in typed(copying, at, command)[1]
+
+
+def test_a_member_of_the_previous_release_is_not_asked(copying):
+    host, node, member = copying.host("a"), copying.loaded("a"), copying.member("a", "c")
+    words = tuple(word for word in VERSIONS if word != f"{DATA_COPY}.v1")
+    older = replace(member, self_record=replace(member.self_record, versions=words))
+    assert data_copy.ask(host, node, [member])
+    assert not data_copy.ask(host, node, [older])
 
 
 def test_a_wait_for_the_voter_shows_the_copy(copying):
