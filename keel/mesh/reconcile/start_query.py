@@ -19,7 +19,6 @@ from collections.abc import Collection, Iterable, Mapping
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, catch_up, rpc, silence
 from keel.mesh.channel.messages import Answered
-from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.cluster import reset_record
 from keel.mesh.etcd.local.start_guard import PeerReport
 from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
@@ -51,8 +50,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     answers = rpc.bodies(replies)
     state = State(host)
     _refuse_ended(state, answers.values())
-    present = {member.key for member, reply in replies.items() if not _timed_out(reply)}
-    silent = [one.address for one in capable_others(state.node) if one.key not in present]
+    silent = [one.address for one, reply in replies.items() if one.capable and _timed_out(reply)]
     silent_peers.refuse_connections(host, silent)
     if not answers:
         host.console.say("No member has answered, so keel may miss that this disk was restored.")
@@ -69,6 +67,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
 
 def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies:
     deadline = Deadline.after(host.clock, ASK_SECONDS)
+    replies: Replies = {}
     while (members := store.others(store.require(host))) and not deadline.passed(host.clock):
         replies = _sync_and_probe(host, members) if was_away else _probe(host, members)
         if not patient:
@@ -78,19 +77,20 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
             return replies
         host.console.waiting("Waiting up to a minute for any other member to answer")
         host.clock.sleep(PAUSE_SECONDS)
-    return {}
+    return replies
 
 
 def _sync_and_probe(host: Host, members: Collection[Member]) -> Replies:
     host = silence.remembering(host)  # An exchange that fails on this node returns no errors.
     errors = _exchange_rosters(host, members)
-    present = {member.key for member in members if not _timed_out(errors.get(member.display))}
+    timeouts = {one: errors[one.display] for one in members if _timed_out(errors.get(one.display))}
+    present = {member.key for member in members if member not in timeouts}
     # The new records may have removed a member.
     replies = _probe(host, [one for one in store.others(store.require(host)) if one.key in present])
     # A member may have refused the first connection, for example during its own boot.
     if late := [member for member in broadcast.answered(replies) if member.display in errors]:
         _exchange_rosters(host, late)
-    return replies
+    return {**timeouts, **replies}
 
 
 def _exchange_rosters(host: Host, members: Collection[Member]) -> Mapping[str, KeelError]:

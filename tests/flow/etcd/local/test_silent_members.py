@@ -101,6 +101,19 @@ def test_etcd_is_kept_from_waiting_only_for_the_dead_members(five, boots):
     assert silent_peers.rules([five.loaded("e").address]) in loaded
 
 
+@pytest.mark.lives
+def test_a_member_that_joined_during_the_downtime_is_not_refused(three):
+    three.net.nodes["b"].units.disable(UNIT)
+    die(three, "b")
+    three.admit("d")
+    three.boot("b")
+    three.kicks.clear()
+    guard(three, "b")
+    assert three.member("b", "d") is not None
+    loaded = [call.stdin.decode() for call in three.net.nodes["b"].proc.calls]
+    assert silent_peers.rules([three.loaded("d").address]) not in loaded
+
+
 def test_a_boot_restores_the_quorum_after_one_timeout(three):
     die(three, "bc")
     before = three.net.clock.monotonic()
