@@ -27,6 +27,8 @@ class Paths:
         self.hosts = root / "etc/hosts"
         """The operator's file, in which keel keeps one block (keel.mesh.node.hosts_file)."""
         self.etcd_program = root / "usr/bin/etcd"
+        self.etcd_defaults = root / "etc/default/etcd"
+        """Debian's file for etcd's settings, which keel's drop-in turns off."""
         self.textfile = root / "var/lib/prometheus/node-exporter/keel.prom"
         """Metrics for the Prometheus node exporter, if the exporter is installed."""
         self.boot_id = root / "proc/sys/kernel/random/boot_id"

@@ -139,6 +139,14 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
     return tuple(overridden)
 
 
+def names_in(environment_file: bytes) -> tuple[str, ...]:
+    """Return the variables that such a file sets. The values may be secrets."""
+    text = environment_file.decode(errors="replace")
+    return tuple(
+        dict.fromkeys(re.findall(r"^[ \t]*([A-Za-z_]\w{0,99})[ \t]*=", text, re.MULTILINE))
+    )
+
+
 def find_unit_override(runs: UnitRuns) -> str | None:
     """Describe the first harmful change to the unit's program, settings, user or guard (O1, O3)."""
     if not runs.start:

@@ -11,7 +11,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
 from netns.scenarios.packages import pid
-from netns.steps import etcdcluster, etcdoptions, rekeying
+from netns.steps import etcdcluster, etcdoptions, hints, rekeying
 from netns.steps.writer import Writer
 
 NAME = "etcd_options"
@@ -40,6 +40,7 @@ def run(lab: Lab, report: Report) -> None:
     reboot(lab, report)
     taken_before_start(lab, report)
     rotate_leader(lab, report)
+    in_debians_file(lab, report)
     writer.judge(report, ALL)
     slow_link(lab, report)
 
@@ -56,6 +57,20 @@ def taken_before_apply(lab: Lab, report: Report) -> None:
     etcdoptions.apply(lab, B)
     lab.wait(partial(serves_ipv4, lab, B), PATIENCE_SECONDS, "a write at localhost over IPv4")
     report.note("a client that verifies the certificate has written at localhost over IPv4")
+
+
+def in_debians_file(lab: Lab, report: Report) -> None:
+    setting, file = "ETCD_MAX_TXN_OPS=256", "/etc/default/etcd"
+    packaged = lab.exec(C, ["cat", file]).stdout
+    lab.put(C, file, f"{packaged}{setting}\n")
+    warning = hints.expect_raised(lab, report, C, "etcd-setting-ignored")
+    lab.put(C, file, packaged)
+    edit = f"{warning.command('systemctl edit')} --stdin"
+    lab.exec(C, ["sh", "-c", edit], input=f"[Service]\nEnvironment={setting}\n")
+    warning.type("keel mesh etcd restart")
+    warning.expect_cleared()
+    variables = lab.exec(C, ["cat", f"/proc/{pid(lab, C, 'etcd')}/environ"]).stdout
+    report.expect(setting in variables, "etcd runs with the setting")
 
 
 def short_timeout(lab: Lab, report: Report) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 
 from cryptography import x509
 
-from keel.errors import Refused
+from keel.errors import KeelError, Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcd.local import (
     corruption,
@@ -38,6 +38,7 @@ from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
 MAX_STEPS = 16  # more than a bootstrap needs; keeps a faulty plan from looping forever
+MAX_DEFAULTS_BYTES = 1 << 20
 
 DONE: Mapping[Action, str] = {
     Action.REMOVE_STRAY: "deleted the empty data that etcd-server created when it was installed",
@@ -260,3 +261,14 @@ def settings_without_effect(host: Host, unit: UnitState) -> tuple[str, ...]:
     """Return the operator's settings for etcd's unit that etcd.env overrides."""
     env = host.overlay.laid(etcdconf.ENV_FILE)
     return () if env is None else etcd_overrides.without_effect(unit.runs, env.reveal())
+
+
+def ignored_defaults(host: Host) -> tuple[str, ...]:
+    """Return the variables in /etc/default/etcd, if etcd runs without that file."""
+    if not is_installed(host):
+        return ()
+    try:
+        content = host.files.read_shared(host.paths.etcd_defaults, max_bytes=MAX_DEFAULTS_BYTES)
+    except KeelError:
+        return ()  # etcd does not need the file, so the status must not fail because of it.
+    return etcd_overrides.names_in(content or b"")

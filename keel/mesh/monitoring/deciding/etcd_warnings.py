@@ -3,7 +3,7 @@
 Each cause gets one warning. The consequences of a cause are appended to the text of that warning.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 
 from cryptography import x509
@@ -55,6 +55,7 @@ PROGRAM_SOON = timedelta(days=30)
 ROOT_SOON = timedelta(days=730)
 """A rotation takes minutes, but can wait a long time for a member that is offline."""
 AWAIT_LEARNER = "keep the learner online. keel makes it a voter once it has copied the data"
+DEFAULTS_FILE = "/etc/default/etcd"
 COPYING = "is copying the data, and is not serving yet"
 CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
 
@@ -99,11 +100,23 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
             yield _no_updates(etcd.package.installed, etcd.held_back)
     for setting in etcd.ignored_settings:
         yield warn(Code.ETCD_SETTING_IGNORED, detail=setting)
+    if etcd.ignored_defaults:
+        yield _ignored_defaults(etcd.ignored_defaults)
     yield from etcd_space.warnings(etcd, mesh.node.name)
     if etcd.memory is not None:
         yield from memory_warnings.warnings(etcd.memory)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
         yield warn(Code.CRL_OLD, detail=codec.format_time(etcd.crl_next_update))
+
+
+def _ignored_defaults(names: Sequence[str]) -> Problem:
+    listed = names[0] + (f" and {len(names) - 1} more" if len(names) > 1 else "")
+    remedy = (
+        f"remove the settings from {DEFAULTS_FILE}. To keep a setting, run `systemctl edit etcd`,"
+        " add it below [Service] as Environment=NAME=VALUE, and run `keel mesh etcd restart`"
+    )
+    found = warn(Code.ETCD_SETTING_IGNORED, subject=DEFAULTS_FILE, remedy=remedy)
+    return replace(found, text=f"{DEFAULTS_FILE} sets {listed}, but keel's etcd ignores that file")
 
 
 def _update(package: Versions) -> Iterator[Problem]:

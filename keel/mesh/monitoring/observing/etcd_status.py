@@ -197,6 +197,7 @@ def _collect(
         disk_restored=in_cluster and disk_age.is_restored(host, node),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
+        ignored_defaults=local_etcd.ignored_defaults(host) if capable else (),
         quotas=quotas,
         unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
         recent_elections=elections.in_last_hour(host) if local.status else 0,

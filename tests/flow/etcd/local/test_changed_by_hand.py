@@ -250,6 +250,17 @@ def test_a_setting_that_has_no_effect_is_reported(world):
     assert len(as_rows(status_json(world.host("c"))["warnings"])) == 1
 
 
+def test_a_setting_in_debians_file_is_reported_without_its_value(world):
+    file = world.host("c").paths.etcd_defaults
+    file.parent.mkdir(exist_ok=True)
+    file.write_text("## Use environment to override, for example: ETCD_NAME=default\n#A=b\n")
+    assert warned(world, "c") == []
+    file.write_text(f"{file.read_text()} ETCD_AUTH_TOKEN=secret\r\nGOGC=50\n")
+    (text,) = warning_texts(world, "c", "etcd-setting-ignored")
+    assert text.startswith("/etc/default/etcd sets ETCD_AUTH_TOKEN and 1 more, but")
+    assert "secret" not in text
+
+
 def as_rows(value):
     assert isinstance(value, list)
     return value
