@@ -55,14 +55,25 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     if not answers:
         host.console.say("No member has answered, so keel may miss that this disk was restored.")
         return None
-    ages = [self_record.disk_age_in(state.node, one.newest_of_you) for one in answers.values()]
+    records = (answer.newest_of_you or b"" for answer in answers.values())
+    remembered = _keep_proof(state, records)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     running = [member for member, answer in answers.items() if answer.etcd is not None]
     unknown = [one for one in replies if one not in answers and not _timed_out(replies[one])]
     return PeerReport(
-        remembered_age=max(ages),
+        remembered_age=remembered,
         may_serve=tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running))),
     )
+
+
+def _keep_proof(state: State, records: Iterable[bytes]) -> int:
+    """Return the highest disk age in these self records. If the roster lacks that record, store it,
+    because the members may be silent at the next start."""
+    age, record = max((self_record.disk_age_in(state.node, raw), raw) for raw in records)
+    if age > state.node.published_age:
+        with contextlib.suppress(KeelError), store.locked(state.host):
+            store.merge_into(state.host, state.node, [record])
+    return age
 
 
 def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies:

@@ -149,7 +149,7 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         why = answer.why or "the signer has not sent the list of etcd members yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with after_change(), store.locked(host):  # The signer has changed etcd's member list.
-        disk_age.adopt(host, node, self_record.disk_age_in(node, answer.newest_of_you))
+        disk_age.outrun_all(host, node)
         _leave_other_cluster(State(host, node), answer.record)
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)

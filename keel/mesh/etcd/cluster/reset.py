@@ -191,7 +191,7 @@ def resume(state: State) -> StepResult:
             host.files.remove(leftover)
         if reset_record.has_ended(state):
             with store.locked(host):
-                disk_age.adopt(host, state.node)
+                disk_age.outrun_all(host, state.node)
         return reset_record.follow(state)
     _swap_data(host, begun)
     if not _serves(host):

@@ -8,13 +8,12 @@ Invariants:
 (A1) The count only rises: by one after a start of etcd, by one each hour, and by (A5). While this
      node has a clone, each pass counts too.
 (A2) Except for (A5), the count rises only while etcd is running, and never on a disk that is known
-     to be restored. etcd must also have a leader, unless this node has a clone that must fall
-     behind.
+     to be restored. etcd must also have a leader, and the roster must have caught up after a boot,
+     unless this node has a clone that must fall behind.
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
      with a higher count, and the disk would look restored.
 (A4) A remembered count is accepted only from a self record that this node has signed.
-(A5) A restored disk adopts the remembered count only when it abandons its member ID, in a
-     replacement or a reset.
+(A5) A member that abandons its data, in a replacement or a reset, outruns every earlier count.
 (A6) `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
      not depend on which members respond.
 """
@@ -59,6 +58,8 @@ def count_disk_age(state: State) -> StepResult:
     status = local_status.status(host)
     if status is None or not (status.leader or outruns_copy):
         return nothing("the disk age is not counted while this node's etcd is not serving")
+    if host.files.exists(host.paths.catching_up) and not outruns_copy:
+        return done("the disk age is counted after this node's next sync", is_open=True)
     with store.locked(host):
         _note_member_id(host, status)
         age = files.load_disk_age(host)
@@ -75,26 +76,17 @@ def count_disk_age(state: State) -> StepResult:
     return nothing(f"the disk age is {age.counter}")
 
 
-def adopt(host: Host, node: Node, remembered: int = 0) -> None:
-    """Adopt the count that other members remember, or the guard would reject this disk (A5).
+def outrun_all(host: Host, node: Node) -> None:
+    """Raise the count above any that a member may remember (A5). The caller holds the lock.
 
-    The caller holds the lock.
+    A member that is away may later prove that this disk was once restored. No count rises as fast
+    as the clock's seconds.
     """
     age = files.load_disk_age(host)
-    remembered = max(remembered, node.published_age)
-    if remembered > age.counter:
-        # A disk age without cluster.json would look as if that file had been lost.
-        host.save(host.paths.etcd_cluster, files.load_cluster(host))
-        files.save_disk_age(host, replace(age, counter=remembered))
-
-
-def outrun_all(host: Host, node: Node) -> None:
-    """Raise the count above any that a member may remember, for the survivor of a reset (A5).
-
-    A member that was declared dead may return, and prove that this disk was restored before the
-    reset. No count rises as fast as the clock's seconds. The caller holds the lock.
-    """
-    adopt(host, node, int(host.clock.now().timestamp()))
+    counter = max(age.counter, node.published_age, int(host.clock.now().timestamp()))
+    # A disk age without cluster.json would look as if that file had been lost.
+    host.save(host.paths.etcd_cluster, files.load_cluster(host))
+    files.save_disk_age(host, replace(age, counter=counter))
 
 
 def _note_member_id(host: Host, status: EtcdStatus) -> None:

@@ -79,7 +79,7 @@ def test_a_start_during_the_count_is_counted_by_the_next_pass(world):
     assert files.load_disk_age(host).counter == before + 2
 
 
-def test_the_disk_age_is_published_once_the_node_has_caught_up(world):
+def test_the_disk_age_is_counted_once_the_node_has_caught_up(world):
     formed(world)
     world.tend("b")
     world.net.nodes["b"].units.restart(UNIT)
@@ -87,13 +87,13 @@ def test_the_disk_age_is_published_once_the_node_has_caught_up(world):
     world.net.clock.sleep(20)
     assert {step.name for step in world.tend("b") if step.open} == {"lived"}
     mine = files.load_disk_age(world.host("b")).counter
-    assert ask_members(world.host("b")).remembered_age == mine - 1
+    assert ask_members(world.host("b")).remembered_age == mine
     world.sync("b")
     world.tend("b")
     world.sync("b")
     world.settle()
     host = world.host("b")
-    assert ask_members(host).remembered_age == mine == files.load_disk_age(host).counter
+    assert ask_members(host).remembered_age == mine + 1 == files.load_disk_age(host).counter
 
 
 def test_each_hour_raises_the_disk_age_once(world):
@@ -138,6 +138,25 @@ def test_a_disk_that_knows_of_its_restore_does_not_start_without_the_others(thre
 def test_an_intact_disk_starts_without_the_others(three, boots):
     start_alone(three, "c", boots=boots)
     assert "c" in three.etcd.processes
+
+
+def test_the_proof_of_one_refusal_outlasts_the_member_that_gave_it(three):
+    remember_later_age(three, "c", at="ab")
+    three.net.nodes["c"].units.restart(UNIT)
+    start_alone(three, "c", boots=False)
+    assert "c" not in three.etcd.processes
+
+
+@pytest.mark.lives
+def test_a_member_that_rejoins_after_a_reset_is_no_longer_restored(three):
+    remember_later_age(three, "c", at="b")
+    die(three, "bc")
+    reset(three, "b", "c")
+    three.boot("c")
+    three.rest(*"ac")
+    three.boot("b")
+    three.timers(*"abc", rounds=2)
+    assert "restored" not in codes(three, "c")
 
 
 @pytest.mark.lives
