@@ -85,7 +85,8 @@ def status(
     exit = Exit.DIFFERS if check and has_fault else Exit.DONE
     result = lines_report(status_lines(found, long=long), to_json(found), exit=exit)
     if wait is not None and (awaited := readiness.awaited(found)):
-        notes = (f"timed out while waiting for {awaited}",)
+        copies = (copy.text for copy in found.etcd.data_copies)
+        notes = (f"timed out while waiting for {awaited}", *copies)
         result = replace(result, notes=notes, exit=Exit.INCOMPLETE)
     if html is None:
         return result

@@ -68,6 +68,10 @@ def copies_for_long(lab: Lab, report: Report) -> None:
     for name in (C, B):
         data_copy.expect_shown(lab, report, at=name, member=C, source=A)
     start = unit(lab, "InvocationID")
+    for command in ("recover", "restart"):
+        done = lab.exec(C, [*ETCD, command], check=False)
+        shows = "copying the data from a" in done.stdout + done.stderr
+        report.expect(shows, f"`{command}` shows the copy")
 
     lab.wait(lambda: not unit(lab, "Job"), COPY_SECONDS, "systemd to stop waiting for etcd")
     report.expect(unit(lab, "ActiveState") == "activating", "c still copies after ten minutes")
@@ -75,10 +79,6 @@ def copies_for_long(lab: Lab, report: Report) -> None:
     report.expect(boot == "running", "the boot of c has ended")
     codes = hints.codes(lab, C)
     report.expect("etcd-starting" in codes and "etcd-down" not in codes, f"c reports {codes}")
-    for command in ("recover", "restart"):
-        done = lab.exec(C, [*ETCD, command], check=False)
-        shows = "copying the data from a" in done.stdout + done.stderr
-        report.expect(shows, f"`{command}` shows the copy")
 
     warning = hints.expect_raised(lab, report, A, "etcd-fills")
     report.expect(warning.hint.startswith("pause the programs"), "the hint concerns the copy")

@@ -13,7 +13,7 @@ from keel.mesh.etcd.cluster import (
     non_member,
     restart as restart_flow,
 )
-from keel.mesh.etcd.local import data_copy, status as local_status
+from keel.mesh.etcd.local import data_copy, disk_age, status as local_status
 from keel.mesh.etcd.local.copy_progress import FOLLOW
 from keel.mesh.etcd.local.plan import A_COPY
 from keel.mesh.etcdstate.state import State
@@ -27,6 +27,7 @@ from keel.ports import Host
 from keel.record_types import replace
 from keel.remedy import join_names
 
+COPIED = "etcd has copied the data. A learner becomes a voter automatically."
 _NO_CHANNEL = (
     "hint: add a channel to monitor.channels in /etc/keel/spec.yaml. Without a channel, alerts go"
     " only to the journal (`journalctl -u 'keel-*' -g '^alert:'`)",
@@ -232,7 +233,7 @@ def defrag(host: Host) -> Report:
     "keel mesh etcd recover --dry-run",
     flag("--replace", "has no effect; accepted for compatibility"),
 )
-def recover(host: Host, **_: bool) -> Report:
+def recover(host: Host, *, as_json: bool = False, **_: bool) -> Report:
     """Add this member to etcd again after its etcd data was lost or corrupted.
 
     The command is also needed after this machine's disk was restored from a backup. It is not
@@ -250,10 +251,12 @@ def recover(host: Host, **_: bool) -> Report:
     If the command is interrupted, run it again. It does not restart a copy that progresses.
     """
     node = store.require(host)
-    if copy := data_copy.incoming(host, node):
+    follows = sys.stdout.isatty() and not as_json  # A script must not wait for hours.
+    copy = None if disk_age.is_restored(host, node) else data_copy.incoming(host, node)
+    if copy:
         progress = f"etcd is already {copy.describe(node.view)}"
         host.begin(Plan(waiting=(Waiting(what=A_COPY, waiting_for="the data", why=progress),)))
-        text = _follow_copy(host) or f"Nothing to do: {progress}."
+        text = COPIED if follows and _follow_copy(host) else f"Nothing to do: {progress}."
         return report("keel.recover/1", text, text=text)
     outcome = member_place.recover(host, spec_file.load(host), node)
     if isinstance(outcome, Waiting):
@@ -269,18 +272,15 @@ def recover(host: Host, **_: bool) -> Report:
             lines += [f"Pending: {step.waiting[0].text}" for step in steps if step.waiting]
         except LockHeld:
             lines.append("The etcd timer is running, and continues the replacement.")
-        if copied := _follow_copy(host):
-            lines = ["Added this member to etcd again.", copied]
+        if follows and _follow_copy(host):
+            lines = ["Added this member to etcd again.", COPIED]
     text = "\n".join(lines)
     return report("keel.recover/1", text, text=text)
 
 
-def _follow_copy(host: Host) -> str | None:
-    """Return a sentence if the copy has ended. A script does not wait: a copy may take hours."""
-    if not sys.stderr.isatty():
-        return None
-    host.console.say("etcd copies the data in the background. Ctrl-C ends only this display.")
+def _follow_copy(host: Host) -> bool:
+    """Return whether the copy has ended."""
+    host.console.say("Waiting for the copy of the data. Ctrl-C ends only this wait.")
     with contextlib.suppress(KeyboardInterrupt):
-        if restart_flow.follow_copy(host):
-            return "etcd has copied the data. A learner becomes a voter automatically."
-    return None
+        return restart_flow.follow_copy(host)
+    return False

@@ -116,8 +116,7 @@ def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> Non
             raise Refused(
                 "space-copying",
                 f"cannot defragment {db.name} while it sends its database to {join_names(names)}",
-                "run this command again when `keel mesh status` shows that the copy has ended. Or"
-                f" {how_to_end(names)}",
+                f"run this command again when the copy has ended. Or {how_to_end(names)}",
             )
 
 

@@ -8,8 +8,8 @@ Invariants:
 (C1) `incoming` is the only answer to whether this member is copying. A copy counts only while it
      has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
 (C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
-     the operator declares that etcd hangs, or a stolen root must be replaced.
-(C3) An observation that fails counts as no copy.
+     the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
+(C3) A copy that etcd does not confirm counts as none. An unknown name or total hides no copy.
 """
 
 from collections.abc import Iterable
@@ -22,6 +22,7 @@ from keel.errors import DiskTrouble, EtcdError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import in_use
 from keel.mesh.etcd.local.copy_progress import (
     FOLLOW,
@@ -96,7 +97,10 @@ def _of_log(host: Host, node: Node) -> DataCopy | None:
     if source is not None:
         with suppress(EtcdError):
             theirs = host.etcd_at(source).status(timeout_seconds=ASK_SECONDS).db_used_bytes
-            total = received + max(0, theirs - own.db_used_bytes)
+            missing = theirs - own.db_used_bytes
+            if missing < LEAST_LOG_BYTES:
+                return None  # The member only follows the new writes.
+            total = received + missing
     loaded = in_use.loaded_settings(host)
     elapsed = host.clock.monotonic() - loaded.at if loaded and loaded.at is not None else 0.0
     return DataCopy(
@@ -112,9 +116,13 @@ def receivers(host: Host, node: Node, sender: IPv6Address) -> tuple[str, ...]:
     with suppress(EtcdError):  # (C3)
         if ids := _transfers(host, LOCALHOST if sender == node.address else sender).sends_to:
             listed = _addresses(host, sender)
-            members = (node.view.by_address(listed[one]) for one in ids if one in listed)
-            return tuple(sorted(member.display for member in members if member))
+            return tuple(sorted(_name(node, one, listed.get(one)) for one in ids))
     return ()
+
+
+def _name(node: Node, member_id: int, address: IPv6Address | None) -> str:
+    member = node.view.by_address(address) if address else None
+    return member.display if member else f"the member {id_text(member_id)}"
 
 
 def _transfers(host: Host, address: IPv6Address) -> Transfers:
@@ -122,7 +130,10 @@ def _transfers(host: Host, address: IPv6Address) -> Transfers:
 
 
 def _addresses(host: Host, at: IPv6Address) -> dict[int, IPv6Address]:
-    listed = host.etcd_at(at).peer_port_members(timeout_seconds=ASK_SECONDS)
+    try:
+        listed = host.etcd_at(at).peer_port_members(timeout_seconds=ASK_SECONDS)
+    except EtcdError:
+        return {}  # (C3)
     return {member.id: member.address for member in listed if member.address}
 
 

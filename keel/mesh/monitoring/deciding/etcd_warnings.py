@@ -196,7 +196,7 @@ def _is_down(mesh: MeshReport, etcd: EtcdReport) -> bool:
 
 
 def _start_hangs(mesh: MeshReport, etcd: EtcdReport) -> bool:
-    """Without a leader, or during a copy, a long start is normal."""
+    """Without a leader, or during a copy, a long first start is normal."""
     return etcd.start_overdue and bool(etcd.known.leader) and mesh.node.key not in etcd.data_copies
 
 
@@ -218,11 +218,11 @@ def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
         return warn(Code.ETCD_DOWN, detail="etcd.service is masked", remedy=remedy)
     if wait := next((wait for wait in etcd.waiting if wait.remedy), None):
         return warn(Code.ETCD_DOWN, detail=wait.why, remedy=wait.remedy, reason=etcd.obstacle)
-    if _start_hangs(mesh, etcd):
-        detail = "its start has lasted more than ten minutes, and it receives no data"
+    if etcd.start_overdue:
+        detail = "its start has lasted more than ten minutes, and no copy of the data progresses"
         remedy = (
-            f"run `journalctl -u etcd` to see the reason. {CHECK_FIREWALL}. To repeat the start,"
-            " run `keel mesh etcd restart`"
+            f"run `journalctl -u etcd` to see the reason. {CHECK_FIREWALL}."
+            f" {local_plan.IF_NARROW}. Otherwise run `keel mesh etcd restart` to repeat the start"
         )
         return warn(Code.ETCD_DOWN, detail=detail, remedy=remedy)
     if etcd.starting:

@@ -209,9 +209,10 @@ def _collect(
 
 
 def _data_copies(state: State, roles: Roles, unit: UnitState) -> dict[SigningKey, DataCopy]:
-    """Only the members whose etcd does not serve are asked, so a healthy mesh needs no request."""
+    """A voter that serves is not asked, so a healthy mesh needs no request."""
     host, node = state.host, state.node
-    asked = (one for one in others(node) if roles.get(one.key) in (Role.STARTING, Role.SILENT))
+    may_copy = (Role.STARTING, Role.SILENT, Role.LEARNER)
+    asked = (member for member in others(node) if roles.get(member.key) in may_copy)
     copies = {member.key: copy for member, copy in data_copy.ask(host, node, asked).items()}
     if own := data_copy.incoming(host, node, unit):
         copies[node.key] = own

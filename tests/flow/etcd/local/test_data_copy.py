@@ -5,8 +5,10 @@ import os
 import pytest
 
 from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.etcd.local.copy_progress import DataCopy, seconds_left
+from keel.mesh.etcdstate import Lived
 from keel.mesh.membership.records import DATA_COPY, VERSIONS
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
@@ -17,6 +19,7 @@ from tests.flow.commands import document, typed
 from tests.flow.growing import three_and_a_learner, three_voters
 from tests.flow.held import codes, status_json
 from tests.flow.monitoring.warning_causes_kit import hint_of
+from tests.flow.replace.replace_kit import die
 from tests.records import replace
 
 MB = 1 << 20
@@ -79,7 +82,8 @@ def test_a_member_of_the_previous_release_is_not_asked(copying):
 
 
 def test_a_wait_for_the_voter_shows_the_copy(copying):
-    assert typed(copying, "a", "mesh status --wait 1s")[0] == 4
+    status, _, err = typed(copying, "a", "mesh status --wait 1s")
+    assert (status, err[-1]) == (4, f"keel: etcd on c is {PROGRESS}")
     assert f"etcd on c is {PROGRESS}" in copying.net.nodes["a"].console.waited
 
 
@@ -122,6 +126,35 @@ def test_a_start_that_hangs_is_reported_and_can_be_repeated(three, idle_seconds)
     assert "`keel mesh etcd restart`" in hint_of(three, "c", "etcd-down")
     assert typed(three, "c", "mesh etcd restart")[0] == 0
     assert "etcd-down" not in codes(three, "c")
+
+
+def test_a_start_that_hangs_is_repeated_for_the_quorum(three):
+    hold_start(three, "c")
+    die(three, "b")
+    three.etcd.shut.add("c")
+    assert "`keel mesh etcd restart`" in hint_of(three, "c", "etcd-down")
+
+
+def test_a_start_that_only_follows_the_new_writes_is_no_copy(three):
+    hold_start(three, "c")
+    received = {three.etcd.processes["a"].member: 10 * MB}
+    transfers = Transfers(received_bytes=received, db_used_bytes=three.etcd.used)
+    three.etcd.processes["c"].transfers = transfers
+    touch(three, three.host("c").paths.etcd_log / "0.wal", seconds_ago=0)
+    assert "etcd-down" in codes(three, "c")
+
+
+def test_a_receiver_without_a_name_still_counts(copying):
+    copying.etcd.processes["a"].transfers = Transfers(sends_to=frozenset({0xB}))
+    host, node = copying.host("a"), copying.loaded("a")
+    (name,) = data_copy.receivers(host, node, node.address)
+    assert name == f"the member {id_text(0xB)}"
+
+
+def test_a_copy_does_not_excuse_a_restored_disk_from_its_recovery(copying):
+    host = copying.host("c")
+    host.save(host.paths.disk_age, Lived(counter=0))
+    assert "Added this member to etcd again" in typed(copying, "c", "mesh etcd recover")[1]
 
 
 def test_a_learner_whose_start_hangs_is_reported(with_learner):
