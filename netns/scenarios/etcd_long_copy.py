@@ -84,8 +84,26 @@ def copies_for_long(lab: Lab, report: Report) -> None:
     report.expect(warning.hint.startswith("pause the programs"), "the hint concerns the copy")
     lab.wait(partial(has_alerted, lab), 2 * PATIENCE_SECONDS, "the alert")
     writer.judge(report)
-    lab.wait(partial(etcdcluster.is_voter, lab, C), COPY_SECONDS, "c to serve")
+    lab.wait(partial(has_database, lab), COPY_SECONDS, "the end of the copy")
+    report.note("c has the whole database")
+    resends_the_log(lab, report)
     report.expect(unit(lab, "InvocationID") == start, "c serves, and its etcd was started once")
+
+
+def has_database(lab: Lab) -> bool:
+    return "applied snapshot" in lab.journal(C, "-u", "etcd", "-o", "cat")
+
+
+def resends_the_log(lab: Lab, report: Report) -> None:
+    """etcd now repeats the first megabyte of the missed writes, for over 20 minutes on this link.
+
+    docs/upkeep.md states that limit. The hint must name the link.
+    """
+    warning = hints.expect_raised(lab, report, C, "etcd-down")
+    report.expect("narrow link" in warning.hint, "the hint names the link")
+    lab.set_link(C, SHORT)
+    warning.expect_cleared()
+    lab.set_link(C, NARROW)
 
 
 def has_alerted(lab: Lab) -> bool:
