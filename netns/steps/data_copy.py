@@ -14,7 +14,7 @@ from netns.scenario import Report
 from netns.steps import etcdcluster, mesh
 
 INSIDE = Path(inside.__file__).parent
-VALUE_BYTES = 1 << 19
+VALUE_BYTES = 1 << 15  # Larger values would leave a fifth of the file unused.
 LOG_ENTRIES = 4000  # more than etcd keeps
 REWRITE = f'{etcdcluster.ENV}exec python3 -c "$1" "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$2" 10'
 
@@ -39,7 +39,7 @@ def etcd_status(lab: Lab, name: Name) -> Any:
 
 
 def fill(lab: Lab, name: Name, *, megabytes: int) -> None:
-    argv = ["python3", "-", "large/", "0", str(megabytes * 2), str(VALUE_BYTES)]
+    argv = ["python3", "-", "large/", "0", str((megabytes << 20) // VALUE_BYTES), str(VALUE_BYTES)]
     lab.exec(name, argv, input=(INSIDE / "fill_keys.py").read_text())
 
 
