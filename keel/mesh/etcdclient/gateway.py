@@ -90,7 +90,10 @@ class GatewayClient:
         self._files = files
         self._clock = clock
         self._ports = ports or Ports()
-        self._transport = Transport(address, files.trust, clock)
+
+    @property
+    def _transport(self) -> Transport:
+        return Transport(self._address, self._files.trust, self._clock)
 
     def status(
         self, *, credential: Path | None = None, timeout_seconds: float = 20.0

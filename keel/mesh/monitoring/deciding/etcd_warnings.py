@@ -150,9 +150,8 @@ def _availability(mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:
         return [warn(Code.ETCD_REMOVED)]
     warnings = list(_unit_changes(etcd))
     if not etcd.in_cluster:
-        return (
-            [*warnings, _why_down(mesh, etcd)] if local_plan.is_failing(etcd.waiting) else warnings
-        )
+        is_down = local_plan.is_failing(etcd.waiting) or _start_hangs(mesh, etcd)
+        return [*warnings, _why_down(mesh, etcd)] if is_down else warnings
     if etcd.refuses_keel:
         return [*warnings, warn(Code.ETCD_AUTH)]
     if not warnings and _is_down(mesh, etcd):
@@ -222,7 +221,7 @@ def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
         detail = "its start has lasted more than ten minutes, and no copy of the data progresses"
         remedy = (
             f"run `journalctl -u etcd` to see the reason. {CHECK_FIREWALL}."
-            f" {local_plan.IF_NARROW}. Otherwise run `keel mesh etcd restart` to repeat the start"
+            f" {local_plan.IF_NARROW}. Otherwise run `keel mesh etcd restart`"
         )
         return warn(Code.ETCD_DOWN, detail=detail, remedy=remedy)
     if etcd.starting:

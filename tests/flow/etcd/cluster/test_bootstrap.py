@@ -61,6 +61,7 @@ def test_of_two_concurrent_joiners_one_bootstraps_and_the_other_becomes_a_learne
     assert loser in "cd"
 
 
+@pytest.mark.lives
 def test_an_unconfirmed_attempt_expires_and_the_next_joiner_bootstraps(world):
     world.net.lose("request", source="c", path="/v1/hello", count=999)
     with pytest.raises(PeerError):

@@ -8,7 +8,7 @@ from keel.mesh.etcd.cluster import restart
 from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.etcd.local.copy_progress import DataCopy, seconds_left
-from keel.mesh.etcdstate import Lived
+from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.records import DATA_COPY, VERSIONS
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
@@ -157,7 +157,11 @@ def test_a_copy_does_not_excuse_a_restored_disk_from_its_recovery(copying):
     assert "Added this member to etcd again" in typed(copying, "c", "mesh etcd recover")[1]
 
 
-def test_a_learner_whose_start_hangs_is_reported(with_learner):
+@pytest.mark.parametrize("is_promoted", [False, True], ids=["learner", "just promoted"])
+def test_a_new_member_whose_start_hangs_is_reported(with_learner, is_promoted):
+    host, process = with_learner.host("d"), with_learner.etcd.processes["d"]
+    host.save(host.paths.etcd_cluster, replace(files.load_cluster(host), stage=Stage.STARTING))
+    process.cluster.members[process.member].learner = not is_promoted
     hold_start(with_learner, "d")
     assert "`keel mesh etcd restart`" in hint_of(with_learner, "d", "etcd-down")
 
