@@ -5,7 +5,8 @@ Bare etcd has the same overlay, binary, certificates and settings, and is starte
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from ipaddress import IPv6Interface
 
 from netns.machines.lab import Lab
 from netns.network.topology import Name
@@ -64,9 +65,37 @@ def settings(env: str, token: str) -> str:
     return "".join(f"{key}={value}\n" for key, value in found.items())
 
 
-def without_keel(lab: Lab, names: Sequence[Name]) -> None:
-    """Restore the kernel's TCP defaults and stop the units that tune TCP or close connections."""
+def new_cluster(lab: Lab, names: Sequence[Name], changes: Mapping[str, str] | None = None) -> None:
+    """After `install`, replace any cluster of bare etcd with an empty one on these members."""
+    stop = f"systemctl kill --signal=KILL {UNIT}; systemctl stop {UNIT}; rm -rf {DIR}/member"
+    for name in lab.state().members:
+        lab.exec(name, ["sh", "-c", stop])
+    for name in names:
+        start_empty(lab, name, names, {"ETCD_INITIAL_CLUSTER_STATE": "new", **(changes or {})})
+    etcdcluster.wait_for_voters(lab, names)
+
+
+def start_empty(lab: Lab, name: Name, members: Sequence[Name], changes: Mapping[str, str]) -> None:
+    """Start bare etcd as one of these members. The changes stay in its environment file."""
+    cluster = ",".join(f"{member}={peer_url(lab, member)}" for member in members)
+    added = {"ETCD_NAME": name, "ETCD_INITIAL_CLUSTER": cluster, **changes}
+    lines = "".join(f"{key}={value}\n" for key, value in added.items())
+    lab.exec(name, ["tee", "--append", ENV], input=lines)  # systemd uses a variable's last line.
+    lab.exec(name, START)
+
+
+def peer_url(lab: Lab, name: Name) -> str:
+    return f"https://[{etcdcluster.address(lab, name)}]:2380"
+
+
+def without_keel(lab: Lab, names: Sequence[Name], algorithm: str = "cubic") -> None:
+    """Restore Debian's TCP defaults and stop the units that tune TCP or close connections.
+
+    The route names the algorithm, because not every machine allows CUBIC as an appliance's default.
+    """
     for name in names:
         lab.exec(name, ["systemctl", "stop", *KEEL_SYNC])
         for setting in KERNEL_DEFAULTS:
             lab.exec(name, ["sysctl", "-q", "-w", setting], check=False)  # A kernel may lack one.
+        prefix = IPv6Interface((etcdcluster.address(lab, name), 64)).network
+        lab.exec(name, ["ip", "route", "change", str(prefix), "dev", "keel0", "congctl", algorithm])

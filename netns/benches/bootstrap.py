@@ -82,6 +82,7 @@ def bootstraps(lab: Lab, snapshot: str, token: str, rounds: int, out: Say) -> li
         for name in EVERYONE:
             out(f"    {name}: {format_timeline(milestones(etcd_journal(lab, name), begun))}")
         shown = bare_etcd.install(lab, EVERYONE, f"bare-{number}")
+        bare_etcd.without_keel(lab, EVERYONE)
         if number == 0:
             out(f"bare: {' '.join(bare_etcd.START)}\nwith {bare_etcd.ENV}:")
             out("".join(f"    {line}\n" for line in shown.splitlines()).rstrip())

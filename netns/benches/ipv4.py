@@ -54,7 +54,7 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> Row:
     ratio = statistics.median(one / other for one, other in zip(over_ipv4, over_ipv6, strict=True))
     verdict = "met" if ratio >= GOAL else "**not met**"
     return Row(
-        what=f"{label}: one TCP stream over IPv4, without delay or loss (Mbit/s)",
+        what=f"{label}: one BBR stream over IPv4, without delay or loss (Mbit/s)",
         keel=rows.listed(over_ipv4, 0),
         beside=f"IPv6: {rows.listed(over_ipv6, 0)}",
         goal=f"at least {GOAL:g} x in the median ({ratio:.2f}): {verdict}",

@@ -1,9 +1,9 @@
 """Compares the throughput and the CPU time of keel's mesh with plain wireguard-go's and Nebula's.
 
 All tunnels run on the same appliances and links, with the same MTU, and take turns. a is public,
-and is Nebula's lighthouse and relay. b sends one TCP stream to c. Behind 1:1 NAT the pair is
-direct, and behind NAT with random ports it is relayed. The link's counters confirm each path.
-Plain wireguard-go has no relay.
+and is Nebula's lighthouse and relay. b sends one TCP stream to c, with BBR in every tunnel. Behind
+1:1 NAT the pair is direct, and behind NAT with random ports it is relayed. The link's counters
+confirm each path. Plain wireguard-go has no relay.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def measure_slow(lab: Lab, out: Say) -> Row:
     """Repeat the relayed transfer over the slow link, to see how far a single transfer falls."""
     addresses = start_tunnels(lab, A, out)
     slow = slow_turns(lab, addresses, SLOW_ROUNDS, out, is_relayed=True)
-    row = _row("relayed: one TCP stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2)
+    row = _row("relayed: one BBR stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2)
     return replace(row, goal=lowest_verdict(slow))
 
 
@@ -129,9 +129,9 @@ def compare(lab: Lab, path: str, rounds: int, out: Say) -> list[Row]:
     order = [*addresses.items(), *reversed(addresses.items())]  # This order cancels a drift.
     fast = turns(lab, order, FAST_SECONDS, rounds, out, is_relayed=is_relayed)
     slow = slow_turns(lab, addresses, rounds, out, is_relayed=is_relayed)
-    rate = _row(f"{label}: one TCP stream without delay or loss (Mbit/s)", fast, "megabits", 0)
+    rate = _row(f"{label}: one BBR stream without delay or loss (Mbit/s)", fast, "megabits", 0)
     found = [
-        _row(f"{label}: one TCP stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2),
+        _row(f"{label}: one BBR stream over the slow, lossy link (Mbit/s)", slow, "megabits", 2),
         replace(rate, goal=verdict(fast, *(RELAYED_GOAL if is_relayed else DIRECT_GOAL))),
         _row(f"{label}: CPU time of the sender and the receiver (ms/MB)", fast, "ends_cpu", 1),
     ]
@@ -188,16 +188,23 @@ def nebula_settings(name: Name, public: str, *, use_relay: bool) -> dict[str, ob
     }
 
 
-def transfer(lab: Lab, address: str, seconds: int, *, is_relayed: bool) -> Transfer:
-    """Send from b to an address of c. Raises LabError if the data took the other path."""
-    # On a lossy link, the server may still be ending the previous transfer.
+def restart_iperf(lab: Lab) -> None:
+    """On a lossy link, the server may still be ending the previous transfer."""
     lab.exec(C, ["systemctl", "restart", IPERF_UNIT])
     listeners = ["ss", "-Hltn", f"sport = :{IPERF_PORT}"]
     lab.wait(lambda: bool(lab.exec(C, listeners).stdout), 30, "iperf3 to listen")
+
+
+def transfer(
+    lab: Lab, address: str, seconds: int, algorithm: str = "bbr", *, is_relayed: bool
+) -> Transfer:
+    """Send from b to an address of c. Raises LabError if the data took the other path."""
+    restart_iperf(lab)
     lab.exec(B, ["sh", "-c", UNTIL_REPLY, "ping", address, "56"])
     before = {name: lab.machine(name).cpu_seconds() for name in EVERYONE}
     before_bytes = lab.counters()[A, C].carried_bytes
     argv = ["iperf3", "--client", address, "--port", IPERF_PORT, "--time", str(seconds), "--json"]
+    argv += ["--congestion", algorithm]
     received = json.loads(lab.exec(B, argv).stdout)["end"]["sum_received"]
     used = {name: lab.machine(name).cpu_seconds() - before[name] for name in EVERYONE}
     from_relay = lab.counters()[A, C].carried_bytes - before_bytes
@@ -233,9 +240,7 @@ def lowest_verdict(results: Results) -> str:
 def _row(what: str, results: Results, field: str, digits: int) -> Row:
     cells = {}
     for tunnel, transfers in results.items():
-        values = [getattr(one, field) for one in transfers]
-        median = statistics.median(values)
-        cells[tunnel] = f"median {median:.{digits}f} ({rows.listed(values, digits)})"
+        cells[tunnel] = rows.summary([getattr(one, field) for one in transfers], digits)
     ours = cells.pop("keel")
     beside = "; ".join(f"{tunnel}: {cell}" for tunnel, cell in cells.items())
     return Row(what=what, keel=ours, beside=beside)

@@ -31,6 +31,16 @@ def listed(values: Sequence[float], digits: int = 2) -> str:
     return ", ".join(f"{value:.{digits}f}" for value in values)
 
 
+def summary(values: Sequence[float], digits: int) -> str:
+    return f"median {statistics.median(values):.{digits}f} ({listed(values, digits)})"
+
+
+def at_least(ours: Sequence[float], theirs: Sequence[float], goal: float) -> str:
+    """The verdict on a lower limit for the ratio of the medians."""
+    ratio = statistics.median(ours) / statistics.median(theirs)
+    return f"at least {goal:g} x ({ratio:.2f}): {'met' if ratio >= goal else '**not met**'}"
+
+
 def at_most(values: Sequence[float], limit: float, unit: str) -> str:
     """The verdict on a limit that every run must meet."""
     kept = sum(value <= limit for value in values)

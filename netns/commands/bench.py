@@ -23,8 +23,10 @@ from netns.benches import (
     alert,
     alone,
     bare,
+    batch_interval,
     bootstrap,
     catch_up,
+    congestion,
     cuts,
     database,
     database_backup,
@@ -56,6 +58,10 @@ from netns.steps import etcdcluster, mesh
 ROUNDS = 3
 STABLE_SECONDS = 300.0
 THREE = names(3)
+ALGORITHMS = (
+    "Unless a row names its congestion control, keel uses bbr, and bare etcd cubic.\n"
+    "Releases before 0.10.0 use the appliances' default, which is {default}."
+)
 
 
 class Part(StrEnum):
@@ -69,6 +75,9 @@ class Part(StrEnum):
     LEARNER = "learner"
     WEIGHT = "weight"
     CATCH_UP = "catch-up"
+    BBR = "bbr"
+    BBR_COSTS = "bbr-costs"
+    BATCH_INTERVAL = "batch-interval"
     TRAFFIC = "traffic"
     MEMORY = "memory"
     WRITES = "writes"
@@ -102,6 +111,10 @@ parts:
   learner    time from a learner's start to its promotion
   weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
   catch-up   return of a follower that has missed many writes, compared with the same release
+  bbr        a new member's copy and writes of many clients, compared with CUBIC
+  bbr-costs  BBR on a fast link, and a copy over a narrow uplink, compared with CUBIC
+  batch-interval
+             latency and memory with keel's interval between etcd's commits, and with etcd's
   traffic    traffic of an idle voter
   memory     etcd's memory with large values
   writes     latency of writes in a healthy cluster
@@ -225,7 +238,7 @@ def run_parts(asked: Wanted, measure_part: Callable[[Wanted], Iterable[Row]]) ->
                 failures.append(f"the part {part} failed: {type(error).__name__}: {error}")
     finally:
         out(f"\n{table(found)}\n")
-        out(f"The appliances' default congestion control is {sysctls.algorithm()}.")
+        out(ALGORITHMS.format(default=sysctls.algorithm()))
         minutes = (time.monotonic() - begun) / 60
         out(f"Took {minutes:.1f} minutes. The load at the end was {os.getloadavg()[0]:.1f}.")
     for failure in failures:
@@ -242,6 +255,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
     if set(asked.parts) & set(FROM_TWO):
         yield from from_two(asked)
     yield from two_releases(asked)
+    yield from loaded(asked)
     if Part.REBOOT in asked.parts:
         yield from rebooted(asked)
     if Part.FAILOVER in asked.parts:
@@ -313,6 +327,18 @@ def paired(asked: Wanted) -> list[Row]:
     finally:
         forget_snapshot(snapshot)
     return found
+
+
+def loaded(asked: Wanted) -> Iterator[Row]:
+    """Run the parts about copies and heavy writes."""
+    for part, run in (
+        (Part.BBR, congestion.gains),
+        (Part.BBR_COSTS, congestion.costs),
+        (Part.BATCH_INTERVAL, batch_interval.measure),
+    ):
+        if part in asked.parts:
+            with BenchLab(f"{_instance()}-{part}") as lab:
+                yield from run(lab, asked.rounds, out)
 
 
 def two_releases(asked: Wanted) -> Iterator[Row]:

@@ -10,8 +10,9 @@ packets. The network behind a router has only IPv4. A router loses power with it
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -95,6 +96,15 @@ class Router:
     def set_mtu(self, mtu: int) -> None:
         """Set the MTU towards the link. The appliance can learn it only from ICMP."""
         self._within(["ip", "-n", self.node.namespace, "link", "set", INTERFACE, "mtu", str(mtu)])
+
+    @contextlib.contextmanager
+    def narrow_uplink(self, rate: int, buffer_seconds: float) -> Iterator[None]:
+        """Send all packets towards the link through one queue, at `rate` bytes a second."""
+        tc = ["tc", "-n", self.node.namespace, "qdisc"]
+        limits = f"rate {rate}bps burst 3000 limit {rate * buffer_seconds:.0f}".split()
+        self._within([*tc, "add", "dev", INTERFACE, "root", "tbf", *limits])
+        yield
+        self._within([*tc, "delete", "dev", INTERFACE, "root"])
 
     def delete(self) -> None:
         """Remove the namespace, if it exists."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from netns.benches import database, failover, relay
+from netns.benches import congestion, database, failover, relay
 from netns.benches.rows import Row
 from netns.commands import bench
 from netns.commands.bench import BenchLab
@@ -97,6 +97,17 @@ def test_the_goal_of_the_throughput_is_the_median_of_the_ratios():
     uneven = {"keel": rates(1, 6.4, 8.6), "Nebula": rates(6.6, 7, 8.7)}
     assert relay.lowest_verdict(uneven).endswith("(1.00 against 3.50): **not met**")
     assert relay.lowest_verdict({**uneven, "keel": rates(3.5, 9)}).endswith(": met")
+
+
+def test_the_goal_of_bbr_compares_keels_median_with_that_of_cubic():
+    found = {congestion.KEEL: [1, 30, 31], congestion.CUBIC: [2, 1, 9], congestion.BBR: [40]}
+    row = congestion.compared("copy", found, float, goal=15)
+    assert row.keel == "bbr: median 30 (1, 30, 31)"
+    assert row.beside == (
+        "bare etcd with cubic: median 2 (2, 1, 9); bare etcd with bbr: median 40 (40)"
+    )
+    assert row.goal == "at least 15 x (15.00): met"
+    assert "not met" in congestion.compared("copy", found, float, goal=16).goal
 
 
 def death(pause, *, of_primary=False, of_etcd_leader=True, lost=0):
