@@ -8,6 +8,7 @@ from pathlib import Path
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
 from keel.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
+from keel.mesh.etcd.local import data_copy
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
 from keel.mesh.reconcile import apply as apply_flow, diff as differences, etcd_settings, spec_plan
 from keel.mesh.reconcile.etcd_settings import Setting, Source
@@ -158,10 +159,12 @@ def report_applied(host: Host, done: Done[apply_flow.Applied]) -> Report:
             "hint: fix that problem, then run `keel spec apply` again",
         ]
     if done.value.restart_due:
+        when = "`keel mesh etcd status` shows that all voters are healthy"
+        if any(wait.waiting_for == data_copy.END_OF_COPY for wait in done.value.left.waiting):
+            when = "the copy has ended"
         notes += [
             "etcd is still running with its previous settings",
-            "hint: run `keel spec apply` again when `keel mesh etcd status` shows that all voters"
-            " are healthy",
+            f"hint: run `keel spec apply` again when {when}",
         ]
     return report(
         "keel.apply/1",

@@ -53,7 +53,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     silent = [one.address for one, reply in replies.items() if one.capable and _timed_out(reply)]
     silent_peers.refuse_connections(host, silent)
     if not answers:
-        host.console.say("No member has answered, so keel may miss that this disk was restored.")
+        host.console.say("No member has answered, so only this node's records can show a restore.")
         return None
     records = (answer.newest_of_you or b"" for answer in answers.values())
     remembered = _keep_proof(state, records)

@@ -22,9 +22,15 @@ class DataCopy(Struct, frozen=True, kw_only=True):
     received_bytes: int
     total_bytes: int | None = None
     seconds_left: int | None = None
+    lacking_bytes: int = 0  # of disk space; etcd then begins the copy again and again
 
     def __post_init__(self) -> None:
-        for number in (self.received_bytes, self.total_bytes, self.seconds_left):
+        for number in (
+            self.received_bytes,
+            self.total_bytes,
+            self.seconds_left,
+            self.lacking_bytes,
+        ):
             in_range(number or 0, "a figure of the copy")
 
     def source_name(self, view: View) -> str | None:
@@ -37,6 +43,8 @@ class DataCopy(Struct, frozen=True, kw_only=True):
         if self.total_bytes is not None:
             amount += f" of {self.total_bytes >> 20}"
         left = "" if self.seconds_left is None else f", {_roughly(self.seconds_left)} left"
+        if self.lacking_bytes:
+            left = f", but its disk lacks {(self.lacking_bytes >> 20) + 1} MB for the rest"
         return f"copying the data from {self.source_name(view) or 'the leader'}: {amount} MB{left}"
 
 

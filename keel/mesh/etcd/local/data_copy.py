@@ -45,6 +45,7 @@ PROGRESS_SECONDS = 120.0  # The log arrives in pieces of 1 MB, which take a minu
 LEAST_LOG_BYTES = 1 << 20  # Every start receives a few entries.
 ASK_SECONDS = 5.0
 READY_SECONDS = 1.0
+END_OF_COPY = "the end of a copy"
 PARTIAL_PREFIX = "tmp"  # etcd's name for a database that is arriving
 
 
@@ -83,6 +84,7 @@ def _of_database(host: Host, node: Node, file: Path) -> DataCopy | None:
         received_bytes=received,
         total_bytes=total,
         seconds_left=seconds_left(received, total, elapsed.total_seconds()),
+        lacking_bytes=max(0, (total or 0) - received - host.machine.free_bytes(file.parent)),
     )
 
 
@@ -141,11 +143,11 @@ def until_copied(host: Host, node: Node, what: str) -> Waiting | None:
     """Return why `what`, which interrupts this node's etcd, must wait (C2)."""
     if copy := incoming(host, node):
         why = f"etcd is {copy.describe(node.view)}"
-        return Waiting(what=what, waiting_for="the end of a copy", why=why, remedy=FOLLOW)
+        return Waiting(what=what, waiting_for=END_OF_COPY, why=why, remedy=FOLLOW)
     if names := receivers(host, node, node.address):
         why = f"etcd is sending its database to {join_names(names)}"
         remedy = f"wait for the end of the copy. Or {how_to_end(names)}"
-        return Waiting(what=what, waiting_for="the end of a copy", why=why, remedy=remedy)
+        return Waiting(what=what, waiting_for=END_OF_COPY, why=why, remedy=remedy)
     return None
 
 

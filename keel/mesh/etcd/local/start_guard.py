@@ -271,7 +271,7 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView
     # After a reset, the other members may be lost.
     is_only_member = view.record is not None and view.record.members == (view.address,)
     alone = is_only_member and view.cluster.stage is Stage.STARTING
-    report = peers.report(patient=not alone)
+    report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
     if report is None:
         return view

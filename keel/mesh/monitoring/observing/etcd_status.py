@@ -191,7 +191,7 @@ def _collect(
         stalled=local.stalled,
         starting=stage is Stage.FORMED and unit.comes_up,
         start_overdue=unit.is_overdue,
-        data_copies=_data_copies(state, roles, unit),
+        data_copies=_data_copies(state, roles, unit, known),
         sends_to=_receivers(state, local.status, quotas.get(node.name)),
         obstacle=obstacle,
         disk_restored=in_cluster and disk_age.is_restored(host, node),
@@ -208,7 +208,9 @@ def _collect(
     )
 
 
-def _data_copies(state: State, roles: Roles, unit: UnitState) -> dict[SigningKey, DataCopy]:
+def _data_copies(
+    state: State, roles: Roles, unit: UnitState, known: MemberList
+) -> dict[SigningKey, DataCopy]:
     """A voter that serves is not asked, so a healthy mesh needs no request."""
     host, node = state.host, state.node
     may_copy = (Role.STARTING, Role.SILENT, Role.LEARNER)
@@ -216,7 +218,9 @@ def _data_copies(state: State, roles: Roles, unit: UnitState) -> dict[SigningKey
     copies = {member.key: copy for member, copy in data_copy.ask(host, node, asked).items()}
     if own := data_copy.incoming(host, node, unit):
         copies[node.key] = own
-    return copies
+    # A learner that has restarted without data cannot name the sender.
+    leader = next((one.address for one in known.members if one.id == known.leader), None)
+    return {key: replace(copy, source=copy.source or leader) for key, copy in copies.items()}
 
 
 def _receivers(state: State, own: EtcdStatus | None, quota_mb: int | None) -> tuple[str, ...]:

@@ -81,6 +81,18 @@ def test_a_member_of_the_previous_release_is_not_asked(copying):
     assert not data_copy.ask(host, node, [older])
 
 
+def test_a_copy_that_cannot_fit_says_so(copying):
+    copying.net.nodes["c"].machine.free = MB
+    assert "1 of 4 MB, but its disk lacks 3 MB" in " ".join(
+        typed(copying, "a", "mesh status")[1].split()
+    )
+
+
+def test_an_unknown_sender_is_taken_for_the_leader(copying):
+    copying.etcd.processes["c"].transfers = Transfers(receives_from=frozenset({0xB}))
+    assert PROGRESS in typed(copying, "b", "mesh status")[1]
+
+
 def test_a_wait_for_the_voter_shows_the_copy(copying):
     status, _, err = typed(copying, "a", "mesh status --wait 1s")
     assert (status, err[-1]) == (4, f"keel: etcd on c is {PROGRESS}")
