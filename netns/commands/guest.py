@@ -19,10 +19,12 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from netns.benches import load
 from netns.machines.anchor import CONTROL_GROUPS
 from netns.machines.appliance import group_of
 from netns.machines.lab import ExecFailed, Lab
 from netns.machines.process import PATIENCE_SECONDS, output
+from netns.network import sysctls
 from netns.network.topology import Name, names
 from netns.scenario import RTT_MS, STANDARD, Report, measure_link
 from netns.steps import address_filters, bridges, etcdcluster, memory, mesh
@@ -39,6 +41,8 @@ ATTEMPTS = 3
 INCOMPLETE = 4  # keel's exit status
 CHANNEL = "keel-channel.service"
 SO_TIMESTAMP = 29  # Python's socket module lacks this name.
+BBR_MODULE = Path("/sys/module/tcp_bbr")
+SHOW_ROUTE = "[Service]\nExecStartPost=ip -6 route show dev keel0\n"
 
 
 class SlowLab(Lab):
@@ -103,9 +107,36 @@ def backends(lab: Lab, report: Report) -> None:
     report.expect(statistics.median(pings.times_ms) >= RTT_MS[0], f"link: {pings}")
 
 
-def joins(lab: Lab, report: Report) -> None:
-    """Three machines form a mesh."""
+def kernel_defaults(_lab: Lab, report: Report) -> None:
+    """The settings that the lab gives to appliances on any kernel are this kernel's defaults."""
+    for key, value in (sysctls.KERNEL | {sysctls.CONGESTION_CONTROL: "cubic"}).items():
+        found = " ".join(output(["sysctl", "-n", key]).split())
+        report.expect(found == value, f"{key} is {found}")
+
+
+def bbr_module(lab: Lab, report: Report) -> None:
+    """The kernel loads BBR for a command, for the unit of the boot, and for the sync.
+
+    The mesh has only one member, because a connection would keep the module loaded.
+    """
+    report.expect(not BBR_MODULE.exists(), "tcp_bbr is not loaded before the mesh exists")
     keel_mesh(lab, report, A, "create")
+    report.expect(BBR_MODULE.exists(), "`keel mesh create` has loaded tcp_bbr")
+
+    lab.put(A, "/etc/systemd/system/keel-mesh.service.d/route.conf", SHOW_ROUTE)
+    lab.kill(A)
+    output(["rmmod", BBR_MODULE.name])
+    lab.start(A)
+    shown = lab.journal(A, "--unit", "keel-mesh.service")
+    report.expect("congctl bbr" in shown, "keel-mesh.service has loaded tcp_bbr at the boot")
+
+    output(["rmmod", BBR_MODULE.name])
+    lab.exec(A, ["systemctl", "restart", "keel-mesh-sync.service"])
+    report.expect(BBR_MODULE.exists(), "keel-mesh-sync.service has loaded tcp_bbr")
+
+
+def joins(lab: Lab, report: Report) -> None:
+    """Two machines join the first."""
     for name in (B, C):
         token = keel_mesh(lab, report, A, "invite")
         keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
@@ -120,9 +151,12 @@ def interfaces(lab: Lab, report: Report) -> None:
 
 
 def three_voters(lab: Lab, report: Report) -> None:
-    """The members form an etcd cluster."""
+    """The members form an etcd cluster, whose connections use BBR."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "first")
+    for name in EVERYONE:
+        used = load.algorithms(lab, name)
+        report.expect(used == "bbr", f"{name}: etcd's connections to its peers use {used}")
 
 
 def relayed_pair(lab: Lab, report: Report) -> None:
@@ -181,6 +215,8 @@ def no_timeouts(lab: Lab, report: Report) -> None:
 
 STEPS = (
     backends,
+    kernel_defaults,
+    bbr_module,
     joins,
     interfaces,
     three_voters,
