@@ -91,7 +91,8 @@ def plan(
         _refuse_by_clock(token, host.clock.now())
         host.wireguard.show(spec.network.wireguard.interface)  # refuses a foreign interface
     directory = host.paths.pending_join(token.mesh)
-    has_keys = node is not None or host.files.exists(directory / "wireguard.key")
+    keeps_keys = pending is None or pending.inviter == token.inviter
+    has_keys = node is not None or (keeps_keys and host.files.exists(directory / "wireguard.key"))
     name = create.own_name(host, spec)
     capable = self_record.is_capable(host, spec)
     if capable and node is None and answer is None and token.etcd is not EtcdHint.RUNNING:
