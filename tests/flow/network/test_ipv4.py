@@ -172,7 +172,7 @@ def test_the_successor_of_a_relay_gets_its_address_when_the_dead_member_is_remov
     assert "ipv4-twice" not in codes(world, "b")
     status, _, notes = typed(world, "b", relay_kit.replace_line(world))
     assert status == Exit.DONE
-    assert any("IPv4" in note and "`keel spec copy b`" in note for note in notes)
+    assert "  1. Run `keel spec copy b` on the new a." in notes
     world.settle()
     address = address_of(world.loaded("b").mesh, RANGE, "a")
     assert allowed(world, "b", "x") == [own(world, "x")] == [address]
