@@ -26,7 +26,8 @@ _keel_pg_major_version: "{{ lookup('keel.cluster.variable', 'postgresql_major_ve
 # Only a name with `keel_` is refused. playbooks/common/primary.yml warns of a wrong short name.
 _keel_pg_own_primary: "{{ keel_postgresql_primary if query('varnames', '^keel_postgresql_primary$') else '' }}"
 
-# The settings that Patroni keeps in etcd. "The database's settings" in docs/design.md gives the reasons.
+# The settings that Patroni keeps in etcd. "The database's settings" in docs/postgresql-design.md
+# gives the reasons.
 _keel_pg_loop_wait: 2
 # An election takes up to two timeouts, and a split vote needs a second election. Patroni's lowest
 # ttl is 20 s, which leaves room for 9 s.
