@@ -1,4 +1,7 @@
-"""Completion for bash, zsh and fish. Each shell's script runs keel with --complete."""
+"""Completion for bash, zsh and fish. Each shell's script runs keel with --complete.
+
+shtab 1.7.1 is not used, because it has no completion for fish.
+"""
 
 import argparse
 from collections.abc import Mapping, Sequence

@@ -1,5 +1,7 @@
 """Generates the man pages and the shell completions for the Debian package.
 
+argparse-manpage 4.5 is not used, because it leaves out the commands' synopses and examples.
+
 Usage: python3 -m keel.cli.manual DIRECTORY
 """
 

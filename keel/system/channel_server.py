@@ -1,5 +1,7 @@
 """The channel's HTTP server, which runs one thread for each connection.
 
+waitress is not used, because it limits only single reads, and not the time of a whole request.
+
 Invariants (the numbers are the defaults of keel.mesh.channel.limits.Limits):
 (S1) A client has 10 s to send a request and 30 s to read the response. A connection may be idle for
      30 s between two requests.

@@ -1,5 +1,7 @@
 """Serves one page on the loopback address.
 
+http.server is not used, because it cannot keep (P4).
+
 Invariants:
 (P1) The server listens only on 127.0.0.1.
 (P2) A request changes nothing and starts no work. The response is the page that was published last.

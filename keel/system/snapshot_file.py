@@ -1,7 +1,9 @@
 """Reads the keys and leases from a snapshot of etcd, which may be gzipped.
 
 keel parses the file itself. A running etcd would let the snapshot's leases expire, and would reject
-keel if the snapshot has user authentication enabled.
+keel if the snapshot has user authentication enabled. etcdutl gives the same error for a gzipped, an
+encrypted and a truncated file. Either program would leave an unencrypted copy behind if it were
+killed.
 
 Invariants:
 (S1) If the file has a checksum, it is verified before any record is parsed. Every record is parsed

@@ -1,6 +1,8 @@
 """Configures WireGuard interfaces with `wg` and `ip`, in the kernel or in wireguard-go.
 
 Peers are changed one at a time. Secret keys are passed on standard input, never as arguments.
+pyroute2 is not used: it is slow to load, and 0.7.7 replaces a peer's allowed addresses with every
+change. BBR is an option of keel's routes, because a sysctl would affect every program.
 """
 
 import base64

@@ -2,7 +2,7 @@
 
 The evidence is the count of real packets before and after the firewall. The rules are read only to
 name the chain for the remedy, and to find a certain drop of packets that cannot be sent, as before
-a join.
+a join. A drop outside the hooks `input` and `output` looks like a drop in a router.
 
 Invariants:
 (W1) The result is "ok" only if packets of every needed kind have passed, and a new connection from

@@ -1,4 +1,7 @@
-"""Renders etcd.env, the EnvironmentFile with etcd's settings. docs/design.md explains the settings.
+"""Renders etcd.env, the EnvironmentFile with etcd's settings.
+
+The long heartbeat and election timeout keep the leader stable over slow links that lose packets.
+With more than CATCH_UP_ENTRIES writes in memory, values of 50 kB would exhaust 512 MB.
 
 Invariants:
 (C1) All settings are environment variables. etcd does not start if a flag repeats a variable.

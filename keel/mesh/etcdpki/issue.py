@@ -1,5 +1,7 @@
 """Issues roots, intermediate certificates and leaves.
 
+The `openssl` command is not used, because its errors have no types. The tests check against it.
+
 Invariants:
 (I1) Only the key of a request goes into a certificate, and only if that key signed the request.
 (I2) A certificate is valid only while its issuer is valid.

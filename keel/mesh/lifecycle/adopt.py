@@ -4,6 +4,9 @@ Before this node is in a mesh, the command gives keel a free port, and adds this
 the old interface to the endpoints. keel's packets then travel inside the old interface wherever the
 new port is closed. On a member, the command reports what still depends on the old interface.
 
+If keel took the old interface over, it would have to maintain unknown peers, routes and `PostUp`
+commands, and a restart of wg-quick would undo keel's part.
+
 Invariants:
 (O1) The old interface, its peers, its routes and its configuration file are only read.
 (O2) The spec is the only file that changes. It is replaced in one step, and never on a member.

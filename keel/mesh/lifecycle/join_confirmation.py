@@ -1,7 +1,8 @@
 """The inviter's side of a join's last step, in which the joining node becomes a member.
 
 Only the admitter that is nearest to the founder may remove a key. A second admitter could therefore
-cancel a removal that it has not heard of yet.
+cancel a removal that it has not heard of yet. A reconnection leaves no record, so an inviter whose
+disk is restored within a day accepts that token again.
 
 Invariants:
 (C1) The new admission enters the roster only if the key is neither a member nor removed.

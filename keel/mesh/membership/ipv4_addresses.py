@@ -1,5 +1,7 @@
 """Derives the members' IPv4 addresses in the range of `network.ipv4_range`. Pure.
 
+The range is a /16, because the hashes would often collide in a smaller range.
+
 Invariants:
 (A1) An address is a hash of the mesh's ID, the range and the member's name. So a new machine gets
      the address of the member that it replaces, and another range ends a collision.

@@ -1,4 +1,7 @@
-"""Updates the hint file: from the answers of other members, and from `keel mesh sync --at`."""
+"""Updates the hint file: from the answers of other members, and from `keel mesh sync --at`.
+
+Observed endpoints travel in messages and not in roster records, because they change often.
+"""
 
 from collections.abc import Collection, Mapping
 

@@ -2,7 +2,8 @@
 
 Each member has a number. The IPv4 address 245.0.0.0 + (R << 12) + N means "member N through member
 R". With R = 0 it is N's own address on the mesh's interface. To reach N through R, a member uses
-that address as N's WireGuard endpoint. The range is reserved, so no real network uses it.
+that address as N's WireGuard endpoint. The range is reserved, so no real network uses it. The
+addresses are IPv4, because Debian 13's wireguard-go loses IPv6 packets that follow IPv4 ones.
 """
 
 from collections.abc import Mapping

@@ -7,7 +7,9 @@ A leader needs only its own paths to a quorum. But an election is certain to suc
 voter with the newest log reaches a quorum, and that can be any voter.
 
 Two voters with a relayed path still reach each other while any member remains that can relay and
-has a direct path to both. The path finder moves the pair to that member.
+has a direct path to both. The path finder moves the pair to that member. keel does not test such a
+spare relay. A relayed path causes no warning, because an alert that the operator cannot clear would
+hide other alerts.
 
 Invariants:
 (T1) The result depends only on the reports and on the serving voters. So members that receive the

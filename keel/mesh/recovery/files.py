@@ -1,7 +1,8 @@
 """The encrypted recovery files on this node, and their transfer between members.
 
 A file is named by its SHA-256. A signed record in the roster names that hash, so a member may fetch
-the file from any other member without trusting it.
+the file from any other member without trusting it. The files are outside the roster, because a
+ledger can outgrow a record, and because the files of a replaced key must be deletable.
 
 Invariants:
 (F1) A file is stored only if its hash is the one that was asked for.

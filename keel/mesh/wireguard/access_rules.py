@@ -1,7 +1,8 @@
 """Renders the nftables rules for `network.ipv4_range` and `network.bridges`. Pure.
 
 The rules extend the table of keel.mesh.wireguard.firewall. Here, a mesh address is an address in
-the mesh's prefix or in the IPv4 range.
+the mesh's prefix or in the IPv4 range. Bridges are listed by name, because a bridge may be the LAN.
+Because of (B5), the members need no routes to containers, and can all use the same subnet.
 
 Invariants:
 (B1) A node with neither setting has no rules. Only a listed bridge needs connection tracking.

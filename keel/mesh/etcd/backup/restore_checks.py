@@ -2,7 +2,8 @@
 
 etcd keeps the old values until its next compaction. So every member needs space for all writes, in
 addition to its current database. etcd does not publish its limits for one request. So keel sends
-the largest transactions in a form that etcd checks but does not execute.
+the largest transactions in a form that etcd checks but does not execute. That adds up to two
+entries to etcd's log, even in a dry run.
 
 Invariants:
 (K1) No check changes a key, and no value from the snapshot reaches etcd's log.

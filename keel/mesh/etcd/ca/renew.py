@@ -2,7 +2,8 @@
 
 keel.mesh.etcd.local.service installs the files, and etcd reads them at its next handshake. A
 replaced intermediate is not revoked. A thief who has its key also has the member's other keys, and
-removing the member revokes all its certificates.
+removing the member revokes all its certificates. etcd reads the certificate and the key separately,
+so a replacement can fail one handshake.
 
 Invariants:
 (N1) A new key is on disk before its certificate is requested. So an interrupted renewal continues

@@ -2,6 +2,7 @@
 
 Two machines that act as one voter can lose acknowledged writes. It takes minutes to find out
 whether the original still runs (keel.mesh.node.clone_watch), which is too long for every boot.
+A copy that keeps a MAC address is not delayed, and the original may then need a recovery.
 
 Invariants:
 (M1) etcd waits only if the cluster is formed, and this machine shares no identifier with the

@@ -1,7 +1,9 @@
 """Opens and resolves alerts to match the warnings. Pure.
 
 An alert is identified by its code and subject. Its text may change while it is open. Once it is
-raised, its severity can only rise, which causes a reminder at once.
+raised, its severity can only rise, which causes a reminder at once. Outages are grouped by their
+start, because the diagnosed cause changes while an outage lasts. The members do not agree on who
+sends an alert, because they may be cut off from each other.
 
 Invariants:
 (I1) The alerts of one event form an incident: outages that begin together, and a cause with its
