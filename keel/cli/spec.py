@@ -35,7 +35,7 @@ ETCD_FILES = ("etcd.unit", "etcd.files")
 SOURCES = {
     Source.SPEC: "from this node's spec",
     Source.DEFAULT: "the default",
-    Source.MEMBERS: "from other members' specs",
+    Source.MEMBERS: "from other members",
     Source.DATA: "what the database needs",
     Source.UNIT: "from your drop-in for etcd.service",
 }

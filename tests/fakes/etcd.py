@@ -155,7 +155,7 @@ class Process:
     version: str = ""
     """The version of the binary at its start."""
     quota: int = 256 << 20
-    """The quota in the drop-in at its start."""
+    """The quota in the drop-ins at its start."""
     seen: tuple[tuple[int, int], bytes] | None = None
     inactive: frozenset[int] = frozenset()
     """The IDs of connected peers that this process counts as inactive, as after some outages."""
@@ -468,8 +468,8 @@ class FakeEtcd:
         now = self.net.clock.monotonic()
         process = Process(node, address, cluster, member, env["ETCD_NAME"], now)
         process.version = node.machine.etcd or ""
-        if node.paths.etcd_drop_in.exists():
-            quotas = re.findall(r"QUOTA_BACKEND_BYTES=(\d+)", node.paths.etcd_drop_in.read_text())
+        for drop_in in sorted(node.paths.etcd_drop_in.parent.glob("*.conf")):
+            quotas = re.findall(r"(?m)^Env.*QUOTA_BACKEND_BYTES=(\d+)", drop_in.read_text())
             process.quota = int(quotas[-1]) if quotas else process.quota
         trust = node.paths.etcd_config / "trust.pem"
         if trust.exists():

@@ -79,25 +79,21 @@ def _number(lowest: int, highest: int, text: str) -> int:
 QUOTA = Value("etcd.quota_mb", "quota=", partial(_number, 1, 1 << 40))
 """The quota with which etcd runs, which may differ from the spec (keel.mesh.node.space_sample)."""
 STATED_QUOTA = Value("etcd.quota_mb", "spec-quota=", partial(_number, MIN_QUOTA_MB, MAX_QUOTA_MB))
-"""The quota in the spec, or one of the next two values. keel 0.8 and older lack the word."""
-NEVER_STATED = "none"
-DELETED = "deleted"
+"""The quota from `systemctl edit etcd` or the spec, or `none`. keel 0.8 and older lack the word."""
 ELECTION = Value(
     "etcd.election_ms", "election=", partial(_number, MIN_ELECTION_MS, DEFAULT_ELECTION_MS)
 )
 """Only a value that the spec states. Otherwise the members would inherit a removed value."""
 
 
-def etcd_words(spec: Spec, last: Sequence[str]) -> tuple[str, ...]:
+def etcd_words(spec: Spec, unit_quota_mb: int | None) -> tuple[str, ...]:
     """A spec that cannot be read has the last valid section `etcd` (A2)."""
-    unstated = DELETED if has_ever_stated_quota(last) else NEVER_STATED
-    quota = f"{STATED_QUOTA.prefix}{spec.etcd.stated('quota_mb') or unstated}"
+    stated = spec.etcd.stated("quota_mb")
+    if unit_quota_mb:  # Other members ignore a value that no spec accepts.
+        stated = min(max(unit_quota_mb, MIN_QUOTA_MB), MAX_QUOTA_MB)
+    quota = f"{STATED_QUOTA.prefix}{stated or 'none'}"
     election = spec.etcd.stated("election_ms")
     return (quota, f"{ELECTION.prefix}{election}") if election else (quota,)
-
-
-def has_ever_stated_quota(words: Sequence[str]) -> bool:
-    return STATED_QUOTA.word_in(words) not in (None, f"{STATED_QUOTA.prefix}{NEVER_STATED}")
 
 
 def words_for(spec: Spec, last: Sequence[str], *, has_etcd: bool = True) -> tuple[str, ...]:

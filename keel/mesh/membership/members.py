@@ -218,7 +218,7 @@ def quota_of(member: Member) -> int | None:
 
 
 def stated_quota_of(member: Member) -> int | None:
-    """Return the quota in the member's spec. For an older keel, assume the running quota."""
+    """Return the member's own quota. For an older keel, assume the running quota."""
     words = words_of(member)
     if announced.STATED_QUOTA.word_in(words) is None:
         return quota_of(member)

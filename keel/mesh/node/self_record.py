@@ -21,7 +21,7 @@ from keel.mesh.membership.records import (
     VERSIONS,
     SelfRecord,
 )
-from keel.mesh.node import clone_watch, resolved_names, space_sample, store
+from keel.mesh.node import clone_watch, resolved_names, space_sample, store, unit_quota
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import replace
@@ -62,7 +62,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     settings = announced.words_for(spec, words_of(me), has_etcd=has_etcd)
     space = space_sample.load(host, me)
     if has_etcd:
-        settings += announced.etcd_words(spec, words_of(me))
+        settings += announced.etcd_words(spec, unit_quota.of_operator(host))
     else:
         space = replace(space, quota_mb=None)
     body = SelfRecord(

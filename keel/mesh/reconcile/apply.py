@@ -24,6 +24,7 @@ from keel.mesh.node import (
     spec_file,
     store,
     tend_steps,
+    unit_quota,
     units,
 )
 from keel.mesh.node.pending_change import PendingChange, settings_of
@@ -36,7 +37,6 @@ from keel.ports import Host
 from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
 from keel.types import Mode
-from keel.unit_names import ETCD_UNIT
 
 INTERFACE = "network.wireguard.interface"
 
@@ -88,7 +88,7 @@ def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
         if local_etcd.is_installed(host):  # Until then, the tend has yet to enable etcd.
             rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
         stated = spec.etcd.stated("quota_mb")
-        if stated and (overriding := quota.of_operator(host, host.units.state(ETCD_UNIT))):
+        if stated and (overriding := unit_quota.of_operator(host)):
             rows.append(("etcd.quota_mb", str(overriding), str(stated)))
     return tuple(
         Difference(name, now, wanted) for name, now, wanted in sorted(rows) if now != wanted

@@ -12,7 +12,7 @@ from keel.mesh.etcd.local import in_use, quota, service as local_etcd
 from keel.mesh.etcd.local.in_use import Loaded
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.observing import space
-from keel.mesh.node import space_sample
+from keel.mesh.node import space_sample, unit_quota
 from keel.ports import UnitState
 from keel.ports.etcd import EtcdStatus
 from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB, Switch
@@ -70,7 +70,7 @@ def _running_quota(state: State, own: EtcdStatus | None, loaded: Loaded) -> int 
 def _wanted_quota(
     state: State, own: EtcdStatus | None, unit: UnitState, running: int | None
 ) -> tuple[int, Source]:
-    if overriding := quota.of_operator(state.host, unit):
+    if overriding := unit_quota.of_operator(state.host):
         return overriding, Source.UNIT
     wanted = quota.for_next_start(state, own)
     if running and running != wanted and not local_etcd.needs_restart(state, own, unit):

@@ -32,6 +32,14 @@ def follow(world, hint, *, here=None):
     apply(world, re.findall(r"\b\w\b", where) or here, f"{setting}: {value}")
 
 
+def edit_unit(world, name, megabytes):
+    """Do what `systemctl edit etcd` does."""
+    line = f"Environment=ETCD_QUOTA_BACKEND_BYTES={megabytes * MB}" if megabytes else ""
+    override = world.host(name).paths.etcd_drop_in.with_name("override.conf")
+    override.parent.mkdir(parents=True, exist_ok=True)
+    override.write_text(f"[Service]\n{line}\n# Environment=ETCD_QUOTA_BACKEND_BYTES={MB}\n")
+
+
 def running(world, name):
     return world.etcd.processes[name].quota >> 20
 

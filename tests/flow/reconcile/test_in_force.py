@@ -2,11 +2,14 @@
 
 import pytest
 
+from keel.mesh.membership.members import stated_quota_of
+from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
+from tests.flow.etcd.quota_kit import MB, apply, edit_unit, running, with_large_quota, write
 from tests.flow.growing import grow, three_voters
 from tests.flow.held import status_json
+from tests.records import replace
 
 world = given(three_voters)
 large = given(with_large_quota)
@@ -55,15 +58,10 @@ def test_the_status_names_a_network_setting_that_was_never_applied(world):
     assert (status, "not in force on this node: network.wireguard.port" in text) == (0, True)
 
 
-@pytest.mark.lives
-def test_a_small_quota_that_is_deleted_from_every_spec_returns_to_the_default(world):
+def test_a_small_quota_is_not_inherited_and_ends_with_its_line(world):
     apply(world, "abc", "quota_mb: 64")
-    world.admit("d")
-    grow(world, *"abcd")
-    assert quota_shown(world, "d") == (64, 64, "members")
-    apply(world, "abc", "")
-    assert [quota_shown(world, name) for name in "abc"] == [(256, 256, "default")] * 3
-    assert differences(world, "d")["etcd.quota_mb"] == ("64", "256")
+    apply(world, "c", "")
+    assert (quota_shown(world, "c"), differences(world, "c")) == ((256, 256, "default"), {})
 
 
 @pytest.mark.parametrize(("used", "shown"), [(1, (512, 256, "default")), (140, (512, 512, "data"))])
@@ -92,7 +90,40 @@ def test_the_third_member_starts_with_the_quota_that_the_first_two_state(fresh):
     assert document(fresh, "c", "spec apply")[1]["changed"] == []
 
 
-def test_raising_the_only_stated_quota_lowers_no_other_quota(large):
-    apply(large, "bc", "")
+def test_the_largest_stated_quota_is_inherited(large):
+    apply(large, "c", "")
+    apply(large, "b", "quota_mb: 64")
+    assert quota_shown(large, "c") == (512, 512, "members")
     apply(large, "a", "quota_mb: 1024")
-    assert quota_shown(large, "b") == (512, 512, "members")
+    assert quota_shown(large, "c") == (512, 1024, "members")
+
+
+@pytest.mark.lives
+@pytest.mark.parametrize(("edited", "inherited"), [(2048, 2048), (16384, 8192)])
+def test_a_quota_from_systemctl_edit_is_inherited_until_it_is_deleted(world, edited, inherited):
+    for name in "ab":
+        edit_unit(world, name, edited)
+        world.net.nodes[name].units.restart(ETCD_UNIT)
+    for _ in range(2):  # By now, keel's own drop-in on a and b may have the same quota.
+        world.timers(*"abc", rounds=2)
+        apply(world, "c", "")
+        assert quota_shown(world, "c") == (inherited, inherited, "members")
+    for name in "ab":
+        edit_unit(world, name, None)
+    world.timers(*"abc", rounds=2)
+    assert quota_shown(world, "c") == (inherited, 256, "default")
+
+
+@pytest.mark.parametrize(
+    ("words", "stated"),
+    [
+        (("spec-quota=deleted", "quota=512"), None),
+        (("spec-quota=none", "quota=512"), None),
+        (("spec-quota=1024", "quota=512"), 1024),
+        (("quota=512",), 512),
+    ],
+)
+def test_the_words_of_earlier_releases_are_understood(world, words, stated):
+    member = world.member("a", "b")
+    older = replace(member, self_record=replace(member.self_record, versions=words))
+    assert stated_quota_of(older) == stated

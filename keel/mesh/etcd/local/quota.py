@@ -9,27 +9,24 @@ Invariants:
 """
 
 import contextlib
-import re
 from collections.abc import Collection, Iterable
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
-from keel.mesh.etcd.local.quota_policy import MemberQuota, Quotas
+from keel.mesh.etcd.local.quota_policy import Quotas
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import announced
-from keel.mesh.membership.members import quota_of, stated_quota_of, words_of
-from keel.mesh.node import space_sample, store, units
+from keel.mesh.membership.members import quota_of, stated_quota_of
+from keel.mesh.node import space_sample, store, unit_quota, units
 from keel.outcome import Waiting
-from keel.ports import Host, UnitState
+from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
 from keel.record_types import StateRecord
 from keel.spec.model import Spec
 
-VARIABLE = "ETCD_QUOTA_BACKEND_BYTES"
 TOO_SMALL = "quota-too-small"
 HERE = "this node"
 MOST_ASKED = 3
@@ -55,23 +52,6 @@ class Outgrown(StateRecord, frozen=True, kw_only=True):
         )
 
 
-def installed(host: Host) -> int | None:
-    drop_in = host.files.read(host.paths.etcd_drop_in) or b""
-    return in_assignments(drop_in.decode(errors="replace"))
-
-
-def in_assignments(text: str) -> int | None:
-    """Return the quota in MB that a drop-in or a list of variables sets."""
-    found = re.findall(rf"\b{VARIABLE}=([1-9][0-9]{{0,17}})\b", text)
-    return max(1, int(found[-1]) >> 20) if found else None
-
-
-def of_operator(host: Host, unit: UnitState) -> int | None:
-    """Return the quota with which `systemctl edit etcd` overrides keel's drop-in."""
-    quota_mb = None if unit.stale else in_assignments(unit.runs.environment)
-    return quota_mb if quota_mb != installed(host) else None
-
-
 def for_next_start(state: State, own: EtcdStatus | None) -> int:
     """Return the quota for keel's drop-in. `own` is the status of this node's etcd."""
     host = state.host
@@ -79,7 +59,7 @@ def for_next_start(state: State, own: EtcdStatus | None) -> int:
     quotas = Quotas(
         wanted=stated or max(of_specs(state), _for_foreign_data(state)),
         is_stated=stated is not None,
-        installed=installed(host),
+        installed=unit_quota.installed(host),
         running=space_sample.load(host, state.node.me).quota_mb,
     )
     if own is not None:
@@ -91,8 +71,7 @@ def of_specs(state: State) -> int:
     """Return the quota that this node's spec states, or else the one that this node inherits."""
     if stated := state.spec.etcd.stated("quota_mb"):
         return stated
-    is_deleted = announced.has_ever_stated_quota(words_of(state.node.me))
-    return quota_policy.inherited(_of_members(state), is_deleted=is_deleted)
+    return quota_policy.inherited(map(stated_quota_of, store.others(state.node)))
 
 
 def _for_foreign_data(state: State) -> int:
@@ -100,24 +79,15 @@ def _for_foreign_data(state: State) -> int:
     if outgrown := store.load_hint(state.host, Outgrown, state.host.paths.etcd_outgrown):
         return quota_policy.for_spec(outgrown.wanted_mb)
     if _is_newcomer(state):  # Even the smallest quota holds the data.
-        return quota_policy.for_spec(min((one.running for one in _of_members(state)), default=0))
+        return quota_policy.for_spec(min(_of_other_members(state), default=0))
     return 0
 
 
-def _of_members(state: State) -> list[MemberQuota]:
-    """Return the quotas of etcd's members. Members of keel 0.6 announce no quota."""
-    node = state.node
+def _of_other_members(state: State) -> list[int]:
+    """Return the quotas with which the other members of etcd's cluster run."""
     record = savereceived.current_record(state)
-    quotas = []
-    for member in node.view.members:
-        running = quota_of(member)
-        if record is None or member.address not in record.members or running is None:
-            continue
-        if member.key != node.key:
-            quotas.append(MemberQuota(stated_quota_of(member), running))
-        elif not _is_newcomer(state):
-            quotas.append(MemberQuota(None, running))
-    return quotas
+    members = (one for one in store.others(state.node) if record and one.address in record.members)
+    return list(filter(None, map(quota_of, members)))
 
 
 def _is_newcomer(state: State) -> bool:
@@ -173,7 +143,7 @@ def _largest(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> EtcdSt
     This member may lag. So the other members are asked too, but only if the quota is lowered.
     """
     own = local_status.status(host)
-    present_mb = max(installed(host) or 0, space_sample.load(host, None).quota_mb or 0)
+    present_mb = max(unit_quota.installed(host) or 0, space_sample.load(host, None).quota_mb or 0)
     if own is None or quota_mb >= present_mb:
         return own
     found = [own]
@@ -232,7 +202,7 @@ def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> 
 def wait_before_start(host: Host) -> Waiting | None:
     """Return the start guard's refusal, unless a larger quota has been installed since."""
     outgrown = store.load_hint(host, Outgrown, host.paths.etcd_outgrown)
-    if outgrown is None or (installed(host) or 0) > outgrown.quota_mb:
+    if outgrown is None or (unit_quota.installed(host) or 0) > outgrown.quota_mb:
         return None
     refusal = outgrown.refusal()
     why = refusal.summary().removeprefix("cannot start etcd: ")

@@ -4,16 +4,13 @@ Every member applies every write, and a member whose database exceeds its own qu
 that stops the writes of all members. So the smallest quota limits the cluster, even a learner's.
 
 Invariants:
-(Q1) A member whose spec has no quota gets the median of the members' quotas, or the larger of two
-     medians. Each quota is clamped to the range of the default and the stated quotas. So a deleted
-     value does not last, and a raised value lowers no other member's quota.
+(Q1) A member without a quota of its own takes the largest of the default and the quotas that the
+     other members state, in their spec or with `systemctl edit`. So it is never the limit.
 (Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
      because the database may grow before etcd's next start.
-(Q3) A member whose own quota was deleted inherits no less than the default. Otherwise the first
-     member that is edited would inherit the old limit from the others.
 """
 
-from collections.abc import Collection
+from collections.abc import Iterable
 
 from msgspec import Struct
 
@@ -25,13 +22,6 @@ FILLING_PERCENT = 80  # The status warns from here on.
 NEARLY_FULL_PERCENT = 90
 
 
-class MemberQuota(Struct, frozen=True):
-    """What a member has announced, in MB."""
-
-    stated: int | None
-    running: int
-
-
 class Quotas(Struct, frozen=True, kw_only=True):
     """The quotas in MB that concern one member. None means that the quota is unknown."""
 
@@ -41,16 +31,9 @@ class Quotas(Struct, frozen=True, kw_only=True):
     running: int | None = None
 
 
-def inherited(members: Collection[MemberQuota], *, is_deleted: bool) -> int:
-    """Return the quota of a member whose spec has none (Q1, Q3)."""
-    stated = {member.stated for member in members if member.stated}
-    lowest, highest = min({DEFAULT_QUOTA_MB, *stated}), max({DEFAULT_QUOTA_MB, *stated})
-    quotas = [member.stated or min(max(member.running, lowest), highest) for member in members]
-    return max(_median(quotas), DEFAULT_QUOTA_MB) if is_deleted else _median(quotas)
-
-
-def _median(quotas: Collection[int]) -> int:
-    return for_spec(sorted(quotas)[len(quotas) // 2]) if quotas else DEFAULT_QUOTA_MB
+def inherited(stated: Iterable[int | None]) -> int:
+    """Return the quota of a member that has none of its own (Q1)."""
+    return for_spec(max([DEFAULT_QUOTA_MB, *filter(None, stated)]))
 
 
 def choose(quotas: Quotas, size_bytes: int | None) -> int:

@@ -38,7 +38,7 @@ from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import store
+from keel.mesh.node import store, unit_quota
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
@@ -94,7 +94,7 @@ def guard(
                 break
     view = _ask_peers(host, view, peers)
     allowed = judge_start(view, host.clock.now())
-    given = f"{quota.VARIABLE}={(environment or {}).get(quota.VARIABLE)}"
+    given = f"{unit_quota.VARIABLE}={(environment or {}).get(unit_quota.VARIABLE)}"
     quota.refuse_start(host, _next_quota(host, given), view.may_serve)  # (S7)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
@@ -117,7 +117,7 @@ def guard(
 
 def _next_quota(host: Host, variables: str) -> int | None:
     """The unit's variables include a quota that the operator has set with `systemctl edit etcd`."""
-    return quota.in_assignments(variables) or quota.installed(host)
+    return unit_quota.in_assignments(variables) or unit_quota.installed(host)
 
 
 def _other_members(view: StartView) -> list[IPv6Address]:

@@ -10,7 +10,7 @@ from keel.mesh.etcd.cluster import member_list, newcomer
 from keel.mesh.etcd.local import quota
 from keel.mesh.membership.members import quota_of
 from keel.mesh.membership.records import QUOTA, VERSIONS
-from keel.mesh.node import space_sample
+from keel.mesh.node import space_sample, unit_quota
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
@@ -166,16 +166,16 @@ def test_the_start_guard_does_not_trust_the_small_file_of_a_follower(world):
 def test_a_removed_setting_keeps_the_cluster_s_quota(world):
     apply(world, "abc", "")
     world.timers(*"abc", rounds=2)
-    assert [quota.installed(world.host(name)) for name in "abc"] == [512] * 3
+    assert [unit_quota.installed(world.host(name)) for name in "abc"] == [512] * 3
 
 
 def test_a_lower_quota_is_withdrawn_if_the_database_grows_before_the_restart(world):
     write(world, "b", "quota_mb: 400")
     world.timers("b")
-    assert quota.installed(world.host("b")) == 400
+    assert unit_quota.installed(world.host("b")) == 400
     world.etcd.used = 400 * MB
     world.timers("b")
-    assert quota.installed(world.host("b")) == 512
+    assert unit_quota.installed(world.host("b")) == 512
 
 
 def outgrown_while_off(scratch, options):
@@ -293,3 +293,12 @@ def test_a_full_database_gets_a_larger_quota_while_a_voter_is_down(world):
         world.net.nodes[name].units.restart(ETCD_UNIT)
     type_hint(world, "a", "etcd-full", "mesh etcd defrag")
     assert accepts_writes(world)
+
+
+def test_the_advice_on_memory_follows_the_quota_that_limits_the_cluster(tmp_path):
+    world = with_large_quota(tmp_path)
+    world.net.nodes["c"].machine.memory = 480 * MB
+    apply(world, "c", "")
+    assert "etcd.quota_mb: 512 needs" in str(document(world, "c", "mesh doctor"))
+    apply(world, "a", "quota_mb: 64")
+    assert "memory-low" not in str(document(world, "c", "mesh doctor"))
