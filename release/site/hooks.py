@@ -1,5 +1,6 @@
 """MkDocs' hooks. They adapt the manual, which is written in GitHub's Markdown, to the site."""
 
+import itertools
 import posixpath
 import re
 from pathlib import Path
@@ -10,6 +11,8 @@ from mkdocs.utils import get_relative_url
 
 INDEX = "docs/index.md"
 MERMAID = "mermaid/dist/mermaid.min.js"
+SEARCH_WEIGHTS = {"Reference": 0.7, "Internals": 0.2}
+"""The search ranks the pages of these sections of the index below the instructions."""
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -22,7 +25,13 @@ def on_config(config: MkDocsConfig) -> None:
         config.nav.append({heading: pages})
 
 
-def on_page_markdown(markdown: str, **_: object) -> str:
+def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
+    if page.parent and page.parent.title in SEARCH_WEIGHTS:
+        page.meta["search"] = {"boost": SEARCH_WEIGHTS[page.parent.title]}
+    return indent_lists(markdown)
+
+
+def indent_lists(markdown: str) -> str:
     """Indent the rest of each list item by four spaces. With fewer, the list would end there."""
     lines = []
     indent = ""
@@ -45,6 +54,19 @@ def on_page_markdown(markdown: str, **_: object) -> str:
 def on_page_content(html: str, page: Page, **_: object) -> str:
     """Unescape the bars in tables, and load Mermaid, which the theme would otherwise download."""
     html = re.sub(r"<td>.*</td>", lambda cell: cell[0].replace("\\|", "|"), html)
+    html = re.sub(r"<table>.*?</table>", lambda table: label_cells(table[0]), html, flags=re.DOTALL)
     if 'class="mermaid"' in html:
         html += f'<script src="{get_relative_url(MERMAID, page.url)}"></script>'
     return html
+
+
+def label_cells(table: str) -> str:
+    """Give each cell the heading of its column, which site.css shows on a phone."""
+    headings = re.findall(r"<th>(.*?)</th>", table)
+    labels = itertools.cycle(re.sub(r"<.*?>", "", one).replace('"', "&quot;") for one in headings)
+    return re.sub("<td>", lambda _: f'<td data-column="{next(labels)}">', table)
+
+
+def on_post_build(config: MkDocsConfig) -> None:
+    (worker,) = Path(config.site_dir).glob("assets/javascripts/workers/search.*.min.js")
+    worker.write_text(Path(__file__).with_name("search.js").read_text() + worker.read_text())

@@ -29,6 +29,8 @@ plugins:
   - search:
       # The theme searches for beginnings of words. With a stemmer, "firewall" would find nothing.
       pipeline: [stopWordFilter, trimmer]
+      # By default a word in a heading counts 1000 times, and outweighs all other words of a question.
+      fields: {title: {boost: 5}}
 
 markdown_extensions:
   - footnotes

@@ -1,15 +1,21 @@
 """The site of `make docs` in Chromium, which can reach no other host. Run `make docs-test`."""
 
 import json
+import re
 import threading
 import time
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import pytest
 
 from tests.house.docs_kit import DOCS, REPOSITORY
 from tests.page.chromium import ANSWER_SECONDS, PHONE, chromium
+
+PAGES = sorted(DOCS.glob("*.md"))
+QUERIES = Path(__file__).with_name("queries.txt")
+FEWEST_ANSWERS = 26
 
 
 @pytest.fixture(scope="module")
@@ -32,23 +38,28 @@ def wait_for(observe):
     end = time.monotonic() + ANSWER_SECONDS
     while not (found := observe()):
         assert time.monotonic() < end
-        time.sleep(0.5)
+        time.sleep(0.1)
     return found
 
 
-def search(tab, words):
-    """Return the links of the results. The field ignores input until the index has loaded."""
+def search(tab, site, words):
+    """Return the first three hits, as `page#section`. A hit is the best section of one page."""
 
-    def results():
+    def enter(text):
         tab.evaluate(f"""{{
             const field = document.querySelector(".md-search__input");
             field.focus();
-            field.value = {json.dumps(words)};
+            field.value = {json.dumps(text)};
             field.dispatchEvent(new KeyboardEvent("keyup"));
         }}""")
-        return tab.each(".md-search-result__link", "e.href.replace(/\\?[^#]*/, '')")
+        return tab.each(".md-search-result__meta")[0]
 
-    return wait_for(results)
+    # The field ignores input until the index has loaded.
+    wait_for(lambda: enter("") == "Type to start searching")
+    wait_for(lambda: "matching" in enter(words))
+    best = "(e.querySelector(':scope > a + a') ?? e.querySelector('a')).href"
+    links = tab.each(".md-search-result__item", best)[:3]
+    return [re.sub(r"^docs/|\.html[^#]*", "", link.removeprefix(site)) for link in links]
 
 
 def foreign_requests(tab, site):
@@ -58,16 +69,35 @@ def foreign_requests(tab, site):
 @pytest.mark.parametrize(
     ("words", "section"),
     [
-        ("member-down", "trouble.html#member-down"),
-        ("getting started", "mesh.html"),
-        ("dropped table", "postgresql.html#getting-a-dropped-table-back"),
-        ("planned maintenance", "monitoring.html#planned-maintenance"),
+        ("member-down", "trouble#member-down"),
+        ("getting started", "mesh"),
+        ("dropped table", "postgresql#getting-a-dropped-table-back"),
+        ("planned maintenance", "monitoring#planned-maintenance"),
+        ("logs", "trouble#logs"),
+        ("token expired", "members#an-expired-or-lost-token"),
+        ("LXC", "install#keel-inside-a-container"),
+        ("Proxmox", "install#keel-inside-a-container"),
     ],
 )
-def test_the_search_finds_the_section_first(tab, site, words, section):
+def test_the_search_finds_the_section(tab, site, words, section):
     tab.open(site)
-    assert f"{site}docs/{section}" in search(tab, words)[:3]
+    assert section in search(tab, site, words)
     assert foreign_requests(tab, site) == []
+
+
+def test_small_words_and_punctuation_do_not_change_the_hits(tab, site):
+    tab.open(site)
+    assert search(tab, site, "How do I add a guest?") == search(tab, site, "add guest")
+
+
+def test_the_search_answers_most_queries_of_an_operator(tab, site):
+    rows = [row.split(" | ") for row in QUERIES.read_text().splitlines() if row[0] != "#"]
+    tab.open(site)
+    missed = {}
+    for query, sections in rows:
+        if not set(hits := search(tab, site, query)) & set(sections.split()):
+            missed[query] = hits
+    assert len(rows) - len(missed) >= FEWEST_ANSWERS, missed
 
 
 @pytest.mark.parametrize("page", ["design", "protocol"])
@@ -79,7 +109,16 @@ def test_the_diagrams_are_drawn(tab, site, page):
     assert foreign_requests(tab, site) == []
 
 
-@pytest.mark.parametrize("page", ["index", "docs/recovery", "docs/spec", "docs/trouble"])
-def test_a_page_fits_on_a_phone(tab, site, page):
+@pytest.mark.parametrize("page", ["index", *(f"docs/{one.stem}" for one in PAGES)])
+def test_a_phone_hides_no_command_and_no_column(tab, site, page):
     tab.open(f"{site}{page}.html", width=PHONE)
     assert tab.evaluate("document.documentElement.scrollWidth") == PHONE
+    is_cut = f"e.getBoundingClientRect().right > {PHONE} || e.scrollWidth > e.clientWidth + 1"
+    texts = tab.each("article :is(code, td)", f"({is_cut}) && e.textContent")
+    assert [text for text in texts if text] == []
+
+
+def test_a_phone_shows_the_heading_of_each_cell(tab, site):
+    tab.open(f"{site}docs/trouble.html", width=PHONE)
+    labels = tab.each("td", "getComputedStyle(e, '::before').content")
+    assert labels[:3] == ['"what happened"', '"command"', '"where"']
