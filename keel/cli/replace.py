@@ -33,7 +33,7 @@ from keel.spec.model import Spec
 
 
 @changes(
-    "keel mesh replace a --key recovery.key",
+    "keel mesh replace berlin --key recovery.key",
     argument("names", "NAME", "a member that is permanently lost", nargs="+"),
     argument("--key", "FILE", "read the mesh's recovery key from FILE", type=absolute),
     flag("--yes", "do not ask for confirmation"),

@@ -15,7 +15,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import INTERFACE, WIREGUARD_PORT, Name, names
 from netns.scenario import Report
 from netns.scenarios.accept import expect_full_packets
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, manual, mesh
 
 NAME = "adopt"
 LINK = "5ms,0ms,0%"
@@ -134,7 +134,7 @@ def wg0_states(lab: Lab) -> list[str]:
 
 def commands_of_manual(heading: str, prompt: str) -> list[str]:
     """Return the commands that a section of the manual shows with this prompt."""
-    section = MANUAL.read_text().partition(f"\n### {heading}\n")[2].partition("\n##")[0]
+    section = manual.read(MANUAL).partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     commands = re.findall(rf"^ *{prompt}# (.+)$", section, flags=re.MULTILINE)
     assert commands, heading
     return commands

@@ -17,7 +17,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names, node
 from netns.scenario import Report, ping
-from netns.steps import bridges, etcdcluster, mesh, replacing
+from netns.steps import bridges, etcdcluster, manual, mesh, replacing
 from netns.steps.alerts import SPEC
 
 NAME = "guide"
@@ -60,7 +60,7 @@ def prepare(lab: Lab) -> None:
 
 def set_up(lab: Lab, report: Report) -> None:
     """The lines of the spec and the commands come from the guide's text."""
-    chapter = GUIDE.read_text().partition("## Set up backups and alerts")[2]
+    chapter = manual.read(GUIDE).partition("## Set up backups and alerts")[2]
     settings, commands, tests = re.findall(r"```\n(.*?)```", chapter, flags=re.DOTALL)[:3]
     spec = lab.exec(A, ["cat", SPEC]).stdout
     spec = spec.replace("network:\n", f"network:\n  ipv4_range: {bridges.RANGE}\n")

@@ -14,7 +14,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, month
+from netns.steps import etcdcluster, manual, month
 
 NAME = "programs"
 LINK = "5ms,0ms,0%"
@@ -68,9 +68,9 @@ def run(lab: Lab, report: Report) -> None:
     python_example(lab, report)
 
 
-def manual(begins: str) -> str:
+def example(begins: str) -> str:
     """Return the manual's code block that begins with this text."""
-    blocks = re.findall(r"^```\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```\n(.*?)^```$", manual.read(MANUAL), re.MULTILINE | re.DOTALL)
     (found,) = [one for one in blocks if one.startswith(begins)]
     return str(found)
 
@@ -87,7 +87,7 @@ def created_a_month_ago(lab: Lab, report: Report) -> None:
 def patroni(lab: Lab, name: Name) -> None:
     """Configure Patroni with the manual's etcd section and start it."""
     config = CONFIG.format(
-        name=name, address=etcdcluster.address(lab, name), etcd3=manual("etcd3:")
+        name=name, address=etcdcluster.address(lab, name), etcd3=example("etcd3:")
     )
     lab.put(name, "/etc/patroni/config.yml", config, mode=0o644)
     lab.exec(name, ["systemctl", "start", "patroni"])
@@ -133,7 +133,7 @@ def as_another_user(lab: Lab, report: Report) -> None:
     """Run etcdctl as the manual describes. Only the certificate's owner can read the key."""
     etcdcluster.wait_for_write(lab, A, "greeting", "hello", PATIENCE_SECONDS)
     lab.exec(B, [*COMMAND, "backup", "--owner", "backup"])
-    script = manual("export ETCDCTL_ENDPOINTS")
+    script = example("export ETCDCTL_ENDPOINTS")
     read = lab.exec(B, ["runuser", "-u", "backup", "--", "sh", "-euc", script]).stdout
     report.expect(read == "greeting\nhello\n", "etcdctl reads as the user `backup`")
     other = lab.exec(B, ["runuser", "-u", "games", "--", "sh", "-euc", script], check=False)
@@ -148,14 +148,14 @@ def exported_credential(lab: Lab, report: Report) -> None:
     notes = lab.exec(C, [*COMMAND, "laptop", "--out", "/root/laptop"]).stderr
     # If keel could not test the files, it says so in a note. There is no other note.
     report.expect("keel: " not in notes, f"keel tested the exported files: {notes!r}")
-    script = manual("export ETCDCTL_ENDPOINTS")
+    script = example("export ETCDCTL_ENDPOINTS")
     script = script.replace("/etc/keel/credentials/backup", "/root/laptop")
     read = lab.exec(C, ["sh", "-euc", script]).stdout
     report.expect(read == "greeting\nhello\n", "etcdctl reads with the exported files")
 
 
 def python_example(lab: Lab, report: Report) -> None:
-    page = MANUAL.with_name("python.md").read_text()
+    page = manual.read(MANUAL.with_name("python.md"))
     blocks = dict(re.findall(r"^```(python|text)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
     printed = lab.exec(C, ["python3", "-c", blocks["python"]]).stdout
     report.expect(printed == blocks["text"], f"the Python example prints: {printed}")

@@ -18,7 +18,7 @@ from netns.images.image import FOR_ROOTLESS
 from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.network.topology import Name
-from netns.steps import bridges, repository
+from netns.steps import bridges, manual, repository
 
 MANUAL = CHECKOUT / "docs/network.md"
 IMAGE = "localhost/app"
@@ -118,7 +118,7 @@ def _import_image(lab: Lab, name: Name, engine: str) -> None:
 
 def example(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> str:
     """Return the manual's only block that has this text, filled in for this member."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", manual.read(page), re.MULTILINE | re.DOTALL)
     (block,) = (str(block) for block in blocks if text in block)
     return block.replace("IMAGE", IMAGE).replace("ADDRESS", bridges.address(lab, name))
 
@@ -130,5 +130,5 @@ def type_example(lab: Lab, name: Name, text: str, page: Path = MANUAL) -> None:
 
 def database_url(container: Container) -> str:
     """Return the manual's connection to PostgreSQL for the container's bridge."""
-    (url,) = re.findall(rf"`{container.bridge}` \| `(postgresql://\S+)`", MANUAL.read_text())
+    (url,) = re.findall(rf"`{container.bridge}` \| `(postgresql://\S+)`", manual.read(MANUAL))
     return str(url)

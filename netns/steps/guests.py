@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.network.topology import Name
-from netns.steps import bridges
+from netns.steps import bridges, manual
 
 MANUAL = CHECKOUT / "docs/guests.md"
 INTERFACE = "guest0"
@@ -18,7 +18,7 @@ NAME, ADDRESS = "phone", "10.78.0.2"
 
 def example(text: str) -> str:
     """Return the manual's only block that has this text."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", manual.read(MANUAL), re.MULTILINE | re.DOTALL)
     (block,) = (str(block) for block in blocks if text in block)
     return block
 
@@ -65,5 +65,5 @@ def database_bridges() -> dict[str, str]:
 
 
 def database_url() -> str:
-    (url,) = re.findall(r"`(postgresql://\S+)`", MANUAL.read_text())
+    (url,) = re.findall(r"`(postgresql://\S+)`", manual.read(MANUAL))
     return str(url)

@@ -19,7 +19,7 @@ from netns.images.sources import CHECKOUT
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
-from netns.steps import etcdcluster, repository
+from netns.steps import etcdcluster, manual, repository
 
 MANUAL = CHECKOUT / "docs/postgresql.md"
 LAYERS = ("patroni", "database")
@@ -40,13 +40,13 @@ DEMOTION = "Demoting self ("
 
 def connection() -> str:
     """Return the manual's connection string for applications."""
-    (found,) = re.findall(r"^```\n(host=.*?)^```$", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
+    (found,) = re.findall(r"^```\n(host=.*?)^```$", manual.read(MANUAL), re.MULTILINE | re.DOTALL)
     return " ".join(found.split())
 
 
 def script_with(text: str, page: Path = MANUAL) -> str:
     """Return the page's only block of commands that has this text."""
-    blocks = re.findall(r"^```\w*\n(.*?)^```$", page.read_text(), re.M | re.S)
+    blocks = re.findall(r"^```\w*\n(.*?)^```$", manual.read(page), re.M | re.S)
     (script,) = (block for block in blocks if text in block)
     return str(script)
 

@@ -21,6 +21,7 @@ ENDING = (
     " docs/mesh.md has the steps for your own servers."
 )
 NEW_SPEC = "installation: {mode: cloud_advanced}\n"
+SERVERS = ("berlin", "oslo", "paris")
 COLUMNS = 80
 KEY, VALUE = b"greeting", b"hello"
 
@@ -77,44 +78,45 @@ def show(scratch):
     say(INTRODUCTION)
 
     chapter("1. Create a mesh")
-    tour.type("a", "keel mesh create --recovery-key /root/recovery.key")
+    tour.type("berlin", "keel mesh create --recovery-key /root/recovery.key")
     say("You move the recovery key to your laptop.")
-    recovery_key = (tour.home("a") / "recovery.key").read_text()
-    (tour.home("a") / "recovery.key").unlink()
+    recovery_key = (tour.home("berlin") / "recovery.key").read_text()
+    (tour.home("berlin") / "recovery.key").unlink()
 
     chapter("2. Add two machines")
-    for name in "bc":
-        tour.join(name, tour.type("a", "keel mesh invite"))
-    replace_kit.until_voters(world, "abc")
+    for name in SERVERS[1:]:
+        tour.join(name, tour.type("berlin", "keel mesh invite"))
+    replace_kit.until_voters(world, SERVERS)
     world.timers()
 
     chapter("3. Look at the status")
-    tour.type("b", "keel mesh status")
+    tour.type("oslo", "keel mesh status")
     say("The voters elect etcd's leader. The signer has the key of etcd's root certificate.")
-    world.host("a").etcd_at(LOCALHOST).put(KEY, VALUE)
-    say(f"A program on a stores {KEY.decode()}={VALUE.decode()} in etcd.")
+    world.host("berlin").etcd_at(LOCALHOST).put(KEY, VALUE)
+    say(f"A program on berlin stores {KEY.decode()}={VALUE.decode()} in etcd.")
 
     chapter("4. Renew the certificates")
     say("A timer renews the certificates long before they expire. This command renews them now.")
-    tour.type("b", "keel mesh etcd renew")
+    tour.type("oslo", "keel mesh etcd renew")
     world.timers(rounds=2)
 
     chapter("5. The first machine dies")
-    say("The machine a loses power for good. It was the signer.")
-    replace_kit.die(world, "a")
-    world.timers("b", "c", rounds=3)
-    tour.type("b", "keel mesh status")
+    say("The machine berlin loses power for good. It was the signer.")
+    replace_kit.die(world, ["berlin"])
+    world.timers("oslo", "paris", rounds=3)
+    tour.type("oslo", "keel mesh status")
 
     chapter("6. Replace it")
-    say("You copy the recovery key to b, and set up a machine with the host name spare.")
+    say("You copy the recovery key to oslo, and set up a machine with the host name spare.")
     world.node("spare").paths.spec.write_text(NEW_SPEC)
-    tour.copy(recovery_key, "b", "recovery.key")
-    tour.join("spare", tour.type("b", "keel mesh replace a --key /root/recovery.key --yes"))
-    say("You delete the recovery key on b, and wait a minute.")
-    (tour.home("b") / "recovery.key").unlink()
-    replace_kit.until_voters(world, ["b", "c", "spare"])
-    world.timers("b", "c", "spare")
-    tour.type("b", "keel mesh status")
+    tour.copy(recovery_key, "oslo", "recovery.key")
+    output = tour.type("oslo", "keel mesh replace berlin --key /root/recovery.key --yes")
+    tour.join("spare", output)
+    say("You delete the recovery key on oslo, and wait a minute.")
+    (tour.home("oslo") / "recovery.key").unlink()
+    replace_kit.until_voters(world, ["oslo", "paris", "spare"])
+    world.timers("oslo", "paris", "spare")
+    tour.type("oslo", "keel mesh status")
     value = world.host("spare").etcd_at(LOCALHOST).get(KEY)
     say(f"A program on the new machine reads {KEY.decode()}={value.decode()}.")
     say(ENDING)

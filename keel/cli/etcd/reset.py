@@ -15,7 +15,7 @@ from keel.record_types import replace
 
 
 @changes(
-    "keel mesh etcd reset --dead b --dead c",
+    "keel mesh etcd reset --dead oslo --dead paris",
     argument(
         "--dead",
         "NAME",

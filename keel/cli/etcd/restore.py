@@ -24,7 +24,7 @@ EXCERPT_BYTES = 40
 CONTEXT_BYTES = 10
 
 
-@reads("keel mesh etcd compare b", argument("name", "NAME", "the member to compare with"))
+@reads("keel mesh etcd compare oslo", argument("name", "NAME", "the member to compare with"))
 def compare(host: Host, *, name: str) -> Report:
     """List the etcd keys that differ between this member and another member.
 

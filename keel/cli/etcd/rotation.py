@@ -108,7 +108,7 @@ def rotate_ca(
 
 
 @changes(
-    "keel mesh etcd replace-ca-now --confirm a --follow",
+    "keel mesh etcd replace-ca-now --confirm berlin --follow",
     argument("--confirm", "NODE", "give this node's name to confirm the outage"),
     FOLLOW,
 )

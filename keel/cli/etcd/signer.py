@@ -26,7 +26,7 @@ ACTS = ("export", "move", "replace")
 
 
 @changes(
-    "keel mesh etcd signer move b",
+    "keel mesh etcd signer move oslo",
     argument(
         "act",
         "|".join(ACTS),

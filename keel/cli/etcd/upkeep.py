@@ -177,7 +177,7 @@ def alert(host: Host, *, test: bool) -> Report:
     return replace(result, failed=result.exit is not Exit.DONE, idle=not (test or channels))
 
 
-@changes("keel mesh etcd leader b", argument("name", "NAME", "the voter to make the leader"))
+@changes("keel mesh etcd leader oslo", argument("name", "NAME", "the voter to make the leader"))
 def leader(host: Host, *, name: str) -> Report:
     """Transfer the leadership of etcd to another voter.
 

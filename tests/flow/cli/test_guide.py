@@ -5,6 +5,7 @@ import re
 import pytest
 
 from keel.errors import Exit
+from netns.steps import manual
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from
 from tests.flow.recovery.key_kit import key_file
@@ -14,7 +15,7 @@ from tests.house.docs_kit import DOCS
 
 def blocks(heading, page="mesh.md"):
     """Return the code blocks of one section."""
-    section = (DOCS / page).read_text().partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    section = manual.read(DOCS / page).partition(f"## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(r"^```\n(.*?)^```$", section, flags=re.MULTILINE | re.DOTALL)
 
 

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from keel.errors import Exit
+from netns.steps import manual
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.world import World
@@ -13,7 +14,7 @@ from tests.house.docs_kit import DOCS
 
 @pytest.mark.lives
 def test_a_voter_joins_again_under_the_name_in_its_spec(tmp_path):
-    section = (DOCS / "members.md").read_text().partition("\n## Rename a member\n")[2]
+    section = manual.read(DOCS / "members.md").partition("\n## Rename a member\n")[2]
     leave, invite, join = re.findall(r"^[ac]# keel (.+)$", section.split("```")[1], re.MULTILINE)
     world = World(tmp_path / "world")
     formed(world)

@@ -19,7 +19,7 @@ def test_each_chapter_shows_its_event(tmp_path, capsys):
     assert joined.count("Joined the mesh") == 2
     assert "All is well. 3 of 3" in status
     assert "Renewed" in renewed
-    assert "keel mesh replace a" in dead
+    assert "keel mesh replace berlin" in dead
     assert "All is well. 3 of 3" in replaced
     assert "greeting=hello" in replaced
     assert str(tmp_path) not in output
