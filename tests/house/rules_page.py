@@ -8,6 +8,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from keel.cli.command_reference import markdown
+from keel.mesh.etcdmsg import verifygrants
 from tests.house.docs_kit import REPOSITORY, modules
 
 INTRODUCTION = """\
@@ -19,7 +20,7 @@ Programs can match the field `rule` of [an error](json.md#errors), because a rul
 later release may add rules. If another member has failed, the rule can also be an error's code.
 
 Each row has one of the rule's messages, in which … stands for a part that varies. A message may
-change in any release. If keel composes the whole message, the row names the module instead.
+change in any release. If keel composes the whole message, the row has the rule's meaning instead.
 
 | rule | message |
 |---|---|
@@ -40,6 +41,7 @@ CALLS = {
 RULE = re.compile(r"[\w-]+")
 VARIES = "…"
 FEWEST_WORDS = 2
+MEANINGS = Path(__file__).with_name("meanings.txt")
 
 
 def assignments(nodes):
@@ -118,7 +120,18 @@ def description(uses):
     for sentence in sorted(first_sentences, key=len):
         if len(re.findall(r"\w+", sentence)) >= FEWEST_WORDS:
             return markdown(re.sub(f"{VARIES}( ?{VARIES})+", VARIES, sentence))
-    return f"see `{uses[0][1]}`"
+    return None
+
+
+def meanings():
+    """Return the meaning of each rule that has no constant message."""
+    found = dict(row.split(" | ") for row in MEANINGS.read_text().splitlines() if row[0] != "#")
+    for kind, names in verifygrants.RULES.items():
+        subject = verifygrants.SUBJECTS[kind]
+        found[names.malformed] = f"{subject} is malformed"
+        found[names.signature] = f"{subject} has no valid signature"
+        found[names.other_mesh] = f"{subject} is for another mesh"
+    return found
 
 
 def page():
@@ -126,7 +139,9 @@ def page():
     rows = []
     for rule, uses in sorted(rules().items()):
         name = f"[`{rule}`](trouble.md#{rule})" if rule in chapters else f"`{rule}`"
-        rows.append(f"| {name} | {description(uses)} |\n")
+        text = description(uses) or meanings().get(rule)
+        assert text, f"add the meaning of {rule} to {MEANINGS}"
+        rows.append(f"| {name} | {text} |\n")
     return INTRODUCTION + "".join(rows)
 
 

@@ -12,6 +12,13 @@ def test_the_page_is_current():
     assert stored.splitlines() == rules_page.page().splitlines(), "run `make commands`"
 
 
+def test_exactly_the_rules_without_a_constant_message_have_a_meaning():
+    composed = {
+        rule for rule, uses in rules_page.rules().items() if not rules_page.description(uses)
+    }
+    assert composed == rules_page.meanings().keys()
+
+
 def test_a_rule_is_found_in_a_call_a_constant_a_table_and_a_default():
     expected = {"join-expired", "snapshot-not-voter", "rekey-clone", "reset-signature"}
     assert expected | {"window-open"} <= rules_page.rules().keys()
