@@ -26,8 +26,9 @@ def on_config(config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    if page.parent and page.parent.title in SEARCH_WEIGHTS:
-        page.meta["search"] = {"boost": SEARCH_WEIGHTS[page.parent.title]}
+    section = "Internals" if "design" in page.url else page.parent and page.parent.title
+    if section in SEARCH_WEIGHTS:
+        page.meta["search"] = {"boost": SEARCH_WEIGHTS[section]}
     return indent_lists(markdown)
 
 
