@@ -5,7 +5,7 @@ MERMAID_VERSION := 11.12.0
 MERMAID_SHA256 := 93492e4d609be83653a41c435f4cbd7e74419f7fa6b4fc90a8c983195f64af82
 MERMAID := $(KEEL_CACHE)/mermaid-$(MERMAID_VERSION).tgz
 # These files keep their paths, so that the same links work in a clone and in the site.
-SITE_FILES := $(wildcard *.md) docs netns/README.md tests/simulation/README.md LICENSE debian/changelog
+SITE_FILES := $(wildcard *.md) docs netns/README.md tests/simulation/README.md LICENSE debian/changelog ansible/CHANGELOG.md
 
 $(DOCS_VENV)/done:
 	@tests/venv $(DOCS_VENV) docs

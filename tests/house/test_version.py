@@ -1,3 +1,4 @@
+import re
 from datetime import datetime
 from email.utils import parsedate_to_datetime
 
@@ -5,6 +6,7 @@ import keel
 from tests.house.docs_kit import REPOSITORY
 
 CHANGELOG = REPOSITORY / "debian" / "changelog"
+COLLECTION = REPOSITORY / "ansible" / "CHANGELOG.md"
 
 
 def test_the_build_time_is_the_date_of_the_changelog():
@@ -23,9 +25,12 @@ def test_the_ansible_collection_has_the_version_of_the_code():
     )
 
 
-def test_every_release_with_a_required_action_is_in_the_news():
-    entries = f"\n{CHANGELOG.read_text()}".split("\nkeel ")
-    urgent = [entry.split()[0] for entry in entries if "[ Required actions ]" in entry]
+def test_the_news_announce_the_last_release_with_a_required_action():
+    """apt shows an entry of the news only if the entry is newer than the installed package."""
+    entries = re.split(r"^keel \(", CHANGELOG.read_text(), flags=re.MULTILINE)
+    entries += re.split(r"^## ", COLLECTION.read_text(), flags=re.MULTILINE)
+    urgent = [re.match(r"[\d.]+", entry)[0] for entry in entries if "Required actions" in entry]
+    last = max(urgent, key=lambda version: tuple(map(int, version.split("."))))
     news = CHANGELOG.with_name("NEWS").read_text()
-    assert "(0.7.0)" in urgent
-    assert [version for version in urgent if f"keel {version} " not in news] == []
+    assert news.startswith(f"keel ({last}) ")
+    assert "/usr/share/doc/keel/docs/upgrade-notes.md" in news
