@@ -168,8 +168,6 @@ class Paths:
         self.etcd_loaded = self.run / "etcd-loaded.json"
         self.etcd_package = self.run / "etcd-package.json"
         """The versions of etcd's package (keel.mesh.etcd.cluster.etcd_package)."""
-        self.etcd_permit = self.run / "etcd-permit.json"
-        """The start permit of a bootstrap (keel.mesh.etcd.local.start_permit)."""
         self.liveness = self.run / "liveness.json"
         """The last samples of each peer's traffic (keel.mesh.monitoring.deciding.liveness)."""
         self.path_findings = self.run / "paths.json"

@@ -47,11 +47,6 @@ def compose(
     machine = LinuxMachine(proc, clock)
 
     # The next functions import modules that status and sync do not need.
-    def permit() -> None:
-        from keel.entrypoints import etcd_start_check
-
-        etcd_start_check.permit(host, etcd_start_check.peer_checks(host))
-
     def run_here(request: str) -> bytes:
         from keel.mesh.handlers import worker
 
@@ -96,7 +91,7 @@ def compose(
         snapshots=SnapshotDisk(),
         open_snapshot=open_snapshot,
         open_member=private_etcd.open_member,
-        overlay=EtcdUnit(paths, files=files, units=units, proc=proc, before_birth=permit),
+        overlay=EtcdUnit(paths, files=files, units=units, proc=proc),
         worker=run_here,
         serve_page=serve_page,
     )

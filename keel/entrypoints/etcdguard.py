@@ -1,34 +1,30 @@
 """The start guard: ExecStartPre of etcd.service. Exit status 0 lets etcd start.
 
-The guard runs as root, outside etcd's sandbox. With a valid permit
-(keel.mesh.etcd.local.start_permit) it returns at once. Otherwise it imports and runs the full
-check.
+The guard runs as root, outside etcd's sandbox.
 """
 
 import os
 import sys
+from functools import partial
 
-from keel.mesh.etcd.local import start_permit
+from keel.entrypoints.composition_root import compose
+from keel.mesh.etcd.local.start_guard import PeerChecks, guard
+from keel.mesh.etcdclient import those_with_leader
+from keel.mesh.reconcile.repair.retry import run_with_repair
+from keel.mesh.reconcile.start_query import ask_members
 from keel.paths import Paths
-from keel.spec import etcd_overrides
-from keel.system.clock import SystemClock
-from keel.system.files import DurableFiles
+
+LEADER_SECONDS = 6.0
+"""A first connection takes four round trips of 250 ms. A lost packet adds one to three seconds."""
 
 
 def run(paths: Paths | None = None) -> int:
     """Return 0 if etcd may start. Otherwise raise Refused."""
-    paths = paths or Paths()
-    files = DurableFiles()
-    env = files.read(paths.etcd_config / etcd_overrides.ENV_FILE) or b""
-    unchanged = etcd_overrides.find_override(os.environ, env) is None
-    boot = start_permit.this_boot(files, paths)
-    now = SystemClock().monotonic()
+    host = compose(verbose=False, stderr=sys.stderr, paths=paths)
+    leaders = partial(those_with_leader, host.etcd_at, timeout_seconds=LEADER_SECONDS)
+    peers = PeerChecks(leaders=leaders, report=partial(ask_members, host))
     invocation = os.environ.get("INVOCATION_ID", "")
-    if unchanged and start_permit.consume(files, paths, boot=boot, now=now, invocation=invocation):
-        sys.stderr.write("etcd may start: keel has just checked this start for the bootstrap\n")
-        return 0
-    from keel.entrypoints import etcd_start_check
-    from keel.entrypoints.composition_root import compose
-
-    etcd_start_check.check(compose(verbose=False, stderr=sys.stderr, paths=paths))
+    check = partial(guard, host, peers, invocation=invocation, environment=os.environ)
+    allowed = run_with_repair(host, check)
+    sys.stderr.write(f"etcd may start: {allowed.why}\n")
     return 0

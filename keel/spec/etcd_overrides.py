@@ -19,8 +19,8 @@ import itertools
 import re
 import shlex
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False  # the start guard must not load keel.ports
 if TYPE_CHECKING:
     from keel.ports import UnitRuns
 

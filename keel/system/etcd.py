@@ -4,7 +4,7 @@ keel.mesh.etcdconf renders the content of the files.
 
 Invariants:
 (U1) `start` never waits for etcd, because etcd becomes ready only with a quorum. A start without
-     data may be a bootstrap, so `before_birth` is called before such a start.
+     data may be a bootstrap, so a program's `before_birth` is called before such a start.
 (U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker, so
      a crash never leaves the data in place without the marker.
 (U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.

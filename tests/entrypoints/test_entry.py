@@ -43,14 +43,6 @@ def test_version_and_help_import_no_library(argv):
     assert done.stdout.splitlines()[-1] == "[]"
 
 
-def test_the_guard_of_a_permitted_bootstrap_imports_no_library():
-    code = (
-        "import sys; import keel.entrypoints.etcdguard;"
-        f"print(sorted(set({(*HEAVY, 'ssl', 'dataclasses', 'keel.ports')!r}) & set(sys.modules)))"
-    )
-    assert python(code).stdout == "[]\n"
-
-
 def test_buffered_output_survives_the_exit(tmp_path):
     source = "import sys\ndef run():\n print(end='a'); print(end='b', file=sys.stderr); return 3"
     done = guarded(tmp_path, source)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import cast
 
 from keel.entrypoints.command import plan_command
-from keel.entrypoints.etcd_start_check import LEADER_SECONDS
+from keel.entrypoints.etcdguard import LEADER_SECONDS
 from keel.errors import EtcdError, KeelError
 from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily

@@ -65,7 +65,7 @@ def test_the_drop_in_is_written_once_and_systemd_is_reloaded(node):
 
 
 @pytest.mark.parametrize(("data", "judged"), [(False, 1), (True, 0)], ids=["bootstrap", "data"])
-def test_only_a_start_without_data_is_checked_in_advance(node, data, judged):
+def test_before_birth_is_called_only_for_a_start_without_data(node, data, judged):
     calls: list[int] = []
 
     def judge():

@@ -48,6 +48,8 @@ from keel.spec.model import Etcd, Switch
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
+ADDRESS_SECONDS = 60.0  # At a boot, the mesh address may appear after etcd's unit has started.
+
 
 class PeerReport(Struct, frozen=True, kw_only=True):
     """What the members that responded know about a start with data."""
@@ -71,12 +73,10 @@ def guard(
     *,
     invocation: str,
     environment: Mapping[str, str] | None = None,
-    address_seconds: float = 60.0,
 ) -> Allowed:
     """Prepare a start of etcd, or raise Refused.
 
     `invocation` is systemd's ID of this run of the unit, and `environment` is etcd's environment.
-    The guard waits up to `address_seconds` for the mesh address.
     """
     view = _observe(host)
     env = host.overlay.laid(ENV_FILE)
@@ -88,7 +88,7 @@ def guard(
     view = replace(view, foreign=foreign)
     refused_anyway = view.cluster.stage is Stage.IDLE or foreign is not None
     if not refused_anyway:
-        for _ in attempts(host.clock, address_seconds, pause=0.25):
+        for _ in attempts(host.clock, ADDRESS_SECONDS, pause=0.25):
             if view.address_present or host.overlay.address_usable(view.address):
                 view = replace(view, address_present=True)
                 break
@@ -109,9 +109,9 @@ def guard(
         wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
     host.overlay.lay(wanted)  # systemd reads etcd.env after the guard has exited
     if not invocation or is_running:
-        return allowed  # the guard ran for a permit or by hand, so no etcd loads these settings
+        return allowed  # the guard ran by hand, so no etcd loads these settings
     host.files.make_dir(host.paths.run)
-    host.files.write(host.paths.etcd_loaded, encode_loaded(host, invocation))
+    host.files.write(host.paths.etcd_loaded, _encode_loaded(host, invocation))
     return allowed
 
 
@@ -163,7 +163,7 @@ def refuse_next_start(host: Host) -> None:
     quota.refuse_restart(host, _next_quota(host, runs.environment), _other_members(view))
 
 
-def encode_loaded(host: Host, invocation: str) -> bytes:
+def _encode_loaded(host: Host, invocation: str) -> bytes:
     """Return the content of etcd-loaded.json for a start with the installed settings."""
     options = installed_options(host)
     loaded = Loaded(
