@@ -15,6 +15,7 @@ class UnitRuns(Struct, frozen=True, kw_only=True):
     before: str = ""
     user: str = ""
     environment: str = ""  # without the content of EnvironmentFile=
+    environment_files: tuple[tuple[str, bool], ...] = ()  # each path, and whether it is optional
 
 
 class UnitState(Struct, frozen=True, kw_only=True):

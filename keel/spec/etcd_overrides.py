@@ -86,6 +86,7 @@ FREE = frozenset(
 DEBIAN = frozenset({"ETCD_NAME", "ETCD_DATA_DIR=/var/lib/etcd/default"})
 """The Environment= entries of Debian's unit, as NAME or NAME=VALUE. They cause no warning."""
 ENV_FILE = "etcd.env"
+MAX_FILE_BYTES = 1 << 20  # of an operator's EnvironmentFile=
 PROGRAM = "/usr/bin/etcd"
 GUARD = "/usr/libexec/keel/etcd-guard"
 LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
@@ -93,6 +94,7 @@ LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
 USER = "etcd"
 
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
+_ASSIGNMENT = re.compile(r"^[ \t]*([A-Za-z_]\w{0,99})[ \t]*=(.*)", re.MULTILINE)
 
 
 def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
@@ -139,12 +141,10 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
     return tuple(overridden)
 
 
-def names_in(environment_file: bytes) -> tuple[str, ...]:
+def variables_in(environment_file: bytes) -> dict[str, str]:
     """Return the variables that such a file sets. The values may be secrets."""
-    text = environment_file.decode(errors="replace")
-    return tuple(
-        dict.fromkeys(re.findall(r"^[ \t]*([A-Za-z_]\w{0,99})[ \t]*=", text, re.MULTILINE))
-    )
+    assignments = _ASSIGNMENT.findall(environment_file.decode(errors="replace"))
+    return {name: value.strip().strip("\"'") for name, value in assignments}
 
 
 def find_unit_override(runs: UnitRuns) -> str | None:

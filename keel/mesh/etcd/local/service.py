@@ -38,7 +38,6 @@ from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
 MAX_STEPS = 16  # more than a bootstrap needs; keeps a faulty plan from looping forever
-MAX_DEFAULTS_BYTES = 1 << 20
 
 DONE: Mapping[Action, str] = {
     Action.REMOVE_STRAY: "deleted the empty data that etcd-server created when it was installed",
@@ -268,7 +267,9 @@ def ignored_defaults(host: Host) -> tuple[str, ...]:
     if not is_installed(host):
         return ()
     try:
-        content = host.files.read_shared(host.paths.etcd_defaults, max_bytes=MAX_DEFAULTS_BYTES)
+        content = host.files.read_shared(
+            host.paths.etcd_defaults, max_bytes=etcd_overrides.MAX_FILE_BYTES
+        )
     except KeelError:
         return ()  # etcd does not need the file, so the status must not fail because of it.
-    return etcd_overrides.names_in(content or b"")
+    return tuple(etcd_overrides.variables_in(content or b""))

@@ -16,16 +16,21 @@ Invariants:
      program that reads it, and the installation of a package makes no restart due.
 (S7) etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
 (S8) Only the first query goes to all members. So silent members cost a start one timeout together.
+(S9) A failed write never prevents a start with data, unless one of etcd's files is missing. The
+     cluster may need this voter, and etcd's data may be on another disk.
+(S10) `refuse_next_start` makes each check of the guard that needs no other member. So keel does not
+     stop an etcd that the guard would keep down.
 """
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import DeadlinePassed, EtcdError, PkiRejected, Refused, StateCorrupt
+from keel.errors import DeadlinePassed, DiskTrouble, EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import disk_age, machine_check, quota, status as local_status
@@ -39,7 +44,7 @@ from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store, unit_quota
-from keel.ports import Host, UnitState, attempts
+from keel.ports import Host, UnitRuns, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
 from keel.record_types import replace
@@ -107,12 +112,40 @@ def guard(
     wanted = files_to_install(State(host), view.address, initial, options=options, version=version)
     if not wanted and env:  # the record is lost, but etcd must not run without its CRL
         wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
-    host.overlay.lay(wanted)  # systemd reads etcd.env after the guard has exited
-    if not invocation or is_running:
-        return allowed  # the guard ran by hand, so no etcd loads these settings
-    host.files.make_dir(host.paths.run)
-    host.files.write(host.paths.etcd_loaded, _encode_loaded(host, invocation))
+    _install(host, wanted, has_data=not is_empty)  # systemd reads etcd.env after the guard's exit
+    if invocation and not is_running:  # Otherwise the guard runs by hand, and no etcd starts.
+        _record_start(host, invocation, has_data=not is_empty)
     return allowed
+
+
+def _install(host: Host, wanted: Mapping[str, Secret], *, has_data: bool) -> None:
+    try:
+        host.overlay.lay(wanted)
+    except DiskTrouble as trouble:
+        if not has_data or not all(host.overlay.laid(name) for name in wanted):
+            raise
+        host.console.say(f"etcd starts with its previous files: {trouble.summary()}")  # (S9)
+
+
+def _record_start(host: Host, invocation: str, *, has_data: bool) -> None:
+    """Write etcd-loaded.json. A start without data needs that file for `started_before`."""
+    options = installed_options(host)
+    loaded = Loaded(
+        settings=settings_hash(host),
+        invocation=invocation,
+        election_ms=options.election_ms,
+        ipv4_loopback=options.ipv4_loopback is Switch.ON,
+        at=host.clock.monotonic(),
+    )
+    try:
+        host.files.make_dir(host.paths.run)
+        host.files.write(host.paths.etcd_loaded, codec.dumps(loaded))
+    except DiskTrouble as trouble:
+        if not has_data:
+            raise
+        host.console.say(f"etcd starts without a record of this check: {trouble.summary()}")  # (S9)
+        with suppress(DiskTrouble):  # The settings of the previous run would make a restart due.
+            host.files.remove(host.paths.etcd_loaded)
 
 
 def _next_quota(host: Host, variables: str) -> int | None:
@@ -156,24 +189,25 @@ def refuse_next_start(host: Host) -> None:
     No other member is queried, unless the quota is lowered, or the data has outgrown the quota.
     """
     runs = host.units.state(ETCD_UNIT).runs
-    foreign = etcd_overrides.find_unit_override(runs)
-    restored = disk_age.is_restored(host, store.load(host))
-    view = replace(_observe(host), foreign=foreign, restored=restored)
+    foreign = etcd_overrides.find_unit_override(runs) or _find_in_environment_files(host, runs)
+    view = _with_roster(host, replace(_observe(host), foreign=foreign), None)
     judge_start(view, host.clock.now())
     quota.refuse_restart(host, _next_quota(host, runs.environment), _other_members(view))
 
 
-def _encode_loaded(host: Host, invocation: str) -> bytes:
-    """Return the content of etcd-loaded.json for a start with the installed settings."""
-    options = installed_options(host)
-    loaded = Loaded(
-        settings=settings_hash(host),
-        invocation=invocation,
-        election_ms=options.election_ms,
-        ipv4_loopback=options.ipv4_loopback is Switch.ON,
-        at=host.clock.monotonic(),
-    )
-    return codec.dumps(loaded)
+def _find_in_environment_files(host: Host, runs: UnitRuns) -> str | None:
+    """The guard gets these variables from systemd, but `systemctl show` prints only the paths."""
+    variables: dict[str, str] = {}
+    for path, is_optional in runs.environment_files:
+        file = host.paths.root / path.lstrip("/")
+        content = host.files.read_shared(file, max_bytes=etcd_overrides.MAX_FILE_BYTES)
+        if content is None and not is_optional and "*" not in path:
+            return f"the missing file {path} (EnvironmentFile=)"
+        variables |= etcd_overrides.variables_in(content or b"")
+    for name in etcd_overrides.UNSET:
+        variables.pop(name, None)
+    env = host.overlay.laid(ENV_FILE)
+    return etcd_overrides.find_override(variables, env.reveal() if env else b"")
 
 
 def is_awaited(

@@ -57,8 +57,8 @@ ENTRIES: Mapping[Code, Entry] = {
         explained_by=_NO_VOTERS,
     ),
     Code.ETCD_UNGUARDED: critical(
-        "etcd on this node was started without keel's safety checks. It may be running outside the"
-        " cluster, or with wrong settings",
+        "etcd on this node was started without keel's safety checks, or while /run was full. etcd"
+        " may be running outside the cluster, or with wrong settings",
         "run `systemctl restart etcd`",
     ),
     Code.ETCD_UNIT_CHANGED: critical(
