@@ -8,7 +8,6 @@ from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import Exit, KeelError, Refused
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import SETTINGS
 from keel.mesh.node import store
 from keel.mesh.reconcile import copy_settings
 from keel.mesh.reconcile.copy_settings import Proposal
@@ -67,8 +66,6 @@ def after_join(host: Host, inviter: Member, *, asks: bool, is_repeated: bool) ->
     join also applies what an interrupted one has copied.
     """
     later = f"hint: run `keel spec copy {inviter.display}` to copy the settings later"
-    if asks and not inviter.speaks(SETTINGS):
-        return Report()
     try:
         proposal = copy_settings.propose(host, inviter)
         if not proposal.comparison.changes and not (is_repeated and proposal.plan):

@@ -24,8 +24,8 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
-    NEW_IN_LOWEST_VERSION,
     QUOTA,
+    REQUIRED_FEATURE,
     Admission,
     Genesis,
     RecoveryKey,
@@ -109,7 +109,7 @@ class Member(Struct, frozen=True, kw_only=True):
 
         A joining member has no self record yet, and is treated like any other member.
         """
-        return self.self_record is not None and not self.speaks(NEW_IN_LOWEST_VERSION)
+        return self.self_record is not None and not self.speaks(REQUIRED_FEATURE)
 
     def speaks(self, kind: str) -> bool:
         """Return whether the member's version of keel supports this kind of record or message."""

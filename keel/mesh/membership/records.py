@@ -40,7 +40,7 @@ KEY_REMOVAL = "key-removal"
 SIGNER_COPY = "signer-copy"
 
 # These are kinds of messages, not of records. Members list all of them in `versions`, because
-# keel 0.5 sends each kind only to members that list it.
+# keel 0.9 sends some kinds only to members that list them.
 RESTART = "restart"  # asks a voter whether this node may restart its etcd
 HANDOVER = "handover"  # moves the signer's keys to another member
 CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
@@ -64,9 +64,9 @@ SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 
-LOWEST_VERSION = "0.5"
-"""The oldest release whose members work in one mesh with this release."""
-NEW_IN_LOWEST_VERSION = ALERT_LOG
+LOWEST_VERSION = "0.7"
+"""An older member is reported as too old. Only the previous release is tested with this one."""
+REQUIRED_FEATURE = SOCKETS
 """A self record has no release number, so this word tells that release from the older ones."""
 
 # keel.mesh.membership.announced has the words for a member's settings and disks.

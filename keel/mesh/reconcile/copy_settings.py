@@ -113,7 +113,7 @@ def _refuse_source(host: Host, node: Node, source: Member) -> None:
             f"cannot copy the settings of {name}, which is blocked on this node",
             f"name another member, or run `keel mesh unblock {name}` first",
         )
-    if not source.speaks(SETTINGS):
+    if source.is_too_old:
         raise Refused(
             "copy-too-old",
             f"cannot copy the settings of {name}: keel on {name} is too old",

@@ -1,4 +1,4 @@
-"""Only the previous release works with this one. An older member causes one warning."""
+"""A member whose keel is too old causes one warning."""
 
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.membership.records import VERSIONS
@@ -10,11 +10,12 @@ from tests.flow.threats.threats_kit import admit_key, keep
 
 world = given(three_voters)
 
-KINDS_OF_0_4 = """admission ballot call-back credentials crl domain-name election genesis handover
-holder key-removal package reach recovery-file recovery-key recovery-seed refused-clients removal
-replacement reset restart rotation rotation-phase self signer-copy signing typed vote"""
-WORDS_OF_0_4 = tuple(f"{kind}.v1" for kind in KINDS_OF_0_4.split())
-WORDS_OF_0_5 = (*WORDS_OF_0_4, "alert-log.v1")
+KINDS_OF_0_6 = """admission alert-log ballot call-back credentials crl domain-name election genesis
+handover health history holder key-removal package reach recovery-file recovery-key recovery-seed
+refused-clients removal replacement reset restart rotation rotation-phase self settings signer-copy
+signing typed vote"""
+WORDS_OF_0_6 = tuple(f"{kind}.v1" for kind in KINDS_OF_0_6.split())
+WORDS_OF_0_9 = (*WORDS_OF_0_6, "formation.v1", "port-certificate.v1", "quota.v1", "sockets.v1")
 
 
 def announce(world, words):
@@ -29,23 +30,23 @@ def warned(world, name="a"):
 
 
 def test_this_release_announces_every_word_that_the_previous_release_looks_for():
-    assert set(WORDS_OF_0_5) <= set(VERSIONS)
+    assert set(WORDS_OF_0_9) <= set(VERSIONS)
 
 
 def test_a_member_of_the_previous_release_causes_no_warning(world):
-    announce(world, WORDS_OF_0_5)
+    announce(world, WORDS_OF_0_9)
     assert warned(world) == []
 
 
 def test_an_older_member_causes_one_warning_until_its_first_sync_after_the_upgrade(world):
-    announce(world, WORDS_OF_0_4)
+    announce(world, WORDS_OF_0_6)
     assert (warned(world), warned(world, "c")) == (["member-too-old"], [])
     world.sync("c")
     assert warned(world) == []
 
 
 def test_an_older_member_cannot_become_the_signer(world):
-    announce(world, WORDS_OF_0_4)
+    announce(world, WORDS_OF_0_6)
     status, error = document(world, "a", "mesh etcd signer move c")
     assert (status, error["rule"]) == (3, "signer-unfit")
 

@@ -6,9 +6,7 @@ import pytest
 
 from keel.cli.status import collect_status
 from keel.errors import Exit
-from keel.mesh.membership.records import HEALTH, HISTORY, SELF
-from keel.mesh.node import store
-from keel.record_types import replace
+from keel.mesh.membership.records import HISTORY
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.agreement_kit import assert_one_story, page_text
@@ -240,16 +238,7 @@ def test_a_member_that_is_catching_up_still_reports_its_paths(healthy):
     assert document(healthy, "a", "mesh status")[1]["paths"] == before
 
 
-def test_members_of_the_previous_release_are_not_asked_but_their_alerts_are_in_the_log(back):
-    for name in "acd":
-        node = back.loaded(name)
-        last = node.me.self_record
-        words = tuple(
-            word for word in last.versions if word not in (f"{HEALTH}.v1", f"{HISTORY}.v1")
-        )
-        record = node.seal(SELF, replace(last, versions=words, counter=last.counter + 1))
-        store.merge_into(back.host("b"), back.loaded("b"), [record])
+def test_the_alerts_of_a_member_that_reports_no_history_are_in_the_log(back):
+    back.net.unanswered.update((name, HISTORY) for name in "acd")
     back.host("b").paths.alerts.unlink()
     assert texts(lasting(back, "b"))[0] == OUTAGE.partition(";")[0]
-    paths = document(back, "b", "mesh status")[1]["paths"]
-    assert "unknown" not in [row["path"] for row in paths]

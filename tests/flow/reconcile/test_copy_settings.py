@@ -7,7 +7,7 @@ import pytest
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.membership import announced
 from keel.mesh.membership.members import words_of
-from keel.mesh.membership.records import SELF, SETTINGS
+from keel.mesh.membership.records import REQUIRED_FEATURE, SELF
 from keel.mesh.node import store
 from keel.ports.links import Link
 from keel.record_types import replace
@@ -40,10 +40,10 @@ def refused(world, name, line, status=3):
 
 
 def make_old(world, name):
-    """Let a member announce only what keel 0.5 does, until its next sync."""
+    """Let a member announce a release that is too old, until its next sync."""
     node = world.loaded(name)
     last = node.me.self_record
-    versions = tuple(word for word in last.versions if word != f"{SETTINGS}.v1")
+    versions = tuple(word for word in last.versions if word != f"{REQUIRED_FEATURE}.v1")
     record = node.seal(SELF, replace(last, versions=versions, counter=last.counter + 1))
     for member in "abc":
         store.merge_into(world.host(member), world.loaded(member), [record])
@@ -259,9 +259,9 @@ def test_a_member_without_etcd_does_not_hide_that_the_copies_have_ended(world):
     assert "copies-ended" in [warning["code"] for warning in warnings]
 
 
-@pytest.mark.parametrize("old", "ab")
-def test_the_hint_asks_for_an_edit_where_the_command_would_not_work(world, old):
-    make_old(world, old)
+def test_the_hint_asks_for_an_edit_while_the_member_with_the_setting_is_down(world):
+    world.off("a")
+    world.timers("b", "c")
     note = advice(world)["member-without-alerts"]
     assert note["remedy"] == "set monitor.channels in /etc/keel/spec.yaml on b and c"
 
@@ -335,11 +335,11 @@ def test_there_is_no_question_without_settings_or_with_json(world, inviter, opti
     )
 
 
-def test_an_inviter_of_the_previous_release_is_not_asked(world):
+def test_a_join_succeeds_although_the_inviter_is_too_old_for_a_copy(world):
     line = invited(world)
     make_old(world, "a")
     world.node("a").units.on_start.clear()  # No sync announces the new release again.
-    assert with_pasted_token(world, "d", line, "y\n")[::2] == (0, "")
+    assert with_pasted_token(world, "d", line, "y\n")[0] == 0
     status, _, notes = typed(world, "d", f"{line} --copy-settings")
     assert (status, "keel on a is too old" in str(notes)) == (4, True)
     assert world.member("a", "d")

@@ -9,8 +9,8 @@ from keel.errors import Exit
 from keel.mesh.etcd.backup import encryption
 from keel.mesh.membership.records import (
     KINDS,
-    NEW_IN_LOWEST_VERSION,
     RECOVERY_KEY,
+    REQUIRED_FEATURE,
     VERSIONS,
     RecoveryKey,
 )
@@ -321,9 +321,7 @@ def test_only_the_senior_member_creates_the_first_key(plain):
 
 
 def test_an_older_member_must_be_upgraded_first(plain):
-    versions = tuple(
-        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
-    )
+    versions = tuple(version for version in VERSIONS if not version.startswith(REQUIRED_FEATURE))
     for name in "ac":
         keep(plain, name, [says(plain, "c", versions=versions)])
     line = f"{COMMAND} {key_file(plain)}"

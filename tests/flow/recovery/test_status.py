@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, SIGNER_COPY, VERSIONS
+from keel.mesh.membership.records import REQUIRED_FEATURE, SIGNER_COPY, VERSIONS
 from keel.mesh.recovery import signer_copy
 from tests.cases import cases
 from tests.factories_mesh import nonce
@@ -99,9 +99,7 @@ def test_a_copy_of_another_root_is_reported(world):
 
 
 def test_a_member_with_an_older_keel_is_reported(world):
-    versions = tuple(
-        version for version in VERSIONS if not version.startswith(NEW_IN_LOWEST_VERSION)
-    )
+    versions = tuple(version for version in VERSIONS if not version.startswith(REQUIRED_FEATURE))
     keep(world, "a", [says(world, "c", versions=versions)])
     assert recovery(world, "a")["remedy"] == "upgrade keel on c"
     world.net.clock.leap(3600)

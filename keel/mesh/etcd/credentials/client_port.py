@@ -74,7 +74,7 @@ def report(host: Host) -> ClientPortAnswer:
 
 def fetch(host: Host, node: Node, members: Container[SigningKey]) -> dict[SigningKey, bytes]:
     """Return the members' newest certificates, unverified. Silent members are left out."""
-    asked = [one for one in others(node) if one.key in members and one.speaks(PORT_CERTIFICATE)]
+    asked = [one for one in others(node) if one.key in members]
     replies = rpc.poll(
         host, node, asked, Ask(), PORT_CERTIFICATE, ClientPortAnswer, timeout_seconds=PROBE_SECONDS
     )

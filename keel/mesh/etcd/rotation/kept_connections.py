@@ -25,8 +25,7 @@ def own_answer(host: Host) -> SocketsAnswer:
 def gather(host: Host, node: Node) -> dict[str, bool | None]:
     """Return by name whether a member can close connections. None means that it has not said."""
     others = capable_others(node)
-    asked = [member for member in others if member.speaks(SOCKETS)]
-    replies = rpc.poll(host, node, asked, Ask(), SOCKETS, SocketsAnswer)
+    replies = rpc.poll(host, node, others, Ask(), SOCKETS, SocketsAnswer)
     answers = {one.display: replies[one].can_close if one in replies else None for one in others}
     answers[node.name] = own_answer(host).can_close
     return dict(sorted(answers.items()))

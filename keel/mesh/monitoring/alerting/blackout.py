@@ -59,7 +59,7 @@ def _alert(
     host: Host, node: Node, own: Episode, channels: Collection[str], needed: int
 ) -> Alert | None:
     """`needed` members must respond, and all that respond must have been off."""
-    asked = [member for member in _responding(host, node) if member.speaks(HISTORY)]
+    asked = list(_responding(host, node))
     answers = rpc.poll(host, node, asked, Ask(), HISTORY, History)
     histories = {member.display: history for member, history in answers.items()}
     histories[node.name] = History(episodes=(own,))

@@ -54,8 +54,7 @@ def gather(
     A member's `alerts` stand in for the time in which it ran a release without a history.
     """
     present = [member for member in others(node) if member.display not in silent]
-    asked = [member for member in present if member.speaks(HISTORY)]
-    answers = rpc.poll(host, node, asked, Ask(), HISTORY, History)
+    answers = rpc.poll(host, node, present, Ask(), HISTORY, History)
     found = {member.display: answers.get(member, History()) for member in present}
     with suppress(StateCorrupt):  # The caller reports that this node's alerts are missing.
         found[node.name] = _with_formation(host, node, _own(host))

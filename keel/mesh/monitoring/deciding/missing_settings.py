@@ -10,7 +10,6 @@ from keel.mesh.membership.members import (
     shared_election_ms,
     words_of,
 )
-from keel.mesh.membership.records import QUOTA, SETTINGS
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
 from keel.mesh.monitoring.problems.catalog import note, with_remedy
@@ -35,7 +34,7 @@ def advice(mesh: MeshReport) -> Iterator[Problem]:
         # A silent member may have got the settings since its last announcement.
         lacking = [member for member in concerned if member not in having and member.key in up]
         if having and lacking:
-            sources = [member for member in having if member.key in up and member.speaks(SETTINGS)]
+            sources = [member for member in having if member.key in up]
             found = note(code, subject=_names(lacking), detail=_names(having))
             yield with_remedy(found, _remedy(setting.path, lacking, sources))
     yield from _different_elections(with_etcd, up)
@@ -47,7 +46,7 @@ def _different_elections(members: Sequence[Member], up: Collection[str]) -> Iter
         member.display: election_of(member)
         or shared_election_ms(other for other in members if other is not member)
         for member in members
-        if member.key in up and member.speaks(QUOTA)  # An older keel announces no timeout.
+        if member.key in up
     }
     if len(set(timeouts.values())) > 1:
         listed = ", ".join(f"{timeout} ms on {name}" for name, timeout in timeouts.items())
@@ -61,7 +60,7 @@ def _different_elections(members: Sequence[Member], up: Collection[str]) -> Iter
 
 
 def _remedy(setting: str, lacking: Sequence[Member], sources: Sequence[Member]) -> Remedy:
-    if not sources or not all(member.speaks(SETTINGS) for member in lacking):
+    if not sources:
         return Remedy.of(f"set {setting} in /etc/keel/spec.yaml on {_names(lacking)}")
     command = f"keel spec copy {sources[0].display}"
     otherwise = f"if the command leaves an entry out, add that entry to {setting} yourself"

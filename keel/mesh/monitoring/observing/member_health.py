@@ -4,7 +4,6 @@ The request replaces the one for a member's paths, so the status takes no longer
 """
 
 from collections.abc import Collection
-from functools import partial
 
 from msgspec import Struct
 
@@ -15,7 +14,6 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import HEALTH, check_length
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import path_status
 from keel.mesh.reach.messages import ReachAnswer
 from keel.ports import Host, Meanwhile
 
@@ -45,13 +43,10 @@ class Survey:
         self.critical: dict[Member, tuple[str, ...]] = {}
 
     def ask(self, members: Collection[Member], seconds: float, meanwhile: Meanwhile | None) -> None:
-        """Members of the previous release are asked only for their paths, at the same time."""
         host, node = self._host, self._node
-        asked = {member: Ask() for member in members if member.speaks(HEALTH)}
-        older = [member for member in members if member not in asked]
-        ask_older = partial(self._ask_paths, older, seconds, meanwhile)
+        asked = dict.fromkeys(members, Ask())
         replies = rpc.call_all(
-            host, node, asked, HEALTH, HealthAnswer, timeout_seconds=seconds, meanwhile=ask_older
+            host, node, asked, HEALTH, HealthAnswer, timeout_seconds=seconds, meanwhile=meanwhile
         )
         for member, answer in rpc.bodies(replies).items():
             name = member.display
@@ -61,11 +56,3 @@ class Survey:
             self.critical[member] = tuple(texts)
             if len(store.others(node)) > 1:  # In a mesh of two, this node knows the only path.
                 self.paths[member] = answer.paths
-
-    def _ask_paths(
-        self, members: Collection[Member], seconds: float, meanwhile: Meanwhile | None
-    ) -> None:
-        host, node = self._host, self._node
-        self.paths |= path_status.ask(
-            host, node, members, timeout_seconds=seconds, meanwhile=meanwhile
-        )

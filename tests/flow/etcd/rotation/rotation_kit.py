@@ -11,7 +11,7 @@ from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
-from keel.mesh.membership.records import NEW_IN_LOWEST_VERSION, SELF, VERSIONS, SelfRecord
+from keel.mesh.membership.records import REQUIRED_FEATURE, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import self_record, store
 from tests.records import replace
 
@@ -90,7 +90,7 @@ def age(world, name="b", *, told="a"):
     host, node, older = world.host(told), world.loaded(told), world.loaded(name)
     raw = self_record.newest_of(node, older.key) or b""
     record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
-    versions = tuple(one for one in VERSIONS if not one.startswith(NEW_IN_LOWEST_VERSION))
+    versions = tuple(one for one in VERSIONS if not one.startswith(REQUIRED_FEATURE))
     newer = replace(record, versions=versions, counter=record.counter + 1)
     with store.locked(host):
         store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))
