@@ -5,11 +5,12 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from keel.cli import invite, join_vote, prompt, recovery_key, remove, render, spec_copy
+from keel.cli import invite, prompt, recovery_key, remove, render, spec_copy
 from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
 from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.etcd.cluster import quorum_policy
+from keel.mesh.invite.token import Token
 from keel.mesh.lifecycle import (
     create as create_flow,
     join_mode,
@@ -162,7 +163,7 @@ def join(
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
     asks = token_file is None and spec_copy.may_ask(as_json)  # A script may have a terminal.
-    no_etcd = no_etcd or join_vote.declines(host, spec, token, asks=asks)
+    no_etcd = no_etcd or _declines_vote(host, spec, token, asks=asks)
     if no_etcd:
         spec = join_mode.without_etcd(spec)
     steps = etcd_hooks.JoinSteps(host, spec, token)
@@ -316,3 +317,11 @@ def up(host: Host) -> Report:
 
 def _node_fields(node: store.Node) -> dict[str, Any]:
     return {"mesh": node.mesh, "prefix": node.prefix.compressed, "address": node.address}
+
+
+def _declines_vote(host: Host, spec: Spec, token: Token, *, asks: bool) -> bool:
+    """State what this node's vote may cost. Return whether the operator joins without etcd."""
+    if not join_site.may_share_a_site(host, spec, token):
+        return False
+    host.console.say(join_site.CONSEQUENCES)
+    return asks and not host.dry_run and prompt.agrees("Join without a vote, as with --no-etcd?")

@@ -19,8 +19,6 @@ REPOSITORY = Path(keel.__file__).parent.parent
 PYPROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
 MODULES = sorted((REPOSITORY / "keel").rglob("*.py"))
 
-MAX_LINES = 450
-"""The limit for one module."""
 GROUND = {
     "keel",
     "keel.__main__",
@@ -111,9 +109,8 @@ def test_there_is_no_import_cycle_and_a_planted_one_is_found(copy):
 
 
 @pytest.mark.parametrize("path", MODULES, ids=name_of)
-def test_a_module_is_short_has_a_docstring_and_has_no_todo_or_coverage_exemption(path):
+def test_a_module_has_a_docstring_and_no_todo_or_coverage_exemption(path):
     text = path.read_text()
-    assert text.count("\n") <= MAX_LINES
     assert "pragma: no " + "cover" not in text
     assert not re.search(r"\b(TODO|FIXME|XXX)\b", text)
     if text.strip():

@@ -4,6 +4,7 @@ A pass runs every minute, and at once after a join. It may be killed at any poin
 repeats the work.
 """
 
+import errno
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
@@ -16,7 +17,7 @@ from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import invite_cancellation, inviter
-from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.members import Member, join_names, list_names
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.monitoring.alerting import alert_watch, downtime
 from keel.mesh.monitoring.deciding.liveness import PeerSample
@@ -27,6 +28,7 @@ from keel.mesh.node import (
     hosts_file,
     last_pass,
     net_settings,
+    removed,
     self_record,
     spec_file,
     store,
@@ -34,7 +36,7 @@ from keel.mesh.node import (
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
 from keel.mesh.reach import hint_updates, host_names, renumbering
-from keel.mesh.reconcile import sync_remedy
+from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -135,7 +137,7 @@ def _sync(
     synced = Synced(reached=reached, learned=sum(learned[name] for name in reached))
     if errors:
         missing = tuple(errors[name].summary() for name in sorted(errors))
-        remedy = sync_remedy.remedy(host, node, errors, reached, manual)
+        remedy = _remedy(host, node, errors, reached, manual)
         return Incomplete(value=synced, missing=missing, remedy=remedy)
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
@@ -371,3 +373,42 @@ def exchange_rosters(
 def _ask_again(node: Node, *, but: Collection[str]) -> dict[Member, exchange.RosterRequest]:
     members = [member for member in others(node) if member.display not in but]
     return dict.fromkeys(members, exchange.first_request(node.roster))
+
+
+def _remedy(
+    host: Host,
+    node: Node,
+    errors: Mapping[str, KeelError],
+    reached: Collection[str],
+    manual: Collection[Member],
+) -> str:
+    """Name a known cause of the failures. `manual` are the members with an operator's endpoint."""
+    if node.is_removed:
+        refusal = removed.refusal(host)
+        return f"{refusal.summary()}, so {refusal.remedy()}"
+    failures = [error for error in errors.values() if isinstance(error, PeerError)]
+    closed = [error.member for error in failures if error.error_number == errno.ECONNREFUSED]
+    if len(closed) == len(errors):
+        return f"the tunnel works. Run `keel mesh doctor` on {join_names(closed)}"
+    if any(member.display in reached for member in manual):
+        return (
+            "run the same command on the members that did not respond, if they are running. keel"
+            " then finds them"
+        )
+    see_status = "run `keel mesh status`, and follow its hints. The timer retries every minute"
+    if reached or closed or any(error.signed_at for error in failures):
+        return see_status
+    if _has_no_route(host, node):
+        return (
+            "this node has no route to any member. Repair its network connection, which"
+            " `ip route` and `ip -6 route` show. The timer retries every minute"
+        )
+    return (
+        f"{see_status}. If all members have new addresses, run"
+        " `keel mesh sync --at NAME=ADDRESS:PORT` with the new endpoint of one member"
+    )
+
+
+def _has_no_route(host: Host, node: Node) -> bool:
+    addresses = {at.host for known in direct_endpoints(host, node).values() for at in known}
+    return bool(addresses) and not any(map(host.links().interface_for, addresses))

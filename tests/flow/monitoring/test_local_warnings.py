@@ -11,8 +11,7 @@ from keel.mesh.monitoring.deciding.local_report import (
     RecoveryGap,
     UnfinishedRestore,
 )
-from keel.mesh.monitoring.deciding.local_warnings import warnings
-from keel.mesh.monitoring.deciding.recovery_warnings import GRACE
+from keel.mesh.monitoring.deciding.local_warnings import RECOVERY_GRACE, warnings
 from keel.mesh.wireguard.bridge_survey import Bridges
 from keel.record_types import replace
 from keel.spec.model import Spec
@@ -49,7 +48,7 @@ def test_the_warnings_keep_their_order(mesh):
         failed_sync=("x", "y"),
         hosts_error="x",
         heartbeat_error="x",
-        recovery_gap=gap(mesh, GRACE, True),
+        recovery_gap=gap(mesh, RECOVERY_GRACE, True),
         is_joining=True,
         unfinished_restore=UnfinishedRestore(record=PATH, text="x", remedy="y"),
         has_saved_relay_table=True,
@@ -67,8 +66,12 @@ def test_the_warnings_keep_their_order(mesh):
 @cases(
     "age, is_root_uncopied, expected",
     {
-        "the timers still have time": (GRACE, False, ""),
-        "the timers had their time": (GRACE + timedelta(seconds=1), False, "recovery-outdated"),
+        "the timers still have time": (RECOVERY_GRACE, False, ""),
+        "the timers had their time": (
+            RECOVERY_GRACE + timedelta(seconds=1),
+            False,
+            "recovery-outdated",
+        ),
         "only this node has the root's key": (timedelta(), True, "recovery-outdated"),
     },
 )

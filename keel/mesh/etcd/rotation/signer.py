@@ -22,6 +22,7 @@ Invariants:
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from pathlib import Path
 
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
@@ -30,12 +31,13 @@ from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import bootstrap, member_list
 from keel.mesh.etcd.credentials import gate as credential_gate, validity
 from keel.mesh.etcd.local import status as local_status
-from keel.mesh.etcd.rotation import member, phases, root_copy, root_keys
+from keel.mesh.etcd.rotation import member, phases, root_copy
 from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.record import decide
 from keel.mesh.etcdmsg import PROBE_SECONDS, Ask, RotationAnswer
-from keel.mesh.etcdpki.certs import Algorithm, generation_of
+from keel.mesh.etcdpki import certs
+from keel.mesh.etcdpki.certs import Algorithm, Authority, generation_of
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots
 from keel.mesh.etcdstate.state import State
@@ -78,7 +80,7 @@ def fetch_status(host: Host, node: Node) -> RotationStatus:
 
 def is_open(host: Host, record: SigningRecord) -> bool:
     both_trusted = len(record.roots) > 1
-    return bool(both_trusted or root_keys.retired_keys(host, record) or member.load_summary(host))
+    return bool(both_trusted or _retired_keys(host, record) or member.load_summary(host))
 
 
 def advance(state: State) -> StepResult:
@@ -125,7 +127,7 @@ def start(
     daily.before_change(host)
     with _deciding(host, record) as node:
         old = signing.require_signer(host).certificate
-        new = root_keys.make_root(host, node, algorithm)
+        new = _make_root(host, node, algorithm)
         decide(host, node, signs=generation_of(old), roots=(new.certificate, old))
 
 
@@ -153,7 +155,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
     refuse_too_old(others, "rotation-older-keel", "start a rotation")
     _refuse_unhealthy(host, node, listed)
     names = list_names(listed)
-    root = f"g{root_keys.next_number(host, node)}"
+    root = f"g{_next_root_number(host, node)}"
     restart = f"restart etcd on {names}, one member at a time"
     return Plan.of(
         (True, "make-root", root, f"create root {root}"),
@@ -243,7 +245,7 @@ def replace_now(
     record = files.load_signing_record(host)
     resumes = record is not None and _was_just_replaced(host, node, record)
     names = list_names(peer for peer in node.view.members if peer.capable)
-    name = f"g{root_keys.next_number(host, node)}"
+    name = f"g{_next_root_number(host, node)}"
     restart = f"restart etcd on {names} at the same time, which blocks writes for some seconds"
     ending = validity.exported(host, node, except_root=record.signs if record and resumes else None)
     for warning in () if resumes else validity.warnings(ending):
@@ -264,7 +266,7 @@ def replace_now(
         units.kick_tend(host)
         return ending
     with store.locked_node(host) as node:
-        root = root_keys.make_root(host, node, None)
+        root = _make_root(host, node, None)
     new = root.certificate
     if copy_key is not None:
         copy_key(generation_of(new))
@@ -282,11 +284,7 @@ def _was_just_replaced(host: Host, node: Node, record: SigningRecord) -> bool:
     if any(one.ed25519 != node.key for one in naming):
         return False
     is_recent = abs(host.clock.now() - record.time) < RESUMES_FOR
-    return (
-        record.direction is Direction.NOW
-        and is_recent
-        and bool(root_keys.retired_keys(host, record))
-    )
+    return record.direction is Direction.NOW and is_recent and bool(_retired_keys(host, record))
 
 
 def _require_open(host: Host, node: Node) -> RotationStatus:
@@ -340,7 +338,7 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
             decide(host, node, signs=old, roots=both[-1:], direction=Direction.BACK)
             return f"revoked the certificates of root g{new}, and stopped trusting that root"
         case Action.DESTROY:
-            for key in root_keys.retired_keys(host, record):
+            for key in _retired_keys(host, record):
                 host.files.remove(key)
             host.files.remove(host.paths.rotation_seen)
             return "finished, and kept no key of a retired root"
@@ -437,3 +435,39 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
         if isinstance(reply, PeerError) and reply.reason in ("timeout", "unreachable")
     )
     return MemberProgress(total=len(listed), lagging=lagging, offline=offline)
+
+
+def _next_root_number(host: Host, node: Node) -> int:
+    """Return a number above that of every root on this disk or in this node's records."""
+    return 1 + max(1, *_published_generations(node), *_generations_on_disk(host))
+
+
+def _published_generations(node: Node) -> set[int]:
+    """Return the numbers of the roots in this node's own signing records."""
+    own = [record for record in node.roster.bodies(SigningRecord) if record.ed25519 == node.key]
+    return {generation_of(root) for record in own for root in roots(record)}
+
+
+def _make_root(host: Host, node: Node, algorithm: Algorithm | None) -> Authority:
+    """Create the next root, by default with the current key type. The caller holds the lock."""
+    current = signing.require_signer(host).certificate
+    kind = algorithm or certs.algorithm_of(current)
+    return signing.make_generation(host, node, _next_root_number(host, node), kind)
+
+
+def _retired_keys(host: Host, record: SigningRecord) -> list[Path]:
+    """Return the key files of the roots that the record does not name.
+
+    A root that is newer than all published roots is left out. `replace-ca-now` may be copying it.
+    """
+    named = set(map(generation_of, roots(record)))
+    unnamed = _generations_on_disk(host) - named
+    newest = max(named | _published_generations(store.require(host))) if unnamed else 0
+    retired = {number for number in unnamed if number <= newest}
+    paths = [host.paths.generation(number) / "root.key" for number in sorted(retired)]
+    return [path for path in paths if host.files.exists(path)]
+
+
+def _generations_on_disk(host: Host) -> set[int]:
+    names = host.files.names(host.paths.roots)
+    return {int(name[1:]) for name in names if name.startswith("g") and name[1:].isdigit()}

@@ -20,7 +20,7 @@ from keel.mesh.etcd.local.series import BESIDE, version_text
 from keel.mesh.etcd.rotation import phases
 from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcdpki.renewalpolicy import CERTIFICATE_SOON
-from keel.mesh.monitoring.deciding import etcd_space, memory_warnings, path_warnings
+from keel.mesh.monitoring.deciding import etcd_space, path_warnings
 from keel.mesh.monitoring.deciding.etcd_report import (
     CLIENT,
     INTERMEDIATE,
@@ -29,6 +29,7 @@ from keel.mesh.monitoring.deciding.etcd_report import (
     ROOT,
     ClusterPhase,
     EtcdReport,
+    Memory,
     Role,
 )
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -62,6 +63,8 @@ CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the
 # Values of `StatusWarning.reason`.
 DATA_MISSING = "etcd-data-missing"
 OWN_RENEWAL = "own-renewal"  # This node renews the certificate without the signer.
+HIGH_MEMORY_PERCENT = 60  # On 512 MB, the kernel, systemd and keel need most of the rest.
+KILL_SHOWN_FOR = timedelta(hours=1)
 
 
 def add_to(
@@ -104,7 +107,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         yield _ignored_defaults(etcd.ignored_defaults)
     yield from etcd_space.warnings(etcd, mesh.node.name)
     if etcd.memory is not None:
-        yield from memory_warnings.warnings(etcd.memory)
+        yield from _memory_warnings(etcd.memory)
     if not etcd.lost_signer and etcd.crl_next_update and etcd.crl_next_update < now:
         yield warn(Code.CRL_OLD, detail=codec.format_time(etcd.crl_next_update))
 
@@ -438,3 +441,11 @@ def _with_effect_on_signing(warning: Problem, mesh: MeshReport, etcd: EtcdReport
         until = codec.format_time(intermediate.not_valid_after_utc)
         text += f". This node can renew its own certificates without the signer until {until}"
     return replace(warning, text=text)
+
+
+def _memory_warnings(memory: Memory) -> Iterator[Problem]:
+    limit = f"{memory.limit_bytes >> 20} MiB"
+    if memory.killed_before is not None and memory.killed_before < KILL_SHOWN_FOR:
+        yield warn(Code.ETCD_MEMORY_KILLED, detail=limit)
+    if memory.used_bytes * 100 >= memory.limit_bytes * HIGH_MEMORY_PERCENT:
+        yield warn(Code.ETCD_MEMORY_HIGH, detail=f"{memory.used_bytes >> 20} MiB of {limit}")

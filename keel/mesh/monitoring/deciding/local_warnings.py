@@ -6,19 +6,30 @@ Invariants:
 """
 
 from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
 
 from keel import codec
-from keel.mesh.monitoring.deciding import ipv4_warnings, recovery_warnings
+from keel.mesh.membership import announced
+from keel.mesh.membership.members import join_names, words_of
+from keel.mesh.membership.records import SelfRecord
+from keel.mesh.monitoring.deciding import ipv4_warnings
 from keel.mesh.monitoring.deciding.check_results import CheckResult, CheckState, failing
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
-from keel.mesh.monitoring.deciding.local_report import LocalReport, PrivateDirectory
-from keel.mesh.monitoring.deciding.mesh_report import MeshReport
+from keel.mesh.monitoring.deciding.local_report import LocalReport, PrivateDirectory, RecoveryGap
+from keel.mesh.monitoring.deciding.mesh_report import MeshReport, was_removed_after
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.node import pending_change as pendingchange
+from keel.mesh.node.snapshot import Node
 from keel.record_types import replace
 from keel.spec.model import Spec
+
+RECOVERY_GRACE = timedelta(minutes=10)
+"""After a change, the etcd timers need up to five minutes each to publish and to fetch a file."""
+DUTY_REMEMBERED = timedelta(days=30)
+"""After this time, keel assumes that the operator wants no copies or no alerts."""
+DUTIES = {announced.COPIES: Code.COPIES_ENDED, announced.ALERTS: Code.ALERTS_ENDED}
 
 
 def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
@@ -36,7 +47,7 @@ def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
         yield warn(Code.HEARTBEAT_FAILED, detail=local.heartbeat_error)
     yield from failed_checks(mesh.checks)
     yield from _unloaded_tables(local)
-    yield from recovery_warnings.warnings(mesh.node, local.recovery_gap, local.time)
+    yield from _recovery_warnings(mesh.node, local.recovery_gap, local.time)
 
 
 def exposed_directories(directories: Iterable[PrivateDirectory]) -> Iterator[Problem]:
@@ -118,3 +129,25 @@ def _unloaded_tables(local: LocalReport) -> Iterator[Problem]:
     wanted = ("inet keel", "netdev keel") if local.can_relay else ("inet keel",)
     if missing := [table for table in wanted if loaded is not None and table not in loaded]:
         yield warn(Code.FIREWALL_UNLOADED, detail=" and ".join(f"the table {t}" for t in missing))
+
+
+def _recovery_warnings(node: Node, gap: RecoveryGap | None, now: datetime) -> Iterator[Problem]:
+    if node.is_removed:
+        return
+    if gap and (gap.is_root_uncopied or now - gap.last_change > RECOVERY_GRACE):
+        yield warn(Code.RECOVERY_OUTDATED, detail=gap.why, remedy=gap.remedy)
+    for duty, code in DUTIES.items():
+        if former := _ended_with(node, duty, now):
+            yield warn(code, detail=join_names(former))
+
+
+def _ended_with(node: Node, duty: announced.Duty, now: datetime) -> list[str]:
+    """Return the recently removed members that had this duty, unless a member still has it."""
+    if any(duty.word_in(words_of(member)) for member in node.view.members):
+        return []
+    return [
+        node.name_of(record.ed25519)
+        for record in node.roster.bodies(SelfRecord)
+        if duty.word_in(record.versions)
+        and was_removed_after(node, record.ed25519, now - DUTY_REMEMBERED)
+    ]

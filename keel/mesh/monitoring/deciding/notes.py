@@ -9,7 +9,7 @@ from itertools import combinations
 
 from keel.mesh.etcdstate import remedies
 from keel.mesh.membership.members import call_old, join_names
-from keel.mesh.monitoring.deciding import etcd_space, etcd_trends, missing_settings, site_status
+from keel.mesh.monitoring.deciding import etcd_space, missing_settings, site_status
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, MeshReport, fault_tolerance
@@ -20,6 +20,9 @@ from keel.mesh.monitoring.problems.problem import Problem, Severity
 from keel.mesh.reach.tolerance import LinkKind
 from keel.record_types import replace
 from keel.remedy import Case, Remedy, run, when
+
+USUAL_ELECTIONS = 4
+"""In an hour, as in debian/monitoring. A restart of every voter can cause that many."""
 
 
 def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) -> Iterator[Problem]:
@@ -36,7 +39,7 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
     yield from site_status.advice(mesh, etcd)
     yield from missing_settings.advice(mesh)
     yield from etcd_space.advice(etcd, mesh.node.name)
-    yield from etcd_trends.advice(etcd)
+    yield from _frequent_pauses(etcd)
     recovery = mesh.recovery
     if not recovery.recoverable:
         code = Code.RECOVERY_OUTDATED if recovery.recipient else Code.RECOVERY_KEY_MISSING
@@ -97,3 +100,12 @@ def _problems_elsewhere(
         yield note(Code.MEMBERS_APART, subject=name, detail=join_names(names))
     if names := [row.name for row in overview(mesh, etcd) if row.etcd is EtcdState.NOT_SERVING]:
         yield note(Code.ETCD_NOT_SERVING, subject=names[0], detail=join_names(names))
+
+
+def _frequent_pauses(etcd: EtcdReport) -> Iterator[Problem]:
+    if not etcd.known.leader:
+        return
+    if etcd.recent_elections > USUAL_ELECTIONS:
+        yield note(Code.ETCD_ELECTIONS, detail=str(etcd.recent_elections))
+    if etcd.disk_stalls:
+        yield note(Code.ETCD_DISK_STALLS)

@@ -1,6 +1,8 @@
 """Collects the cluster's status from this node's etcd and the members' replies. Read-only."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from cryptography import x509
@@ -14,6 +16,7 @@ from keel.mesh.etcd.credentials import programs as credentials
 from keel.mesh.etcd.local import (
     data_copy,
     disk_age,
+    failure,
     in_use,
     plan as local_plan,
     quota,
@@ -41,23 +44,22 @@ from keel.mesh.monitoring.deciding.etcd_report import (
     UNFINISHED_RESET,
     ClusterPhase,
     EtcdReport,
+    Memory,
     Role,
     Roles,
 )
 from keel.mesh.monitoring.observing import (
-    elections,
-    etcd_memory,
     recovery_status,
     signer_view,
     slow_disk,
     space,
 )
-from keel.mesh.node import self_record
+from keel.mesh.node import self_record, store
 from keel.mesh.node.store import Node, others
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState
 from keel.ports.etcd import Alarm, EtcdStatus
-from keel.record_types import replace
+from keel.record_types import StateRecord, replace
 from keel.spec.model import DEFAULT_QUOTA_MB
 from keel.types import SigningKey
 
@@ -200,9 +202,9 @@ def _collect(
         ignored_defaults=local_etcd.ignored_defaults(host) if capable else (),
         quotas=quotas,
         unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
-        recent_elections=elections.in_last_hour(host) if local.status else 0,
+        recent_elections=_elections_in_last_hour(host) if local.status else 0,
         disk_stalls=local.status is not None and slow_disk.stalls(host),
-        memory=etcd_memory.observe(host, unit) if in_cluster else None,
+        memory=_memory(host, unit) if in_cluster else None,
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
@@ -374,3 +376,35 @@ def certificates(state: State) -> Iterator[tuple[str, x509.Certificate]]:
         yield CLIENT, state.leaves.client.leaf
     if state.server is not None:
         yield SERVER, state.server[1].leaf
+
+
+def _memory(host: Host, unit: UnitState) -> Memory:
+    last = failure.last(host, unit)
+    killed_before = None
+    if last is not None and last.result == failure.OUT_OF_MEMORY:
+        killed_before = timedelta(seconds=last.seconds_ago)
+    of_machine = host.machine.memory_bytes()
+    return Memory(
+        used_bytes=host.machine.process_memory_bytes(unit.main_pid) if unit.main_pid else 0,
+        limit_bytes=min(of_machine, unit.memory_max_bytes or of_machine),
+        killed_before=killed_before,
+    )
+
+
+class _Election(StateRecord, frozen=True, kw_only=True):
+    time: datetime
+
+
+class _Noted(StateRecord, frozen=True, kw_only=True):
+    """A part of alerts.json (keel.mesh.monitoring.alerting.alert_records)."""
+
+    elections: tuple[_Election, ...] = ()
+
+
+def _elections_in_last_hour(host: Host) -> int:
+    """The first entry is the leader that this node found, and no election."""
+    with suppress(StateCorrupt):  # The next tend repairs the file.
+        noted = store.load_anyway(host, _Noted, host.paths.alerts) or _Noted()
+        now = host.clock.now()
+        return sum(abs(now - one.time) < timedelta(hours=1) for one in noted.elections[1:])
+    return 0
