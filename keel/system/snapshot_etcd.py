@@ -62,7 +62,7 @@ class SnapshotEtcd(Struct, frozen=True):
                 client.count_keys()
                 return client
             except EtcdError as error:
-                if cause_of(error) is Cause.BARRED:
+                if cause_of(error) is Cause.AUTH_REQUIRED:
                     return client  # etcd is up, although its user authentication rejects keel
         raise DeadlinePassed("starting a temporary etcd on a copy of the data", UNIT)
 

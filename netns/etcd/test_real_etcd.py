@@ -322,8 +322,8 @@ def test_users_that_somebody_enabled_bar_keel_until_its_line_is_typed(cluster: N
     a, client = cluster.members["a"], cluster.client("a")
     for words in ("user add root:x", "role add root", "user grant-role root root", "auth enable"):
         run(*a.inside(*etcdctl(a), *words.split()))
-    until(lambda: cause(client.status) is Cause.BARRED)
-    assert cause(lambda: client.remove(1)) is Cause.BARRED
+    until(lambda: cause(client.status) is Cause.AUTH_REQUIRED)
+    assert cause(lambda: client.remove(1)) is Cause.AUTH_REQUIRED
     run(*a.inside(*etcdctl(a), "--user=root:x", "auth", "disable"))
     until(lambda: client.status().leader)
 

@@ -17,7 +17,7 @@ from keel.system.channel_client import KEEP_SECONDS, HttpChannel
 from keel.system.channel_server import HttpReply
 from tests import records
 from tests.cases import cases
-from tests.desk import NO_RATE, TestClock, echo, serving
+from tests.channel.serving_kit import NO_RATE, TestClock, echo, serving
 from tests.fakes.clock import VirtualClock
 from tests.raises import raises
 

@@ -28,7 +28,7 @@ from keel.system.channel_server import HttpReply
 from keel.system.clock import SystemClock
 from keel.system.locks import Flocks
 from keel.types import Nonce
-from tests.desk import NO_RATE, Asker, serving
+from tests.channel.serving_kit import NO_RATE, Asker, serving
 from tests.fakes.machine import RecordingConsole
 from tests.flow.world import World
 from tests.raises import raises
@@ -36,7 +36,7 @@ from tests.records import replace
 
 HONEST_SECONDS = 5.0
 PATIENCE = 20.0
-KINDS = etcd.doors().etcd
+KINDS = etcd.servers().etcd
 LASTING = {name: kind for name, kind in KINDS.items() if kind.bound.at_once is not None}
 NAMES = "abcdefg"
 SERVER, HONEST, OTHERS = "a", "g", "bcdef"
@@ -59,7 +59,7 @@ class Held:
         return ANSWER
 
 
-class Door:
+class Server:
     """The channel of a on a loopback port. Every request to /v1/etcd has the same handler."""
 
     def __init__(self, world, port, held):
@@ -128,11 +128,11 @@ def world(tmp_path_factory):
 
 
 @contextmanager
-def door(world, held, limits=None):
+def server(world, held, limits=None):
     """Start a new channel server, and release the blocked handlers at the end."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
     kinds = {name: replace(kind, body=AskPlace, handle=held) for name, kind in KINDS.items()}
-    doors: Handlers = replace(etcd.doors(), etcd=kinds)
+    servers: Handlers = replace(etcd.servers(), etcd=kinds)
     addresses: Mapping[IPv6Address, IPv6Address] = {
         IPv6Address(f"::ffff:{source}"): world.loaded(name).address
         for name, source in SOURCES.items()
@@ -140,11 +140,11 @@ def door(world, held, limits=None):
 
     def handle(path, source, body):
         spec = world.spec(SERVER)
-        status, said = dispatch.receive(host, spec, doors, path, addresses[source], body)
+        status, said = dispatch.receive(host, spec, servers, path, addresses[source], body)
         return HttpReply(status=status, body=said)
 
     with serving(handle, limits or Limits()) as port:
-        made = Door(world, port, held)
+        made = Server(world, port, held)
         try:
             yield made
         finally:
@@ -155,7 +155,7 @@ def door(world, held, limits=None):
 @pytest.mark.parametrize("kind", KINDS)
 def test_two_members_at_the_limit_of_any_kind_do_not_block_a_third(kind, world):
     held = Held()
-    with door(world, held) as a:
+    with server(world, held) as a:
         asked = a.hold([(name, kind) for name in "bc" for _ in range(2)])
         assert a.serves_others()
         held.over.set()
@@ -168,7 +168,7 @@ def test_colluding_members_with_slow_requests_do_not_block_another_member(world)
     held = Held()
     lasting = tuple(LASTING)
     sent = [(name, lasting[n % len(lasting)]) for n, name in enumerate(OTHERS + OTHERS)]
-    with door(world, held) as a:
+    with server(world, held) as a:
         a.hold(sent)
         assert a.serves_others()
         held.over.set()
@@ -189,7 +189,7 @@ def test_requests_that_start_a_pass_have_the_rate_limit_of_passes():
 
 
 def test_a_member_that_floods_the_channel_is_throttled_and_others_are_not(world):
-    with door(world, Held(), NO_RATE) as a:
+    with server(world, Held(), NO_RATE) as a:
         for _ in range(QUICK.rate.burst):
             a.hello("b")
         with raises(PeerError, "channel-often"):

@@ -20,7 +20,7 @@ from keel.mesh.channel.refusals import parse_plain
 from keel.system.channel_server import ChannelServer, HttpReply, inherited_sockets
 from tests import records
 from tests.cases import cases
-from tests.desk import (
+from tests.channel.serving_kit import (
     NO_RATE,
     TEMPORARY,
     Asker,

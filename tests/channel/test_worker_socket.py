@@ -31,7 +31,7 @@ KICKED = [ask for ask in WorkerRequest if ask not in worker_api.ANSWERED]
 
 
 @dataclass
-class Desk:
+class FakeWorker:
     """The worker's side of the socket. Records each request and responds with `act`."""
 
     path: Path
@@ -66,94 +66,94 @@ class Desk:
 
 
 @pytest.fixture
-def desk():
+def fake_worker():
     with tempfile.TemporaryDirectory() as short:  # a socket's path has 107 bytes at most
         path = Path(short) / "passes.sock"
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listening:
             listening.bind(str(path))
             listening.listen(2)
-            yield Desk(path, listening)
+            yield FakeWorker(path, listening)
 
 
 @contextmanager
-def running(desk):
-    server = desk.server()
+def running(fake_worker):
+    server = fake_worker.server()
     thread = threading.Thread(target=server.run)
     thread.start()
     try:
-        yield WorkerClient(desk.path, answer_seconds=PATIENCE)
+        yield WorkerClient(fake_worker.path, answer_seconds=PATIENCE)
     finally:
         server.stop()
         thread.join(PATIENCE)
         assert not thread.is_alive()
 
 
-def send(desk, raw):
+def send(fake_worker, raw):
     """Send raw bytes, and return the reply."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
         sock.settimeout(PATIENCE)
-        sock.connect(str(desk.path))
+        sock.connect(str(fake_worker.path))
         sock.send(raw)
         return sock.recv(4096)
 
 
 @pytest.mark.parametrize("ask", KICKED)
-def test_a_notification_is_delivered_and_gets_no_answer(desk, ask):
-    with running(desk) as say:
+def test_a_notification_is_delivered_and_gets_no_answer(fake_worker, ask):
+    with running(fake_worker) as say:
         assert say(ask) == b""
-        desk.until_heard()
-    assert desk.said == [ask]
+        fake_worker.until_heard()
+    assert fake_worker.said == [ask]
 
 
-def test_a_notification_is_queued_until_the_worker_runs(desk):
-    assert WorkerClient(desk.path)(WorkerRequest.TEND) == b""
-    with running(desk):
-        desk.until_heard()
-    assert desk.said == [WorkerRequest.TEND]
+def test_a_notification_is_queued_until_the_worker_runs(fake_worker):
+    assert WorkerClient(fake_worker.path)(WorkerRequest.TEND) == b""
+    with running(fake_worker):
+        fake_worker.until_heard()
+    assert fake_worker.said == [WorkerRequest.TEND]
 
 
 @pytest.mark.parametrize("ask", sorted(worker_api.ANSWERED))
-def test_a_query_gets_the_workers_answer(desk, ask):
-    with running(desk) as say:
+def test_a_query_gets_the_workers_answer(fake_worker, ask):
+    with running(fake_worker) as say:
         assert worker_api.open_answer(say(ask)) == f"of {ask}".encode()
 
 
-def test_a_refusal_is_returned_with_its_reason(desk):
+def test_a_refusal_is_returned_with_its_reason(fake_worker):
     def no(_):
         raise Refused("formation-alive", "it lives", "look at it")
 
-    desk.act = no
-    with running(desk) as say:
+    fake_worker.act = no
+    with running(fake_worker) as say:
         with pytest.raises(Refused) as caught:
             worker_api.open_answer(say(WorkerRequest.LOG))
         assert (caught.value.rule, caught.value.summary()) == ("formation-alive", "it lives")
         assert say(WorkerRequest.TEND) == b""
-        desk.act = lambda _: b"yes"
+        fake_worker.act = lambda _: b"yes"
         assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"yes"
 
 
-def test_excess_queries_are_refused_while_notifications_still_work(desk):
+def test_excess_queries_are_refused_while_notifications_still_work(fake_worker):
     over = threading.Event()
 
     def wait(ask):
         assert ask not in worker_api.ANSWERED or over.wait(PATIENCE)
         return b"done"
 
-    desk.act = wait
-    desk.listening.listen(32)  # as in the socket unit
-    with running(desk) as say, ThreadPoolExecutor(MAX_ANSWERING) as pool:
+    fake_worker.act = wait
+    fake_worker.listening.listen(32)  # as in the socket unit
+    with running(fake_worker) as say, ThreadPoolExecutor(MAX_ANSWERING) as pool:
         asked = [pool.submit(say, WorkerRequest.DISK_CHECK) for _ in range(MAX_ANSWERING)]
         for _ in asked:
-            desk.until_heard()
+            fake_worker.until_heard()
         with pytest.raises(Refused) as caught:
             worker_api.open_answer(say(WorkerRequest.DISK_CHECK))
         say(WorkerRequest.SYNC)
-        desk.until_heard()
+        fake_worker.until_heard()
         over.set()
         assert {worker_api.open_answer(one.result()) for one in asked} == {b"done"}
         assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"done"
     assert caught.value.rule == "channel-busy"
-    assert desk.said[-2:] == [WorkerRequest.SYNC, WorkerRequest.DISK_CHECK]
+    assert fake_worker.said[-2:] == [WorkerRequest.SYNC, WorkerRequest.DISK_CHECK]
 
 
 @pytest.mark.parametrize(
@@ -161,29 +161,29 @@ def test_excess_queries_are_refused_while_notifications_still_work(desk):
     [b"\xff\xfe", b"tend\n", b"tend sync", b"t" * 4096, b"halt\0"],
     ids=["no text", "a line", "two words", "long", "a null"],
 )
-def test_a_malformed_request_is_dropped(desk, raw):
-    with running(desk) as say:
-        assert send(desk, raw) == b""
+def test_a_malformed_request_is_dropped(fake_worker, raw):
+    with running(fake_worker) as say:
+        assert send(fake_worker, raw) == b""
         assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
-    assert desk.said == [WorkerRequest.DISK_CHECK]
+    assert fake_worker.said == [WorkerRequest.DISK_CHECK]
 
 
-def test_a_client_that_sends_nothing_does_not_block_others(desk):
+def test_a_client_that_sends_nothing_does_not_block_others(fake_worker):
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as silent:
-        silent.connect(str(desk.path))
-        with running(desk) as say:
+        silent.connect(str(fake_worker.path))
+        with running(fake_worker) as say:
             assert worker_api.open_answer(say(WorkerRequest.DISK_CHECK)) == b"of ground"
 
 
-def test_the_worker_exits_when_it_is_idle_and_not_needed(desk):
-    desk.needed = True
-    thread = threading.Thread(target=desk.server().run)
+def test_the_worker_exits_when_it_is_idle_and_not_needed(fake_worker):
+    fake_worker.needed = True
+    thread = threading.Thread(target=fake_worker.server().run)
     thread.start()
-    assert not desk.looked.acquire(timeout=0.05)
-    desk.clock.sleep(IDLE_SECONDS)
-    assert desk.looked.acquire(timeout=PATIENCE)
-    desk.needed = False
-    desk.clock.sleep(IDLE_SECONDS)
+    assert not fake_worker.looked.acquire(timeout=0.05)
+    fake_worker.clock.sleep(IDLE_SECONDS)
+    assert fake_worker.looked.acquire(timeout=PATIENCE)
+    fake_worker.needed = False
+    fake_worker.clock.sleep(IDLE_SECONDS)
     thread.join(PATIENCE)
     assert not thread.is_alive()
 
@@ -201,8 +201,8 @@ def test_without_a_listener_a_notification_is_lost_and_a_query_fails(tmp_path, c
         say(WorkerRequest.DISK_CHECK)
 
 
-def test_with_a_stuck_worker_a_notification_is_lost_and_a_query_times_out(desk, caplog):
-    say = WorkerClient(desk.path, answer_seconds=0.05)
+def test_with_a_stuck_worker_a_notification_is_lost_and_a_query_times_out(fake_worker, caplog):
+    say = WorkerClient(fake_worker.path, answer_seconds=0.05)
     with pytest.raises(DeadlinePassed):
         say(WorkerRequest.DISK_CHECK)
     for _ in range(4):  # until the backlog is full

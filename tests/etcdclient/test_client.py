@@ -416,7 +416,7 @@ def test_the_texts_count_if_the_list_of_alarms_times_out(gateway):
         (400, '{"code":9, "message":"etcdserver: member ID already exist"}', Cause.ALREADY_THERE),
         (429, '{"error":"x","code":8,"message":"mvcc: database space exceeded"}', Cause.OTHER),
         (500, '{"error":{"grpc_code":13,"message":"boom"}}', Cause.OTHER),
-        (400, "CommonName of client sending a request will be ignored", Cause.BARRED),
+        (400, "CommonName of client sending a request will be ignored", Cause.AUTH_REQUIRED),
         (500, '{"code":"14","message":7}', Cause.OTHER),
         (500, "[]", Cause.OTHER),
     ],

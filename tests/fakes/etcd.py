@@ -335,7 +335,7 @@ class FakeEtcd:
         assert log.member in log.voters, "etcd panics: removed all voters"
         saved = json.loads((data / "member/wal/0.wal").read_text())
         cluster = next(each for each in self.clusters if each.serial == saved["serial"])
-        yield FakeKeys(cluster, barred=self.users)
+        yield FakeKeys(cluster, requires_auth=self.users)
         (data / "member/snap/db").write_bytes(_database(cluster))
 
     def _restore(self, call: Call) -> Completed:
@@ -594,12 +594,12 @@ class FakeEtcd:
 class FakeKeys:
     """The key-reading part of keel.mesh.etcdclient.GatewayClient, over one cluster's data."""
 
-    def __init__(self, cluster: Cluster, *, barred: bool = False) -> None:
+    def __init__(self, cluster: Cluster, *, requires_auth: bool = False) -> None:
         self._cluster = cluster
-        self._barred = barred
+        self._requires_auth = requires_auth
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
-        if self._barred:
+        if self._requires_auth:
             raise EtcdError(GrpcCode.UNKNOWN, USERS_ENABLED)
         cluster = self._cluster
         if 0 < revision < cluster.compacted:

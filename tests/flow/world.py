@@ -109,7 +109,7 @@ class World:
         self.etcd = FakeEtcd(self.net)
         self.kicks: list[partial[None]] = []
         """Units started without blocking, which `settle` runs."""
-        self._doors: dict[str, dispatch.Handlers] = {}
+        self._handlers: dict[str, dispatch.Handlers] = {}
         """The handlers of each node's channel process."""
         self._finders: dict[str, PathFinder] = {}
         self.tokens: dict[str, Token] = {}
@@ -294,7 +294,7 @@ class World:
         """Boot the machine: start its enabled units, and queue the first run of each timer."""
         node = self.net.nodes[name]
         node.power_on()
-        self._doors.pop(name, None)  # the channel's in-memory state is lost
+        self._handlers.pop(name, None)  # the channel's in-memory state is lost
         self._finders.pop(name, None)
         enabled = node.units.enabled()
         if MESH_UNIT in enabled:
@@ -402,13 +402,13 @@ class World:
     def _receive(
         self, node: FakeNode, path: str, source: IPv6Address, body: bytes
     ) -> tuple[int, bytes]:
-        doors = self._doors.setdefault(node.name, etcd.doors())
+        handlers = self._handlers.setdefault(node.name, etcd.doors())
         host = fence.narrowed(node)
-        return dispatch.receive(host, self.spec(node.name), doors, path, source, body)
+        return dispatch.receive(host, self.spec(node.name), handlers, path, source, body)
 
     def __getstate__(self) -> dict[str, object]:
         """Pickle without the channels' in-memory state."""
-        return {**self.__dict__, "_doors": {}, "_finders": {}}
+        return {**self.__dict__, "_handlers": {}, "_finders": {}}
 
     def _start_sync(self, node: FakeNode) -> None:
         start = self._run if node.units.is_waited_for else self._kick

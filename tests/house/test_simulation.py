@@ -9,12 +9,12 @@ from keel.cli.command_tree import TREE
 from keel.cli.command_types import Entry
 from keel.remedy import Case, Place, documents, run, when
 from tests.simulation import choice, hints, judge, play
-from tests.simulation.desk import Desk
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower
 from tests.simulation.hints import commands_in
 from tests.simulation.safety import Safety
 from tests.simulation.site import Result, Site
+from tests.simulation.vault import Vault
 
 TESTS = Path(__file__).parent.parent
 HERE = Place.HERE
@@ -99,7 +99,7 @@ def test_only_a_condition_about_a_living_member_allows_the_hint_to_remove_it(sit
 
 
 def test_a_refused_hint_fails(site):
-    follower = Follower(site, Desk(site), Safety(site))
+    follower = Follower(site, Vault(site), Safety(site))
     with pytest.raises(Fault, match="a hint is refused: reset-has-leader"):
         follower.follow("a", [hints.Advice("mesh etcd reset", (HERE,), is_data=True)])
 

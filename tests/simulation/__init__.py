@@ -18,7 +18,7 @@ The operator:
     hints.py         finds those commands
     knowledge.py     judges their conditions
     joins.py         carries tokens between machines
-    desk.py          keeps the keys, exports and tokens
+    vault.py          keeps the keys, exports and tokens
 
 The rules:
     safety.py        after every step

@@ -92,10 +92,10 @@ def _site_of(machine):
 
 
 class Choice:
-    def __init__(self, seed, site, desk, steps):
+    def __init__(self, seed, site, vault, steps):
         self._random = random.Random(seed)
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._steps = steps
         self._favour = []
         self._space = random.Random(f"space {seed}") if seed % SPACE_EVERY == 0 else None
@@ -183,14 +183,14 @@ class Choice:
 
     def _repairs(self, machine, signer):
         """Return the commands that need a certain state, or other steps before them."""
-        site, desk = self._site, self._desk
+        site, vault = self._site, self._vault
         members = site.members()
         absent = [member for member in members if not site.is_on(member)]
         has_leader = any(map(site.served_cluster, members))
         lost = [m for m in absent if m in site.dead or not has_leader or m == absent[0]]
         names = " ".join(f"{{{member}}}" for member in lost)
         dead = " ".join(f"--dead {{{member}}}" for member in absent)
-        key = " --key {key}" if desk.keys else ""
+        key = " --key {key}" if vault.keys else ""
         left = [m for m in sorted(self._steps.leaving) if site.is_on(m) and not site.node_of(m)]
         is_troubled = bool(site.world.net._cuts) or not all(map(site.served_cluster, members))
         has_copy = bool(site.backups.originals)
@@ -199,16 +199,16 @@ class Choice:
         edits = (f"edit {machine} {setting}" for setting in ("alerts", "ipv4", "quota"))
         settings = [*edits, f"{machine}# spec apply"]
         return [
-            (20 * bool(desk.interrupted), ["again"]),
-            (8 * bool(desk.tokens), ["join"]),
-            (20 * bool(desk.reconnections), ["reconnect"]),
+            (20 * bool(vault.interrupted), ["again"]),
+            (8 * bool(vault.tokens), ["join"]),
+            (20 * bool(vault.reconnections), ["reconnect"]),
             ((6 if len(members) < 4 else 3) * has_room, [invite, "join"]),
             (1.5 * has_room, [invite, "join --no-etcd"]),
             (1.5 * has_room, [*settings, invite, "join --copy-settings"]),
             (10 * is_troubled, [f"follow {machine}"]),
             (2 * bool(site.dead), [invite, f"call {new} {min(site.dead or 'a')}", "join"]),
             (5 * bool(left), [invite, f"rejoin {left[0] if left else machine}"]),
-            (2 * bool(lost and desk.keys), [self._removal(machine, lost)]),
+            (2 * bool(lost and vault.keys), [self._removal(machine, lost)]),
             (7 * bool(lost), [f"{machine}# mesh replace {names}{key} --yes"]),
             (10 * (not has_leader), [f"{signer}# mesh etcd reset {dead}".strip()]),
             (1.5 * bool(key), [f"edit {machine} copies", f"{machine}# mesh etcd backup now"]),
@@ -230,7 +230,7 @@ class Choice:
         most = self._random.sample(members, (len(members) + 1) // 2)
         survivor = self._random.choice([m for m in members if m not in most] or members)
         names = " ".join(f"{{{member}}}" for member in most)
-        key = " --key {key}" if self._desk.keys else ""
+        key = " --key {key}" if self._vault.keys else ""
         others = [member for member in members if member != signer][: len(most)]
         dead = "".join(f" --dead {{{member}}}" for member in others)
         return [
@@ -248,7 +248,7 @@ class Choice:
         members = [machine for machine in self._site.members() if machine in here]
         witness = self._random.choice([m for m in usable if m in elsewhere] or usable)
         return [
-            (2 * bool(self._desk.keys), [f"steal {victim}", f"expel {victim} {witness}"]),
+            (2 * bool(self._vault.keys), [f"steal {victim}", f"expel {victim} {witness}"]),
             (1, [f"off {member}" for member in members]),
             (1, [*(f"die {member}" for member in members), f"follow {witness}"]),
             (1, [f"cut {''.join(here)} {''.join(elsewhere)}"]),

@@ -12,10 +12,10 @@ from keel.errors import Exit
 from keel.remedy import Place
 from keel.unit_names import ETCD_UNIT
 from tests.simulation import hints, judge, space
-from tests.simulation.desk import Missing
 from tests.simulation.fault import Fault
 from tests.simulation.joins import Joins
 from tests.simulation.knowledge import Knowledge
+from tests.simulation.vault import Missing
 
 MAX_DEPTH = 5
 """How many hints in a row the operator follows before reading the status again."""
@@ -35,19 +35,19 @@ INVITE, JOIN = "mesh invite", "mesh join"
 
 
 class Follower:
-    def __init__(self, site, desk, safety):
+    def __init__(self, site, vault, safety):
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._safety = safety
         self._depth = 0
         self._freed_disks = 0
-        self.joins = Joins(site, desk, self._after_failed_join)
+        self.joins = Joins(site, vault, self._after_failed_join)
         self.attempts = []
         """The commands of this turn, because many warnings have the same hint."""
 
     def plan(self, source, hint):
         """Return the steps that apply, each as its advice, its machine and the line to type."""
-        site, knowledge = self._site, Knowledge(self._site, self._desk, source)
+        site, knowledge = self._site, Knowledge(self._site, self._vault, source)
         steps = []
         for advice in filter(knowledge.applies, hint):
             line = advice.line
@@ -86,7 +86,7 @@ class Follower:
                 self.joins.reconnect(machine, source)
             elif line.startswith(hints.BY_HAND):
                 self._by_hand(machine, line)
-            elif not line.startswith("mesh accept"):  # The desk types that with the join.
+            elif not line.startswith("mesh accept"):  # The vault types that with the join.
                 self._try(advice, machine, line, refused, is_fresh=is_fresh)
                 if advice.is_data and len(site.history) > typed and self._is_stuck(advice):
                     return
@@ -140,7 +140,7 @@ class Follower:
             raise judge.refused_hint(advice, attempt.machine, result)
 
     def _type(self, machine, line):
-        result = self._desk.type(machine, line)
+        result = self._vault.type(machine, line)
         self._site.run_kicked()
         self._safety.check()
         return result
@@ -166,7 +166,7 @@ class Follower:
         site = self._site
         for other in site.running_members():
             if other != machine and not site.is_public(other):
-                self._desk.type(other, f"mesh sync --at {{{machine}}}={site.endpoint_of(machine)}")
+                self._vault.type(other, f"mesh sync --at {{{machine}}}={site.endpoint_of(machine)}")
 
     def _switch_off_unwanted(self, machine, advice):
         site = self._site
@@ -213,11 +213,11 @@ class Follower:
                 site.writes.note_new_mesh()
                 space.leave_ballast_behind(site)
             if line == INVITE:
-                self._desk.tokens.clear()
+                self._vault.tokens.clear()
                 self.joins.add_machines()
                 site.settle()
                 continue
-            result = self._desk.type(machine, line.replace("SNAPSHOT", snapshot))
+            result = self._vault.type(machine, line.replace("SNAPSHOT", snapshot))
             if result.status != Exit.DONE:
                 raise Fault(f"the way to a new mesh fails at `{' '.join(line.split()[:3])}`")
             snapshot = snapshot or result.document["path"]

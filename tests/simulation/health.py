@@ -86,16 +86,16 @@ def _disagreements(site):
         yield Trouble(machines[0], "the voters are not the members")
 
 
-def check_data(site, desk):
+def check_data(site, vault):
     """No write is lost, and a new snapshot brings a deleted key back."""
     machine = list(filter(site.may_vote, site.in_mesh()))[-1]
     cluster = site.served_cluster(machine)
     site.writes.check(cluster)
     etcd = site.nodes[machine].host.etcd_at(LOCALHOST)
     etcd.put(b"last", b"kept")
-    backup = desk.type(machine, "mesh etcd backup now")
+    backup = vault.type(machine, "mesh etcd backup now")
     etcd.write_keys((), [b"last"])
-    restore = desk.type(machine, "mesh etcd restore {snapshot} --yes")
+    restore = vault.type(machine, "mesh etcd restore {snapshot} --yes")
     if backup.status or restore.status or etcd.get(b"last") != b"kept":
         raise Fault("a new snapshot does not restore")
 
@@ -114,12 +114,12 @@ def check_idle(site):
         raise Fault(f"an idle mesh is busy: {changed[0][1]}", changed[0][0])
 
 
-def check_settings(site, desk):
+def check_settings(site, vault):
     """conduct.py judges `apply` while `diff` is empty. A complete `apply` leaves no difference."""
     for machine in site.in_mesh():
-        applied = desk.type(machine, "spec apply")
+        applied = vault.type(machine, "spec apply")
         if applied.status == Exit.DONE and not applied.notes and applied.document["changed"]:
-            if left := desk.type(machine, "diff").document["differences"]:
+            if left := vault.type(machine, "diff").document["differences"]:
                 raise Fault("apply has left a difference", f"{machine}: {left}")
             return  # The other members now need time to follow this change.
 

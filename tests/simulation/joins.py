@@ -4,17 +4,17 @@ from keel.errors import Exit
 
 
 class Joins:
-    def __init__(self, site, desk, on_refusal):
+    def __init__(self, site, vault, on_refusal):
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._on_refusal = on_refusal
 
     def use_tokens(self):
-        site, desk = self._site, self._desk
-        while desk.tokens:
-            self._join(site.new_machine(), desk.tokens.popleft())
-        while desk.reconnections:
-            machine, token = desk.reconnections.popleft()
+        site, vault = self._site, self._vault
+        while vault.tokens:
+            self._join(site.new_machine(), vault.tokens.popleft())
+        while vault.reconnections:
+            machine, token = vault.reconnections.popleft()
             if site.is_on(machine):
                 self._join(machine, token)
 
@@ -49,15 +49,15 @@ class Joins:
     def invite_and_join(self, machine, *inviters):
         """Join with a token from the first of these members that gives one."""
         for inviter in inviters:
-            if self._desk.type(inviter, "mesh invite").status == Exit.DONE:
-                return self._join(machine, self._desk.tokens.pop())
+            if self._vault.type(inviter, "mesh invite").status == Exit.DONE:
+                return self._join(machine, self._vault.tokens.pop())
         return False
 
     def _join(self, machine, token):
-        result = self._desk.join(machine, token)
+        result = self._vault.join(machine, token)
         if result.status == Exit.REFUSED and result.hint.startswith("set node.name"):
             self._site.call(machine, machine)
-            result = self._desk.join(machine, token)
+            result = self._vault.join(machine, token)
         self._site.run_kicked()
         if result.status != Exit.DONE:
             self._on_refusal(machine, result)

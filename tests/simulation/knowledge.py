@@ -6,9 +6,9 @@ from keel.remedy import Case, Place
 class Knowledge:
     """The operator's knowledge, for reading a hint that the machine `source` has printed."""
 
-    def __init__(self, site, desk, source):
+    def __init__(self, site, vault, source):
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._source = source
 
     def applies(self, advice):
@@ -129,5 +129,5 @@ class Knowledge:
         refused = [one.line for one in self._site.history if one.result.rule == "signer-state"]
         return any(
             export.parent.name == machine and not any(f"{export} " in line for line in refused)
-            for export in self._desk.exports[-1:]
+            for export in self._vault.exports[-1:]
         )

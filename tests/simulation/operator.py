@@ -16,11 +16,11 @@ ALERTS = "monitor: {channels: [{type: mail, to: ops@example.org}]}"
 
 
 class Operator:
-    def __init__(self, site, desk, safety):
+    def __init__(self, site, vault, safety):
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._safety = safety
-        self._follower = Follower(site, desk, safety)
+        self._follower = Follower(site, vault, safety)
         self._open_thefts = []
         self.turns = 0
         """The number of turns with hints that the repair has needed."""
@@ -78,7 +78,7 @@ class Operator:
             self.expel(self._open_thefts.pop(), self._site.running_members()[0])
 
     def _heal(self):
-        site, desk = self._site, self._desk
+        site, vault = self._site, self._vault
         site.say("The operator repairs all links, and starts all machines that are not dead.")
         site.world.net.heal()
         for machine in site.nodes:
@@ -87,8 +87,8 @@ class Operator:
         site.wait(60)
         self._follower.attempts.clear()
         self._expel_everywhere()
-        if desk.interrupted and site.is_on(desk.interrupted[0]):
-            self._follower.type(*desk.interrupted)
+        if vault.interrupted and site.is_on(vault.interrupted[0]):
+            self._follower.type(*vault.interrupted)
         self._follower.joins.use_tokens()
 
     def _show(self, troubles):
@@ -154,7 +154,7 @@ class Operator:
     def _finish_rotation(self):
         """Status shows an open rotation without a warning. The command then shows the next step."""
         for signer in self._site.signers():
-            result = self._desk.type(signer, "mesh etcd rotate-ca")
+            result = self._vault.type(signer, "mesh etcd rotate-ca")
             for wait in result.document.get("waiting", ()):
                 self._site.say(f"       waiting for {wait['for']}: {wait['why']}")
                 if wait["command"]:

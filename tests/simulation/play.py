@@ -11,12 +11,12 @@ from tests.flow.arranged import arranged
 from tests.flow.replace.replace_kit import create_key
 from tests.flow.world import World
 from tests.simulation import choice, health
-from tests.simulation.desk import Desk
 from tests.simulation.fault import Fault, Unexpected
 from tests.simulation.operator import Operator
 from tests.simulation.safety import Safety
 from tests.simulation.site import Site
 from tests.simulation.steps import Steps
+from tests.simulation.vault import Vault
 
 CLUSTERS = {3: growing.three_voters, 4: growing.four_voters, 5: growing.five_voters}
 ROUTERS = {"b": "masquerade", "c": "random", "d": "masquerade", "e": "random"}
@@ -103,12 +103,12 @@ def play(first_line, sequence=None, *, is_strict=False):
 
 
 def _play(site, seed, sequence, outcome, *, is_strict):
-    desk, safety = Desk(site), Safety(site)
-    operator = Operator(site, desk, safety)
-    steps = Steps(site, desk, operator)
+    vault, safety = Vault(site), Safety(site)
+    operator = Operator(site, vault, safety)
+    steps = Steps(site, vault, operator)
     safety.check()
     try:
-        for step in choice.Choice(seed, site, desk, steps) if sequence is None else sequence:
+        for step in choice.Choice(seed, site, vault, steps) if sequence is None else sequence:
             steps.take(step)
             if is_strict and steps.left_out:
                 raise Unexpected("a step was left out", "\n".join(steps.left_out))
@@ -119,9 +119,9 @@ def _play(site, seed, sequence, outcome, *, is_strict):
         operator.repair()
     outcome.turns = operator.turns
     safety.check_revocations()
-    health.check_data(site, desk)
+    health.check_data(site, vault)
     health.check_idle(site)
-    health.check_settings(site, desk)
+    health.check_settings(site, vault)
 
 
 def shorten(failed):

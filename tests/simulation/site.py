@@ -331,7 +331,7 @@ class Site:
         self.writes.save_logs()
         if not self.node_of(machine):  # The channel starts again when the machine joins.
             self.world._finders.pop(machine, None)
-            self.world._doors.pop(machine, None)
+            self.world._handlers.pop(machine, None)
         result, named = Result(None), self.machines_in(line, on=machine)
         with self.conduct.during(machine, line, kill) as command, self.writes.during(command):
             with self._waiting(node, line), self._killing(kill):

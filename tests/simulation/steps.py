@@ -4,7 +4,7 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
 
     start 3 key 17    a mesh of 1 to 5 members, with `key` or `no-key` for recovery, and a seed.
                       With `relay` before the seed, all members but a are behind NAT
-    b# mesh LINE      type `keel mesh LINE` on b; desk.py describes placeholders such as {key}
+    b# mesh LINE      type `keel mesh LINE` on b; vault.py describes placeholders such as {key}
     join              join a new machine with the oldest token that has not been used
     join --no-etcd    the same, for a member that runs no etcd. Any other option of `join` works too
     rejoin b          the same on b, which has left the mesh
@@ -44,9 +44,9 @@ from ipaddress import IPv4Address
 
 from tests.fakes.etcd import UNIT as ETCD_UNIT
 from tests.simulation import copies, expectations, packages, space
-from tests.simulation.desk import Missing
 from tests.simulation.operator import ALERTS
 from tests.simulation.site import PLAYED_SECONDS, Kill
+from tests.simulation.vault import Missing
 
 EDITS = {
     "port": ("port: 51820", "port: 51821"),
@@ -62,9 +62,9 @@ NOTICE_SECONDS = 120.0
 
 
 class Steps:
-    def __init__(self, site, desk, operator):
+    def __init__(self, site, vault, operator):
         self._site = site
-        self._desk = desk
+        self._vault = vault
         self._operator = operator
         self._kill = None
         self._disturbances = []
@@ -125,7 +125,7 @@ class Steps:
     def _command(self, machine, line):
         site = self._site
         _require(site.is_on(machine))
-        filled = self._desk.fill_in(machine, line)
+        filled = self._vault.fill_in(machine, line)
         named = [name for name in re.findall(r"\{(\w)\}", line) if name in site.nodes]
         if line.startswith("mesh replace"):  # The manual says to switch those machines off.
             _require(named and not any(map(site.is_on, named)) and self.can_lose(*named))
@@ -137,7 +137,7 @@ class Steps:
         if line.startswith(("mesh leave", "mesh remove")):
             leavers = set(named or machine)
             _require(self.can_lose(*leavers))
-        result = self._desk.type(machine, filled, self._kill)
+        result = self._vault.type(machine, filled, self._kill)
         if result.status not in (2, 3, 6):  # Neither refused, nor only a block.
             self.leaving |= leavers
 
@@ -145,20 +145,20 @@ class Steps:
         self._rejoin(self._site.new_machine(), *options)
 
     def _rejoin(self, machine, *options):
-        _require(self._desk.tokens and self._site.is_on(machine))
+        _require(self._vault.tokens and self._site.is_on(machine))
         self.leaving.discard(machine)
-        self._desk.join(machine, self._desk.tokens.popleft(), self._kill, options)
+        self._vault.join(machine, self._vault.tokens.popleft(), self._kill, options)
 
     def _reconnect(self):
-        _require(self._desk.reconnections and self._site.is_on(self._desk.reconnections[0][0]))
-        machine, token = self._desk.reconnections.popleft()
-        self._desk.join(machine, token, self._kill)
+        _require(self._vault.reconnections and self._site.is_on(self._vault.reconnections[0][0]))
+        machine, token = self._vault.reconnections.popleft()
+        self._vault.join(machine, token, self._kill)
 
     def _again(self):
-        _require(self._desk.interrupted and self._site.is_on(self._desk.interrupted[0]))
-        machine, line = self._desk.interrupted
-        self._desk.interrupted = None
-        self._desk.type(machine, line, self._kill)
+        _require(self._vault.interrupted and self._site.is_on(self._vault.interrupted[0]))
+        machine, line = self._vault.interrupted
+        self._vault.interrupted = None
+        self._vault.type(machine, line, self._kill)
 
     def _edit(self, machine, setting):
         _require(self._site.is_on(machine))

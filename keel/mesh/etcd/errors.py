@@ -36,7 +36,7 @@ class Cause(StrEnum):
     NO_LEASE = "no-lease"
     TOO_LARGE = "too-large"
     TOO_MANY_OPERATIONS = "too-many-operations"
-    BARRED = "barred"
+    AUTH_REQUIRED = "auth-required"
     """etcd's user authentication is enabled, and keel's certificate names no user."""
     OTHER = "other"  # the change may still be committed, so read the member list before a retry
 
@@ -68,7 +68,7 @@ _TABLE = (
     (GrpcCode.PRECONDITION, "member ID already exist", Cause.ALREADY_THERE),
     (GrpcCode.PRECONDITION, "lease already exists", Cause.ALREADY_THERE),
     (GrpcCode.PRECONDITION, "not enough started members", Cause.UNHEALTHY),
-    (GrpcCode.UNKNOWN, "CommonName of client sending a request", Cause.BARRED),
+    (GrpcCode.UNKNOWN, "CommonName of client sending a request", Cause.AUTH_REQUIRED),
     (GrpcCode.OUT_OF_RANGE, "required revision has been compacted", Cause.COMPACTED),
     (GrpcCode.NOT_FOUND, "requested lease not found", Cause.NO_LEASE),
     (GrpcCode.INVALID, "request is too large", Cause.TOO_LARGE),

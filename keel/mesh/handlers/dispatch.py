@@ -5,7 +5,7 @@ Invariants:
 (D2) A removed or blocked member is treated as an unknown sender.
 (D3) A node whose join is not confirmed may send only a hello, besides the join's own request.
 (D4) A node that knows that it was removed serves no request about etcd. A node that is catching up
-     serves only `reach` and `health` (keel.mesh.channel.catch_up).
+     serves only `reach` and `health` (keel.mesh.node.catch_up).
 """
 
 from collections.abc import Callable, Mapping
@@ -13,7 +13,7 @@ from dataclasses import field
 from ipaddress import IPv6Address
 
 from keel.errors import KeelError, Refused
-from keel.mesh.channel import catch_up, exchange, messages, refusals
+from keel.mesh.channel import exchange, messages, refusals
 from keel.mesh.channel.exchange import Hello, HelloAnswer, RosterRequest
 from keel.mesh.channel.handler_types import Handler, Request
 from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
@@ -23,7 +23,7 @@ from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter, join_confirmation
 from keel.mesh.membership import roster
 from keel.mesh.membership.records import HEALTH, REACH
-from keel.mesh.node import last_pass, self_record, store, units
+from keel.mesh.node import catch_up, last_pass, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
@@ -103,7 +103,7 @@ def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKe
     if member is not None and member.key not in node.blocked:
         return member.key
     claim = claimed_members(load_invites(host), host.clock.now()).get(source)
-    if claim is None or store.is_barred(node, claim.ed25519):
+    if claim is None or store.is_denied(node, claim.ed25519):
         return None
     return claim.ed25519 if path == exchange.HELLO_PATH else None
 

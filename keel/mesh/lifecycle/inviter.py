@@ -28,7 +28,7 @@ from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import ADMISSION, Admission
-from keel.mesh.node import clock_check, removed, self_record, store, units
+from keel.mesh.node import catch_up, clock_check, removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.ports import Deadline, Host
@@ -254,7 +254,7 @@ def due_to_end(
 
 
 def _clock_is_trustworthy(host: Host, node: Node) -> bool:
-    if host.files.exists(host.paths.catching_up) or clock_check.clock_is_off(host):
+    if catch_up.is_behind(host) or clock_check.clock_is_off(host):
         return False
     needs_ntp = not store.others(node) and host.clock.monotonic() < NTP_SECONDS
     return not needs_ntp or host.machine.clock_synchronized()
@@ -263,7 +263,7 @@ def _clock_is_trustworthy(host: Host, node: Node) -> bool:
 def may_be_used(host: Host, invite: InviteState) -> bool:
     """Whether an unused invite is from before the boot, and so may be on a restored disk."""
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
-    is_unconfirmed = host.files.exists(host.paths.catching_up) and invite.made < booted
+    is_unconfirmed = catch_up.is_behind(host) and invite.made < booted
     return invite.claim is None and is_unconfirmed
 
 

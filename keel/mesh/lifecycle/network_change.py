@@ -2,10 +2,17 @@
 
 import math
 
-from keel.mesh.channel import catch_up
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import remove
-from keel.mesh.node import hosts_file, last_pass, net_settings, pending_change, self_record, store
+from keel.mesh.node import (
+    catch_up,
+    hosts_file,
+    last_pass,
+    net_settings,
+    pending_change,
+    self_record,
+    store,
+)
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done, Plan
 from keel.ports import Host

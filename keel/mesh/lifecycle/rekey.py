@@ -51,7 +51,7 @@ from keel.mesh.lifecycle.rekey_policy import Obstacle, Progress
 from keel.mesh.membership import key_pairs, roster
 from keel.mesh.membership.key_pairs import WgPair
 from keel.mesh.membership.members import Member, join_names, list_names, short_list
-from keel.mesh.node import clone_watch, net_settings, removed, self_record, store, units
+from keel.mesh.node import catch_up, clone_watch, net_settings, removed, self_record, store, units
 from keel.mesh.node.store import KeyRotation, Node
 from keel.mesh.reach.relay_addresses import is_relayed
 from keel.mesh.wireguard import tunnel
@@ -86,7 +86,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
         _check_may_begin(host, node)
     successor = election_timeout.successor_for_pause(host, node) if host.dry_run else None
     host.begin(_plan(spec, node, successor.display if successor else ""))
-    if is_new or host.files.exists(host.paths.catching_up):
+    if is_new or catch_up.is_behind(host):
         # systemd starts no second sync while one is running, so wait for that one to end (K6).
         host.console.waiting("Synchronizing with the other members")
         host.units.start(SYNC_UNIT)

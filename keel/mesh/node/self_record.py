@@ -21,7 +21,7 @@ from keel.mesh.membership.records import (
     VERSIONS,
     SelfRecord,
 )
-from keel.mesh.node import clone_watch, resolved_names, space_sample, store, unit_quota
+from keel.mesh.node import catch_up, clone_watch, resolved_names, space_sample, store, unit_quota
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import replace
@@ -49,7 +49,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
     """Return the next self record, if one is needed and may be signed (R2, R3)."""
     me = node.me
     signed = clone_watch.load(host, node)
-    is_behind = host.files.exists(host.paths.catching_up)
+    is_behind = catch_up.is_behind(host)
     if me is None or (is_behind and not clone_watch.has_foreign_record(signed, node)):
         return None
     if node.wireguard_key_owner is not None:

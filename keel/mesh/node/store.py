@@ -347,8 +347,8 @@ def others(node: Node) -> tuple[Member, ...]:
     return tuple(member for member in node.view.members if member.key not in excluded)
 
 
-def is_barred(node: Node, key: SigningKey) -> bool:
-    """Whether the key was removed, or this node blocks it. An open invite does not lift the bar."""
+def is_denied(node: Node, key: SigningKey) -> bool:
+    """Whether the key was removed, or this node blocks it. An open invite changes nothing."""
     return key in node.view.removed or key in node.blocked
 
 

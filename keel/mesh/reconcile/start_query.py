@@ -17,7 +17,7 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 
 from keel.errors import KeelError, PeerError, Refused
-from keel.mesh.channel import broadcast, catch_up, rpc, silence
+from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.channel.messages import Answered
 from keel.mesh.etcd.cluster import reset_record
 from keel.mesh.etcd.local.start_guard import PeerReport
@@ -25,7 +25,7 @@ from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer
 from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
-from keel.mesh.node import net_settings, self_record, spec_file, store, units
+from keel.mesh.node import catch_up, net_settings, self_record, spec_file, store, units
 from keel.mesh.reconcile.repair.retry import run_with_repair
 from keel.mesh.wireguard import silent_peers
 from keel.ports import Deadline, Host
@@ -41,9 +41,9 @@ Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
 
 def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     """Return None if no member answers. This is the start guard's `PeerChecks.report`."""
-    was_away = host.files.exists(host.paths.catching_up)
+    was_away = catch_up.is_behind(host)
     replies = _ask_until_answered(host, was_away=was_away, patient=patient)
-    if was_away and not host.files.exists(host.paths.catching_up):
+    if was_away and not catch_up.is_behind(host):
         with contextlib.suppress(KeelError):  # The timers run both passes too.
             units.kick_sync(host)  # The sync announces this boot, which reveals a clone.
             units.kick_tend(host)
@@ -114,7 +114,7 @@ def _exchange_rosters(host: Host, members: Collection[Member]) -> Mapping[str, K
             host, spec, store.require(host), only=members, first_seconds=PROBE_SECONDS
         )
         if learned.keys() - errors.keys():
-            host.files.remove(host.paths.catching_up)
+            catch_up.mark_caught_up(host)
         return errors
 
     try:

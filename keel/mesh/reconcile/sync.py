@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 
 from keel.errors import KeelError, PeerError, Refused
-from keel.mesh.channel import broadcast, catch_up, exchange, rpc
+from keel.mesh.channel import broadcast, exchange, rpc
 from keel.mesh.channel.messages import Answered
 from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.invite.invite_state import InviteState
@@ -23,6 +23,7 @@ from keel.mesh.monitoring.alerting import alert_watch, downtime
 from keel.mesh.monitoring.deciding.liveness import PeerSample
 from keel.mesh.monitoring.observing import checks, liveness_file, slow_disk, space
 from keel.mesh.node import (
+    catch_up,
     clock_check,
     clone_watch,
     hosts_file,
@@ -103,7 +104,7 @@ def _sync(
     if self_record.is_capable(host, spec):
         alert_watch.report_silent_tend(host)
     _finish_join(host, node)
-    was_away = host.files.exists(host.paths.catching_up)
+    was_away = catch_up.is_behind(host)
     node, learned, errors = exchange_rosters(host, spec, node)
     unanswered = {member: at for member, at in manual.items() if member.display in errors}
     hint_updates.insist_on_manual(host, interface, unanswered)
@@ -116,7 +117,7 @@ def _sync(
         learned.update(more)
     reached = tuple(sorted(learned.keys() - errors.keys()))
     if reached or not errors:  # The only member of a mesh has nothing to catch up with.
-        host.files.remove(host.paths.catching_up)
+        catch_up.mark_caught_up(host)
     else:
         catch_up.mark_behind(host)
     if reached and node.told_removed:

@@ -26,7 +26,7 @@ from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.key_pairs import seal, unseal
 from keel.mesh.membership.records import SIGNER_COPY, FileRef, SignerCopy
-from keel.mesh.node import store, units
+from keel.mesh.node import catch_up, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files
 from keel.mesh.recovery.key import Unlocked
@@ -192,7 +192,7 @@ def _needs_new_copy(state: State) -> bool:
 
 def _may_be_behind(host: Host) -> bool:
     """C3."""
-    return host.files.exists(host.paths.catching_up) or etcd_files.load_restored(host) is not None
+    return catch_up.is_behind(host) or etcd_files.load_restored(host) is not None
 
 
 def _may_be_restored(state: State) -> bool:

@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from keel.errors import PeerError, Refused
 from keel.mesh.channel import broadcast, rpc, silence
-from keel.mesh.channel.catch_up import is_catching_up
 from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.credentials import commands as credentials
@@ -31,6 +30,7 @@ from keel.mesh.membership import record_builder
 from keel.mesh.membership.members import Member, list_names, short_list
 from keel.mesh.membership.records import REPLACEMENT, SignerCopy
 from keel.mesh.node import removed, self_record, store
+from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
 from keel.mesh.reach.tolerance import LastPath
 from keel.mesh.recovery import consent, key as recovery_key, takeover

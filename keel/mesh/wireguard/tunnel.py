@@ -302,7 +302,7 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
         if (
             invite.claim
             and open_at(invite, now)
-            and not store.is_barred(node, invite.claim.ed25519)
+            and not store.is_denied(node, invite.claim.ed25519)
         ):
             candidates.append(
                 WgPeer(

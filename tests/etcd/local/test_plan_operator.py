@@ -45,7 +45,7 @@ def actions(view):
 @cases(
     "view, waiting",
     {
-        "etcd refuses keel": (replace(SILENT, barred=True), plan.BARRED),
+        "etcd refuses keel": (replace(SILENT, requires_auth=True), plan.AUTH_REQUIRED),
         "masked": (replace(SILENT, unit=replace(OFF, masked=True)), plan.MASKED),
         "masked while it runs": (
             replace(SERVING, unit=replace(ON, masked=True, enabled=False)),
@@ -59,7 +59,7 @@ def actions(view):
         ),
         "unguarded and silent": (replace(SILENT, unit=UNGUARDED), plan.UNGUARDED),
         "unguarded and refusing keel": (
-            replace(SILENT, unit=UNGUARDED, barred=True),
+            replace(SILENT, unit=UNGUARDED, requires_auth=True),
             plan.UNGUARDED,
         ),
         "unguarded in another cluster": (

@@ -3,12 +3,12 @@
 import pytest
 
 from keel.errors import KeelError, PeerError, Refused
-from keel.mesh.channel import broadcast, catch_up, rpc
+from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
 from keel.mesh.lifecycle import leave, remove, trust
 from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.membership import record_builder
-from keel.mesh.node import self_record, store
+from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import others
 from keel.outcome import Done

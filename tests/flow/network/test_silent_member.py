@@ -7,11 +7,11 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from keel.mesh.channel import catch_up
 from keel.mesh.etcd.cluster import member_place, member_removal
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.monitoring.observing import status
+from keel.mesh.node import catch_up
 from keel.outcome import Result
 from tests.cases import cases
 from tests.fakes.etcd import UNIT

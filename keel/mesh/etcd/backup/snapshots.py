@@ -222,7 +222,7 @@ def etcd_status(host: Host) -> EtcdStatus:
     except EtcdError as error:
         if files.load_cluster(host).stage is not Stage.FORMED:
             raise _not_a_voter("this node has not joined an etcd cluster yet") from error
-        if cause_of(error) is not Cause.BARRED:
+        if cause_of(error) is not Cause.AUTH_REQUIRED:
             raise
         raise Refused(
             "snapshot-etcd-auth",

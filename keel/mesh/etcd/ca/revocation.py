@@ -39,7 +39,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase, claimed_members, open_at
 from keel.mesh.membership.records import CRL, MAX_CRL_BYTES, CrlRecord
-from keel.mesh.node import clock_skew, store, units
+from keel.mesh.node import catch_up, clock_skew, store, units
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
@@ -263,7 +263,7 @@ def revoke_unconfirmed(state: State) -> StepResult:
     host = state.host
     if not _unconfirmed_with_grant(state):
         return nothing("no unconfirmed join has left a certificate to revoke")
-    if host.files.exists(host.paths.catching_up) or state.clock_is_off:
+    if catch_up.is_behind(host) or state.clock_is_off:
         return waits(local_plan.until_clock("the revocation of an unconfirmed join"))
     with state.locked() as current:
         for key in _unconfirmed_with_grant(current):

@@ -120,8 +120,9 @@ def _read(
 
 def _why_no_list(host: Host, at: IPv6Address, response: EtcdStatus | EtcdError) -> str:
     if isinstance(response, EtcdError):
-        is_barred = cause_of(response) is Cause.BARRED
-        return local_plan.BARRED.why if is_barred else _with_name(host, at, response).summary()
+        if cause_of(response) is Cause.AUTH_REQUIRED:
+            return local_plan.AUTH_REQUIRED.why
+        return _with_name(host, at, response).summary()
     name = _name_at(host, at)
     if response.learner:
         return f"etcd on {name} is only a learner"

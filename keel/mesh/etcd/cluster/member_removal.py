@@ -88,7 +88,7 @@ def check_removal(
         # A vote or a block drops the WireGuard peer before etcd's list can change.
         impact = QuorumImpact.ENDS_CLUSTER
     voters_seem_down = impact in (QuorumImpact.NO_QUORUM, QuorumImpact.ENDS_CLUSTER)
-    if voters_seem_down and override == Override() and local_status.ask_local(host).barred:
+    if voters_seem_down and override == Override() and local_status.ask_local(host).requires_auth:
         raise Refused(
             "removal-etcd-auth",
             f"cannot remove {subject.display}: etcd rejects keel because user authentication is"

@@ -13,7 +13,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from keel.errors import Refused
 from keel.majority import is_majority
-from keel.mesh.channel.catch_up import is_catching_up
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
@@ -26,6 +25,7 @@ from keel.mesh.etcdstate.signer import (
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names, refuse_too_old
+from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
 from keel.remedy import Case, Remedy, run, when
 

@@ -203,7 +203,7 @@ def _ask_own(host: Host) -> LocalStatus:
 def _needs_consent(own: LocalStatus, *, hung: bool) -> bool:
     """Whether this node's etcd may be a part of the quorum (S5, S7)."""
     if own.status is None:
-        return own.barred or (own.timed_out and not hung)
+        return own.requires_auth or (own.timed_out and not hung)
     return bool(own.status.leader) and not own.status.learner
 
 
@@ -264,7 +264,7 @@ def _has_caught_up(host: Host) -> bool:
 
 def _ask_voters(host: Host, node: Node, own: LocalStatus, what: str) -> Waiting | None:
     """Return the reason why etcd must not be interrupted now, or None."""
-    if own.barred:
+    if own.requires_auth:
         why = "etcd rejects keel because authentication is enabled"
         remedy = f"run {DISABLE_USERS}, then run this command again"
         return Waiting(what=what, waiting_for="the operator", why=why, remedy=remedy)

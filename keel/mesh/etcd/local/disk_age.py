@@ -23,7 +23,7 @@ from __future__ import annotations
 from keel.mesh.etcd.local import in_use, machine_check, status as local_status
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import clone_watch, self_record, store
+from keel.mesh.node import catch_up, clone_watch, self_record, store
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
@@ -58,7 +58,7 @@ def count_disk_age(state: State) -> StepResult:
     status = local_status.status(host)
     if status is None or not (status.leader or outruns_copy):
         return nothing("the disk age is not counted while this node's etcd is not serving")
-    if host.files.exists(host.paths.catching_up) and not outruns_copy:
+    if catch_up.is_behind(host) and not outruns_copy:
         return done("the disk age is counted after this node's next sync", is_open=True)
     with store.locked(host):
         _note_member_id(host, status)

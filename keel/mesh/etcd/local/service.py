@@ -64,7 +64,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     record = savereceived.current_record(state)
     has_leaf = _has_current_leaves(state)
     wanted = _wanted_files(state)
-    is_down = own.status is None and not own.barred
+    is_down = own.status is None and not own.requires_auth
     data = host.overlay.data_state()
     has_served = data is DataState.PRESENT or cluster.replaced is not None
     is_first_start = cluster.stage is Stage.STARTING and not has_served
@@ -101,7 +101,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
             foreign=None if unit.stale else etcd_overrides.find_unit_override(unit.runs),
         ),
         running=own.status,
-        barred=own.barred,
+        requires_auth=own.requires_auth,
         stalled=own.stalled,
         copy=copy.describe(node.view) if copy else None,
         stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),

@@ -27,16 +27,16 @@ SILENCE_SECONDS = 30.0
 class LocalStatus(Struct, frozen=True, kw_only=True):
     """The result of a query to this node's etcd.
 
-    `status` is None if etcd does not respond, or if it rejects keel. `barred` means that etcd
-    rejects keel because authentication is enabled. `timed_out` means that etcd neither responded
-    nor refused the connection. In both cases etcd may be serving.
+    `status` is None if etcd does not respond, or if it rejects keel. `requires_auth` means that
+    etcd's authentication of users is enabled. `timed_out` means that etcd neither responded nor
+    refused the connection. In both cases etcd may be serving.
 
     `stalled` means that etcd does no work (keel.mesh.etcd.local.work). Its status then has no
     leader, whatever etcd claims.
     """
 
     status: EtcdStatus | None = None
-    barred: bool = False
+    requires_auth: bool = False
     timed_out: bool = False
     stalled: bool = False
 
@@ -55,7 +55,9 @@ def ask_local(
             own = etcd.status(timeout_seconds=STATUS_SECONDS)
     except EtcdError as error:
         timed_out = error.grpc_code == GrpcCode.DEADLINE
-        return LocalStatus(barred=cause_of(error) is Cause.BARRED, timed_out=timed_out)
+        return LocalStatus(
+            requires_auth=cause_of(error) is Cause.AUTH_REQUIRED, timed_out=timed_out
+        )
     if work.is_stalled(host, own, test_seconds):
         return LocalStatus(status=replace(own, leader=0, members=None), stalled=True)
     return LocalStatus(status=own)
@@ -70,7 +72,7 @@ def ask_patiently(host: Host, *, listing: bool = False) -> LocalStatus:
     """
     for _ in attempts(host.clock, SILENCE_SECONDS, pause=1.0):
         local = ask_local(host, listing=listing, test_seconds=work.PATIENT_SECONDS)
-        if local.status is not None or local.barred:
+        if local.status is not None or local.requires_auth:
             break
         if host.units.state(ETCD_UNIT).active != "active":
             return LocalStatus()

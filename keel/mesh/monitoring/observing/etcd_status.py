@@ -189,7 +189,7 @@ def _collect(
         crl_number=crl.number if crl else 0,
         crl_next_update=crl.next_update if crl else None,
         status=local.status,
-        refuses_keel=local.barred,
+        refuses_keel=local.requires_auth,
         stalled=local.stalled,
         starting=stage is Stage.FORMED and unit.comes_up,
         start_overdue=unit.is_overdue,

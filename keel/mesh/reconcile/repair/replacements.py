@@ -17,7 +17,6 @@ from pathlib import Path
 from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh import etcdstate
-from keel.mesh.channel import catch_up
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.signer import record as signer_record
@@ -25,7 +24,7 @@ from keel.mesh.etcdmsg import savereceived, verifygrants
 from keel.mesh.etcdpki import certs, ledger
 from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import set_aside, store
+from keel.mesh.node import catch_up, set_aside, store
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import Secret

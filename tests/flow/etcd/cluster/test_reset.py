@@ -14,7 +14,7 @@ from keel.errors import (
     StateCorrupt,
     UsageError,
 )
-from keel.mesh.channel import catch_up, rpc
+from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.cluster import reset as reset_flow, reset_record
 from keel.mesh.etcd.local import service as local_etcd
@@ -24,7 +24,7 @@ from keel.mesh.etcdstate import Reset, Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
-from keel.mesh.node import store
+from keel.mesh.node import catch_up, store
 from keel.outcome import Result
 from keel.ports import Completed
 from keel.types import LOCALHOST, Fingerprint, FormationId

@@ -133,7 +133,7 @@ def test_user_authentication_is_reported_and_not_mistaken_for_an_outage(world):
         assert "auth disable" in warning["remedy"]
         assert local_plan.A_LEADER not in status_text(world, name)
     (waiting,) = local_etcd.plan(State(world.host("c"), world.loaded("c"), world.spec("c"))).waiting
-    assert waiting == local_plan.BARRED
+    assert waiting == local_plan.AUTH_REQUIRED
     world.etcd.users = False
     world.timers(*FOUNDERS)
     assert [warned(world, name) for name in FOUNDERS] == [[], [], []]
@@ -150,7 +150,7 @@ def test_a_removal_reports_user_authentication_and_blames_no_voter(world):
     (waiting,) = member_removal.drop_removed_members(
         State(world.host("a"), world.loaded("a"))
     ).waiting
-    assert waiting.why == local_plan.BARRED.why
+    assert waiting.why == local_plan.AUTH_REQUIRED.why
     world.etcd.users = False
     world.timers("a", "b")
     assert len(the_cluster(world).members) == 2

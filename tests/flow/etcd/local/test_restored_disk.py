@@ -2,11 +2,10 @@
 
 import pytest
 
-from keel.mesh.channel import catch_up
 from keel.mesh.etcd.local import disk_age
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
-from keel.mesh.node import self_record, store
+from keel.mesh.node import catch_up, self_record, store
 from keel.mesh.reconcile.start_query import ask_members
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given

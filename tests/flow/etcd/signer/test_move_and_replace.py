@@ -531,7 +531,7 @@ def answers(world, name, record):
 
     handlers = etcd.doors()
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
-    world._doors[name] = dataclasses.replace(handlers, etcd=kinds)
+    world._handlers[name] = dataclasses.replace(handlers, etcd=kinds)
 
 
 def test_a_move_rejects_an_answer_that_is_not_the_requested_record(world):
@@ -561,7 +561,7 @@ def test_a_move_is_repeated_or_refused_if_the_ledger_changes_during_the_transfer
         return hand_over(request)
 
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=handle)}
-    world._doors["b"] = dataclasses.replace(handlers, etcd=kinds)
+    world._handlers["b"] = dataclasses.replace(handlers, etcd=kinds)
     with raises(Refused, "signer-busy"):
         move(world, "a", "b")
     assert move(world, "a", "b") is None

@@ -13,15 +13,24 @@ from keel.mesh.node.units import kick_sync
 from keel.ports import Host
 
 
+def is_behind(host: Host) -> bool:
+    """Whether this node has exchanged no roster since a boot or an outage."""
+    return host.files.exists(host.paths.catching_up)
+
+
 def mark_behind(host: Host) -> None:
-    if not host.files.exists(host.paths.catching_up):
+    if not is_behind(host):
         host.files.make_dir(host.paths.run)
         host.files.write(host.paths.catching_up, b"")
 
 
+def mark_caught_up(host: Host) -> None:
+    host.files.remove(host.paths.catching_up)
+
+
 def refuse_while_behind(host: Host, member: str) -> None:
     """While this node is catching up, start a sync and refuse the request."""
-    if not host.files.exists(host.paths.catching_up):
+    if not is_behind(host):
         return
     kick_sync(host)
     raise Refused(

@@ -18,7 +18,7 @@ class Missing(Exception):
     """A command needs something that the operator does not have."""
 
 
-class Desk:
+class Vault:
     def __init__(self, site):
         self._site = site
         self._serial = 0
