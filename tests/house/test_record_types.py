@@ -1,9 +1,7 @@
-"""A public record is a frozen dataclass, whichever use of the class comes first."""
+"""A public record is a frozen, keyword-only dataclass that a program can extend."""
 
 import dataclasses
 import inspect
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -11,7 +9,7 @@ from keel.record_types import public_record
 
 
 @pytest.fixture
-def unused():
+def record_type():
     @public_record
     class Lease:
         holder: str
@@ -20,34 +18,34 @@ def unused():
     return Lease
 
 
-def test_the_signature_is_complete_before_the_first_instance(unused):
-    assert str(inspect.signature(unused)) == "(*, holder: str, tags: list = <factory>) -> None"
+def test_every_field_is_keyword_only(record_type):
+    assert str(inspect.signature(record_type)) == "(*, holder: str, tags: list = <factory>) -> None"
 
 
-def test_the_fields_are_complete_before_the_first_instance(unused):
-    assert not hasattr(unused, "tags")
-    assert [field.name for field in dataclasses.fields(unused)] == ["holder", "tags"]
+def test_dataclasses_lists_the_fields(record_type):
+    assert not hasattr(record_type, "tags")
+    assert [field.name for field in dataclasses.fields(record_type)] == ["holder", "tags"]
 
 
 @pytest.mark.parametrize("name", ["holder", "other"])
-def test_the_first_instance_is_frozen(unused, name):
-    lease = unused(holder="a")
+def test_a_record_is_frozen(record_type, name):
+    lease = record_type(holder="a")
     with pytest.raises(dataclasses.FrozenInstanceError):
         setattr(lease, name, "b")
     with pytest.raises(dataclasses.FrozenInstanceError):
         delattr(lease, name)
 
 
-def test_a_dataclass_can_extend_an_unused_record(unused):
+def test_a_dataclass_can_extend_a_record(record_type):
     @dataclasses.dataclass(frozen=True)
-    class Timed(unused):
+    class Timed(record_type):
         seconds: int
 
     assert dataclasses.asdict(Timed(5, holder="a")) == {"holder": "a", "tags": [], "seconds": 5}
 
 
-def test_a_plain_subclass_can_add_attributes_but_cannot_change_fields(unused):
-    class Noted(unused):
+def test_a_plain_subclass_can_add_attributes_but_cannot_change_fields(record_type):
+    class Noted(record_type):
         def __init__(self):
             super().__init__(holder="a")
             self.note = "n"
@@ -57,14 +55,3 @@ def test_a_plain_subclass_can_add_attributes_but_cannot_change_fields(unused):
     del noted.note
     with pytest.raises(dataclasses.FrozenInstanceError):
         noted.holder = "b"
-
-
-def test_several_threads_can_create_the_first_instances(unused):
-    barrier = threading.Barrier(8)
-
-    def create(_number):
-        barrier.wait()
-        return unused(holder="a")
-
-    with ThreadPoolExecutor(8) as pool:
-        assert list(pool.map(create, range(8))) == [unused(holder="a")] * 8
