@@ -18,6 +18,7 @@ from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import field
 
+from keel import old_formats
 from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
@@ -96,8 +97,7 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
 
     @property
     def frozen(self) -> bool:
-        """Whether keel 0.1 locked the invite after ten requests with a bad MAC."""
-        return self.extra.get("bad_macs") == 10
+        return old_formats.is_locked_invite(self.extra)
 
     def keys(self, mesh: MeshId, prefix: IPv6Network) -> InviteKeys:
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from keel import old_formats
 from keel.errors import SpecError, StateCorrupt
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
@@ -95,7 +96,8 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
 
 def update_cache(host: Host) -> None:
     """Update the cache. If the spec is broken, the cache keeps the last valid spec."""
-    host.files.remove(host.paths.mesh / "channels.json")  # keel 0.1 kept secret URLs there.
+    for file in old_formats.obsolete_files(host.paths):
+        host.files.remove(file)
     with contextlib.suppress(SpecError):
         raw = _read(host, host.paths.spec)
         if raw is not None and _load_cached(host, raw) is not None:

@@ -277,8 +277,8 @@ def _is_committed(host: Host, change: Change) -> bool:
 
 
 def stage_of(host: Host) -> str | None:
-    """Return None without a change. Only an interrupted keel 0.1 leaves a stage after `armed`."""
+    """Return None without a change. A damaged change counts as armed."""
     if not store.change_is_pending(host):
         return None
     pending = store.load_hint(host, PendingChange, host.paths.pending_change)
-    return (pending and pending.stage) or "armed"
+    return pending.stage if pending else "armed"

@@ -66,13 +66,13 @@ class Copied(StateRecord, frozen=True, kw_only=True):
     tried: datetime
     problem: str = ""
     recipient: str | None = None
-    """Empty for an unencrypted copy. None if keel 0.2 wrote the copy, which has another name."""
+    """Empty for an unencrypted copy."""
     unencrypted: tuple[str, ...] = ()
     """Shell patterns for the unencrypted copies in a directory. Empty without a recipient."""
     last_unencrypted: datetime | None = None
     """The last time that a command destination received an unencrypted copy."""
     cluster_id: EtcdClusterId | None = None
-    """The cluster that the snapshot is of. keel 0.3 and earlier did not record it."""
+    """The cluster that the snapshot is of."""
     failing_since: datetime | None = None
     """The time of the first failure in a row."""
 
@@ -334,8 +334,7 @@ def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str
 def _with_name(argument: str, name: str) -> str:
     """Substitute the variable, so that a command needs no shell.
 
-    `$$` stands for `$`. In keel 0.2 systemd expanded these arguments, and specs that were written
-    for that version must keep working.
+    `$$` stands for `$`, as in systemd.
     """
     if argument == f"${VARIABLE}":
         return name

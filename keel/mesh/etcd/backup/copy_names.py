@@ -18,6 +18,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from keel import old_formats
 from keel.mesh.etcd.backup import retention
 from keel.spec.model import Backup
 
@@ -28,7 +29,6 @@ UNREADABLE = "_unreadable"
 ID_DIGITS = 8
 _SUFFIX = r"\.(?:db|sealed|age)"
 _TIME = r"\d{8}T\d{6}Z"
-_WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
 
 
 class Series(Struct, frozen=True, kw_only=True):
@@ -61,7 +61,7 @@ class Series(Struct, frozen=True, kw_only=True):
 
     def is_earlier_partial(self, name: str) -> bool:
         """Whether this is a partial copy of keel 0.2. A node of another mesh may be writing it."""
-        return bool(re.fullmatch(rf"{self.node}-{_WEEKDAY}{_SUFFIX}\.part", name))
+        return old_formats.is_weekday_copy(name, self.node, rf"{_SUFFIX}\.part")
 
     def unencrypted(self, names: Iterable[str]) -> tuple[str, ...]:
         """Shell patterns for this node's unencrypted copies, including those of keel 0.2 (N3)."""
@@ -69,7 +69,7 @@ class Series(Struct, frozen=True, kw_only=True):
         for name in names:
             if re.fullmatch(rf"{self._any_cluster()}\.db", name):
                 patterns.add(f"{self.node}-{self.mesh}-*{PLAIN}")
-            elif re.fullmatch(rf"{self.node}-{_WEEKDAY}\.db", name):
+            elif old_formats.is_weekday_copy(name, self.node, r"\.db"):
                 patterns.add(name)
         return tuple(sorted(patterns))
 

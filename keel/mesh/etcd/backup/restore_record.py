@@ -23,7 +23,7 @@ from pathlib import Path
 
 from msgspec import Struct, field, structs
 
-from keel import codec
+from keel import codec, old_formats
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_protection import PATRONI_STEPS, Protection
@@ -54,11 +54,11 @@ class Begun(StateRecord, frozen=True, kw_only=True):
     scope: Scope = field(default_factory=Scope)
     leased_keys: bool = False
     protects: bool = False
-    """False in a record of keel 0.4 or earlier, which knew no protected prefixes."""
+    """Whether the restore kept the protected prefixes."""
 
 
 class UnfinishedRestore(Begun, frozen=True, kw_only=True):
-    """The file's content. The newest restore is at the top level, where keel 0.4 expects it."""
+    """The file's content. The newest restore is at the top level."""
 
     earlier: tuple[Begun, ...] = ()
 
@@ -131,8 +131,7 @@ def announce(host: Host, order: Order) -> Path | None:
             )
         if not begun.protects:
             host.console.say(
-                "An older keel began the interrupted restore, and may have reverted protected keys."
-                f" If you use Patroni, follow {PATRONI_STEPS}."
+                f"{old_formats.UNPROTECTED_RESTORE} If you use Patroni, follow {PATRONI_STEPS}."
             )
     return continued
 

@@ -58,7 +58,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
     `keys` is the number of keys at the snapshot's revision, or None if they could not be counted.
     `without_leader` means that the snapshot may lack the newest writes. `problem` says why a
-    restore could not read the snapshot (S8). keel 0.3 and earlier did not check that.
+    restore could not read the snapshot (S8).
     """
 
     cluster_id: EtcdClusterId

@@ -22,7 +22,7 @@ class Loaded(StateRecord, frozen=True, kw_only=True):
     invocation: str
     election_ms: int = DEFAULT_ELECTION_MS
     ipv4_loopback: bool = False
-    at: float | None = None  # By the monotonic clock. keel 0.3 and older recorded no time.
+    at: float | None = None  # By the monotonic clock.
 
 
 def loaded_settings(host: Host) -> Loaded | None:

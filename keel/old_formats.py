@@ -1,0 +1,50 @@
+"""Every way in which the state of an earlier release differs, and how keel reads that state.
+
+keel migrates no file. A new field is optional, and a field that is no longer written arrives in the
+record's `extra` (keel.codec, C2). tests/state has the samples.
+
+| written by | what differs                             | how it is read                           |
+|------------|------------------------------------------|------------------------------------------|
+| 0.1        | a network change has a stage             | `stage_of_change`                        |
+| 0.1        | an invite counts bad MACs                | `is_locked_invite`                       |
+| 0.1        | channels.json has secret URLs            | deleted: `obsolete_files`                |
+| 0.1        | etcd.env has the quota                   | accepted: `etcd_overrides.FREE`          |
+| up to 0.2  | a copy is named NODE-WEEKDAY             | never deleted: `is_weekday_copy`         |
+| up to 0.2  | `Copied` has no `recipient`              | the copy is made again, with a new name  |
+| up to 0.3  | `Copied` has no `cluster_id`             | the snapshot's note has the ID           |
+| up to 0.3  | a snapshot's note has no `problem`       | the snapshot counts as readable          |
+| up to 0.3  | etcd-loaded.json has no time             | etcd's age is unknown                    |
+| up to 0.4  | an unfinished restore has no `protects`  | the operator reads UNPROTECTED_RESTORE   |
+| up to 0.5  | a member has alerts, but no history      | `keel mesh log` shows the alerts instead |
+"""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from keel.paths import Paths
+
+UNPROTECTED_RESTORE = (
+    "An older keel began the interrupted restore, and may have reverted protected keys."
+)
+_WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
+_MOST_BAD_MACS = 10
+
+
+def stage_of_change(extra: Mapping[str, object]) -> str:
+    """Return `armed`, unless keel 0.1 was interrupted at `confirmed` or `undoing`."""
+    return str(extra.get("stage") or "armed")
+
+
+def is_locked_invite(extra: Mapping[str, object]) -> bool:
+    """Whether keel 0.1 locked the invite after ten requests with a bad MAC."""
+    return extra.get("bad_macs") == _MOST_BAD_MACS
+
+
+def obsolete_files(paths: Paths) -> tuple[Path, ...]:
+    return (paths.mesh / "channels.json",)
+
+
+def is_weekday_copy(name: str, node: str, suffix: str) -> bool:
+    """`suffix` is a regular expression. Such a file names no mesh, and so may belong to any."""
+    return bool(re.fullmatch(rf"{node}-{_WEEKDAY}{suffix}", name))
