@@ -36,7 +36,7 @@ from tests.records import replace
 
 HONEST_SECONDS = 5.0
 PATIENCE = 20.0
-KINDS = etcd.servers().etcd
+KINDS = etcd.doors().etcd
 LASTING = {name: kind for name, kind in KINDS.items() if kind.bound.at_once is not None}
 NAMES = "abcdefg"
 SERVER, HONEST, OTHERS = "a", "g", "bcdef"
@@ -132,7 +132,7 @@ def server(world, held, limits=None):
     """Start a new channel server, and release the blocked handlers at the end."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
     kinds = {name: replace(kind, body=AskPlace, handle=held) for name, kind in KINDS.items()}
-    servers: Handlers = replace(etcd.servers(), etcd=kinds)
+    handlers: Handlers = replace(etcd.doors(), etcd=kinds)
     addresses: Mapping[IPv6Address, IPv6Address] = {
         IPv6Address(f"::ffff:{source}"): world.loaded(name).address
         for name, source in SOURCES.items()
@@ -140,7 +140,7 @@ def server(world, held, limits=None):
 
     def handle(path, source, body):
         spec = world.spec(SERVER)
-        status, said = dispatch.receive(host, spec, servers, path, addresses[source], body)
+        status, said = dispatch.receive(host, spec, handlers, path, addresses[source], body)
         return HttpReply(status=status, body=said)
 
     with serving(handle, limits or Limits()) as port:

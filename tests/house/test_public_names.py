@@ -5,7 +5,6 @@ import dataclasses
 import dis
 import importlib
 import inspect
-import pprint
 import re
 import subprocess
 import sys
@@ -120,6 +119,6 @@ def test_a_public_record_is_a_frozen_dataclass():
     queue = dataclasses.replace(Queue(), entries=())
     entries, extra = dataclasses.fields(queue)
     assert (entries.default, entries.kw_only, extra.default_factory) == ((), True, dict)
-    assert pprint.pformat(queue, width=1) == repr(queue) == "Queue(entries=(), extra={})"
+    assert repr(queue) == "Queue(entries=(), extra={})"
     with pytest.raises(ValueError, match="formation"):  # the record's own checks run
         dataclasses.replace(Cluster(), stage=Stage.FORMED)

@@ -56,6 +56,7 @@ TEND = {
     "both the node and the spec depend on it": "window.json",
     "both the clock check and the pruning of the CRL use it": "clock.json",
     "etcd may have started between two steps": "etcd-loaded.json",
+    "one function judges a restored disk, before the count is compared": "lived",
     "each query of etcd judges the evidence of its work": "etcd-worked.json " * 2,
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
     "the cluster record must carry the envelope of the signer's statement": "holder",
