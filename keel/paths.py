@@ -26,6 +26,7 @@ class Paths:
         """The operator's firewall, which keel only reads."""
         self.hosts = root / "etc/hosts"
         """The operator's file, in which keel keeps one block (keel.mesh.node.hosts_file)."""
+        self.enabled_services = root / "etc/systemd/system/multi-user.target.wants"
         self.etcd_program = root / "usr/bin/etcd"
         self.etcd_defaults = root / "etc/default/etcd"
         """Debian's file for etcd's settings, which keel's drop-in turns off."""

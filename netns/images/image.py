@@ -18,6 +18,8 @@ Each layer is named by a hash of its recipe.
     vector      on database: the extension pgvector
     nextdatabase  on testing: keel's dependencies; its `repo/` has that release's PostgreSQL
     ufw         on appliance: the firewall; a scenario installs it from the layer's `repo/`
+    bans        on appliance: sshguard and fail2ban; installed from the layer's `repo/`
+    dnsmasq     on appliance: the name server; a scenario installs it from the layer's `repo/`
     managed     on appliance: what Ansible needs on a server; installed from the layer's `repo/`
     firewalld   on appliance: the firewall; a scenario installs it from the layer's `repo/`
     qrencode    on appliance: the QR code for a guest's phone; installed from the layer's `repo/`
@@ -171,6 +173,8 @@ DATABASE = Recipe(
 S3 = Recipe(name="s3", parent=DATABASE, packages=("python3-moto", "python3-flask-cors"))
 VECTOR = Recipe(name="vector", parent=DATABASE, packages=("postgresql-17-pgvector",))
 UFW = Recipe(name="ufw", parent=APPLIANCE, packages=("ufw",))
+BANS = Recipe(name="bans", parent=APPLIANCE, packages=("sshguard", "fail2ban"))
+DNSMASQ = Recipe(name="dnsmasq", parent=APPLIANCE, packages=("dnsmasq",))
 MANAGED = Recipe(name="managed", parent=APPLIANCE, packages=("python3-apt", "sudo"))
 FIREWALLD = Recipe(name="firewalld", parent=APPLIANCE, packages=("firewalld",))
 QRENCODE = Recipe(name="qrencode", parent=APPLIANCE, packages=("qrencode",))
@@ -262,7 +266,7 @@ _ALL = (
     *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE, NEXT),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
-    *(CLIENTS, UML),
+    *(CLIENTS, UML, BANS, DNSMASQ),
 )
 RECIPES = {one.name: one for one in _ALL}
 

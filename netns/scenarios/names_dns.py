@@ -1,22 +1,27 @@
 """The only reachable member has a host name as its endpoint, and gets another address. The other
 members are behind NAT, so its packets from there do not reach them. They return without any command
-once the name has the new address. The appliance d is the name server, and is not a member."""
+once the name has the new address. The appliance d is the name server, and is not a member.
+
+Then a runs dnsmasq for its LAN, whose clients must keep getting the LAN address of b."""
 
 from __future__ import annotations
 
 import json
 from functools import partial
 
+from netns.images import image
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Mode, Name, Nat, names
 from netns.scenario import Report, ping
-from netns.steps import etcdcluster, mesh
+from netns.scenarios.names import resolved, sync_until
+from netns.steps import bridges, etcdcluster, mesh
 
 A, B, C, D = names(4)
 
 NAME = "names_dns"
 LINK = "5ms,0ms,0%"
+LAYERS = ("dnsmasq",)
 MEMBERS = 4
 MODE = Mode.CLOUD
 FAMILY = Family.IPV4
@@ -26,6 +31,7 @@ HOST_NAME = "home.example.org"
 UNIT = "keel-mesh-resolve.service"
 RECORD = "/srv/address"
 RETURN_SECONDS = 240.0
+LAN_ADDRESS = "192.168.7.2"
 SERVER = f"""\
 import pathlib, socket
 
@@ -64,6 +70,7 @@ def run(lab: Lab, report: Report) -> None:
         report.note(f"{name} reaches a again after another {took:.0f} s")
     mesh.wait_until_whole(lab, (A, B, C))
     without_name_server(lab, report)
+    dnsmasq(lab, report)
 
 
 def start_name_server(lab: Lab) -> None:
@@ -98,3 +105,27 @@ def without_name_server(lab: Lab, report: Report) -> None:
     (result,) = json.loads(done.stdout)["names"]
     is_kept = result["endpoints"] == [f"{lab.address(A)}:51820"]
     report.expect(done.returncode == 4 and is_kept, f"a failed lookup keeps the address: {result}")
+
+
+def dnsmasq(lab: Lab, report: Report) -> None:
+    """d is the client. dnsmasq starts while the file still has the short names."""
+    for name in (B, A):
+        bridges.configure(lab, name, bridges.RANGE)
+    in_mesh = {etcdcluster.address(lab, B), bridges.address(lab, B)}
+    sync_until(lab, A, lambda: resolved(lab, A, B) == in_mesh, "a to know both addresses of b")
+    lab.put(A, "/etc/dnsmasq.d/lan.conf", f"no-resolv\naddress=/b/{LAN_ADDRESS}\nlocal=/b/\n")
+    lab.put_tree(A, image.layer("dnsmasq") / "repo", "/srv/dnsmasq")
+    lab.exec(A, ["sh", "-ec", "dpkg -i /srv/dnsmasq/*.deb; systemctl start dnsmasq"])
+    lab.put(D, "/etc/resolv.conf", f"nameserver {lab.address(A)}\n")
+    report.note(f"at first, the client gets {resolved(lab, D, B)} for b")
+
+    def has_short_name() -> bool:
+        return "b.keel b" in lab.exec(A, ["cat", "/etc/hosts"]).stdout
+
+    sync_until(lab, A, lambda: not has_short_name(), "a to leave out the short names")
+    lab.exec(A, ["systemctl", "reload", "dnsmasq"])  # as docs/mesh.md says
+    lab.wait(lambda: resolved(lab, D, B) == {LAN_ADDRESS}, PATIENCE_SECONDS, "b's LAN address")
+    report.note("the client gets only the LAN address of b")
+    report.expect(resolved(lab, A, "b.keel") == in_mesh, "a still knows b.keel")
+    lab.exec(A, ["dpkg", "--remove", "dnsmasq"])
+    sync_until(lab, A, has_short_name, "the short names to return without dnsmasq")

@@ -51,7 +51,12 @@ def addresses_of(view: View) -> Addresses:
 
 
 def with_block(
-    content: bytes, addresses: Addresses, *, hostname: str, ipv4: Ipv4Addresses | None = None
+    content: bytes,
+    addresses: Addresses,
+    *,
+    hostname: str,
+    ipv4: Ipv4Addresses | None = None,
+    short_names: bool = True,
 ) -> bytes:
     """Return the file with a block for these members, or without a block if there are none.
 
@@ -67,7 +72,7 @@ def with_block(
     place = min(own, default=len(complete))
     before = b"".join(lines[:place])
     after = b"".join(line for n, line in enumerate(lines[place:], place) if n not in own)
-    entries = list(_entries(addresses, ipv4, before + after, hostname))
+    entries = list(_entries(addresses, ipv4, before + after, hostname, short_names=short_names))
     block = [BEGIN, *entries, END] if entries else []
     if [lines[n].split() for n in sorted(own)] == [line.split() for line in block]:
         return content  # An editor may have changed the blanks or the line endings.
@@ -156,14 +161,14 @@ def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses, ipv4: Ipv4Ad
 
 
 def _entries(
-    addresses: Addresses, ipv4: Ipv4Addresses, others: bytes, hostname: str
+    addresses: Addresses, ipv4: Ipv4Addresses, others: bytes, hostname: str, *, short_names: bool
 ) -> Iterator[bytes]:
     """Yield a line for each address, without the names that (H4) excludes."""
     taken = _names_in(others, addresses)
     for name, address in sorted(addresses.items()):
         if f"{name}.{NAME_DOMAIN}" not in taken:
             is_special = name == hostname or re.fullmatch(f"{_RESERVED}|{_NUMBER}", name)
-            short = not is_special and name not in taken
+            short = short_names and not is_special and name not in taken
             yield _entry(name, address, short=short)
             if name in ipv4:
                 yield _entry(name, ipv4[name], short=short)

@@ -7,10 +7,13 @@ Invariants:
 (F3) A problem with the file stops no command and no pass. It is logged once, and becomes a warning.
 (F4) The block is written under the lock, from the state on the disk. So a pass that is still
      running after `keel mesh leave` does not write the block again.
+(F5) The block has no short names on a machine whose DNS server serves the file. The server's
+     clients would get a mesh address, which they cannot reach, instead of a member's LAN address.
 """
 
 import codecs
 import errno
+import re
 
 from keel.errors import DiskTrouble, StateCorrupt
 from keel.mesh.membership import ipv4_addresses
@@ -26,6 +29,7 @@ GRACE_SECONDS = 150.0
 """A problem must last for two syncs. A running service sees the file as read-only once an editor
 has replaced it, and the next sync has a new sandbox."""
 
+_DNS_SERVERS = re.compile(r"(?i)(dnsmasq(@.*)?|pihole-FTL|.*adguard-?home)\.service")
 _CAUSES = {
     errno.EPERM: "the file is immutable or append-only",
     errno.EROFS: "the file is mounted read-only",
@@ -128,7 +132,18 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
     if wanted and old.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise StateCorrupt(host.paths.hosts, "is encoded in UTF-16, which no resolver reads")
     ipv4 = _ipv4_by_name(node) if node else {}
-    return old, hosts_block.with_block(old, wanted, hostname=host.machine.hostname(), ipv4=ipv4)
+    hostname, short = host.machine.hostname(), not (wanted and _is_served(host))
+    return old, hosts_block.with_block(old, wanted, hostname=hostname, ipv4=ipv4, short_names=short)
+
+
+def _is_served(host: Host) -> bool:
+    """An enabled service counts (F5), because at boot keel writes the file before the server runs.
+
+    A package that was removed without its configuration leaves a dangling link.
+    """
+    directory = host.paths.enabled_services
+    units = filter(_DNS_SERVERS.fullmatch, host.files.names(directory))
+    return any(host.files.read_shared(directory / unit, max_bytes=MAX_BYTES) for unit in units)
 
 
 def _write(host: Host, old: bytes, new: bytes) -> bool:

@@ -42,6 +42,29 @@ def test_a_new_member_has_the_names_when_its_join_returns_and_the_others_after_a
         assert resolved(world, name) == expected(world, name, "abc")
 
 
+@pytest.mark.parametrize(
+    ("service", "is_served"),
+    [
+        ("dnsmasq", True),
+        ("dnsmasq@lan", True),
+        ("pihole-FTL", True),
+        ("AdGuardHome", True),
+        ("unbound", False),
+    ],
+)
+def test_a_dns_server_that_serves_the_file_gets_no_short_names(world, service, is_served):
+    paths = world.net.nodes["a"].paths
+    unit = paths.root / "unit"
+    unit.write_text("[Service]\n")
+    paths.enabled_services.mkdir(parents=True, exist_ok=True)
+    (paths.enabled_services / f"{service}.service").symlink_to(unit)
+    world.sync("a")
+    assert set(resolved(world, "a")) == {"a.keel", "b.keel"} | (set() if is_served else {"b"})
+    unit.unlink()
+    world.sync("a")
+    assert resolved(world, "a") == expected(world, "a", "ab")
+
+
 def test_an_idle_sync_does_not_touch_the_file(world):
     trace = world.net.nodes["a"].disk.trace
     trace.clear()
