@@ -1,6 +1,6 @@
 """The machine that keel runs on: its properties, its randomness, and keel's installation."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import datetime
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
@@ -37,9 +37,12 @@ class Machine(Protocol):
         """Whether `ss -K` works. That needs a kernel with CONFIG_INET_DIAG_DESTROY."""
 
     def count_packets(
-        self, flows: Sequence[Flow], during: Callable[[], None]
+        self, flows: Sequence[Flow], during: Callable[[], None], priorities: Collection[int]
     ) -> Mapping[Flow, Count]:
-        """Count each flow's packets before and after the firewall, while `during` runs."""
+        """Count each flow's packets before and after the firewall, while `during` runs.
+
+        `Count.lost_at` is one of `priorities`, or None if the packets were lost elsewhere.
+        """
 
     def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
         """The address, the program and the process ID of each IPv6 socket on this TCP port."""

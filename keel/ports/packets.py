@@ -21,6 +21,7 @@ class Count(Struct, frozen=True, kw_only=True):
 
     seen: int = 0
     passed: int = 0
+    lost_at: int | None = None  # the priority of the chains that the packets entered and never left
 
     @property
     def is_dropped(self) -> bool:

@@ -132,9 +132,9 @@ class LinuxMachine:
             return not own.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
 
     def count_packets(
-        self, flows: Sequence[Flow], during: Callable[[], None]
+        self, flows: Sequence[Flow], during: Callable[[], None], priorities: Collection[int]
     ) -> Mapping[Flow, Count]:
-        return packet_counters.count(self._proc, flows, during)
+        return packet_counters.count(self._proc, flows, during, priorities)
 
     def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
         listed = self._proc.run(["ss", "-H", "-6", "-l", "-t", "-n", "-p", f"sport = :{port}"])

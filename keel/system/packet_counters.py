@@ -1,11 +1,11 @@
-"""Counts packets before and after this host's firewall, with a temporary nftables table.
+"""Counts packets before, inside and after this host's firewall, with a temporary nftables table.
 
 The table has only counters, so it changes the fate of no packet. If the process is killed, the
 table stays until the next count or the next boot.
 """
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from ipaddress import IPv4Address
 
 from keel.ports import Processes
@@ -18,27 +18,40 @@ PRIORITIES = {"seen": -2_000_000_000, "passed": 2_000_000_000}
 
 
 def count(
-    proc: Processes, flows: Sequence[Flow], during: Callable[[], None]
+    proc: Processes, flows: Sequence[Flow], during: Callable[[], None], priorities: Collection[int]
 ) -> Mapping[Flow, Count]:
-    """All counts are zero if nftables has rejected the table, or if a reload has removed it."""
+    """All counts are zero if nftables has rejected the table, or if a reload has removed it.
+
+    The kernel runs a new chain before the older chains of the same priority. So the counters at a
+    priority and at the next priority enclose the firewall's chains.
+    """
     proc.run(["nft", "-f", "-"], stdin=(DELETE + table(flows)).encode(), check=False)
     try:
+        for edge in sorted({*priorities, *(priority + 1 for priority in priorities)}):
+            # In an unprivileged container, the size of one transaction is limited.
+            text = table(flows, {f"at{edge}": edge})
+            proc.run(["nft", "-f", "-"], stdin=text.encode(), check=False)
         during()
         listed = proc.run(["nft", "list", "table", *TABLE.split()], check=False).stdout
     finally:
         proc.run(["nft", "-f", "-"], stdin=DELETE.encode(), check=False)
     pattern = r'counter packets (\d+) bytes \d+ comment "(.*)"'
     packets = {name: int(n) for n, name in re.findall(pattern, listed.decode("utf-8", "replace"))}
-    return {
-        flow: Count(**{place: packets.get(_name(place, flow), 0) for place in PRIORITIES})
-        for flow in flows
-    }
+
+    def count_of(flow: Flow) -> Count:
+        def at(place: str) -> int:
+            return packets.get(_name(place, flow), 0)
+
+        lost = (one for one in priorities if at(f"at{one}") and not at(f"at{one + 1}"))
+        return Count(seen=at("seen"), passed=at("passed"), lost_at=max(lost, default=None))
+
+    return {flow: count_of(flow) for flow in flows}
 
 
-def table(flows: Sequence[Flow]) -> str:
+def table(flows: Sequence[Flow], places: Mapping[str, int] = PRIORITIES) -> str:
     """nft lists `seen` first. So a packet that passes during the listing never looks dropped."""
     lines = [f"table {TABLE} {{"]
-    for place, priority in PRIORITIES.items():
+    for place, priority in places.items():
         for hook in ("input", "output"):
             lines.append(f"chain {place}_{hook} {{ type filter hook {hook} priority {priority};")
             lines += (

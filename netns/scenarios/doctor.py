@@ -17,9 +17,11 @@ from netns.images import image
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import SHORT, Report
+from netns.scenarios.names import SSH
 from netns.steps import etcdcluster, hints, mesh
 from netns.steps.diagnosis import (
     DOCTOR,
+    SETTLE_SECONDS,
     add_key_and_copies,
     examine,
     expect_first,
@@ -29,7 +31,7 @@ from netns.steps.diagnosis import (
 
 NAME = "doctor"
 LINK = "5ms,0ms,0%"
-LAYERS = ("ufw",)
+LAYERS = ("ufw", "bans")
 
 A, B, C = EVERYONE = names(3)
 SPEC = "/etc/keel/spec.yaml"
@@ -47,6 +49,14 @@ table inet filter {
   }
 }
 """
+ADMIT_MESH = "udp dport 51820 accept; iifname keel0 accept"
+REDIRECT = """\
+table inet other {
+  chain nat { type nat hook output priority -100; oifname keel0 tcp dport 2379 redirect to :9; }
+  chain output { type filter hook output priority filter; tcp dport 25 drop; }
+}
+"""
+JAILS = "/etc/fail2ban/jail.local"
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -62,7 +72,8 @@ def run(lab: Lab, report: Report) -> None:
     hints.run_steps(
         lab,
         report,
-        *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, blocked_loopback, iptables, ufw),
+        *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, blocked_loopback),
+        *(sshguard, fail2ban, redirected, iptables, ufw),
         *(udp_is_blocked, narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock),
         *(old_copy, unconfirmed_clock),
     )
@@ -150,11 +161,66 @@ def nftables(lab: Lab, report: Report) -> None:
 
 def blocked_loopback(lab: Lab, report: Report) -> None:
     """The firewall admits the mesh, but lacks the usual rule for the loopback interface."""
-    rules = FILTER.replace("iifname lo accept", "udp dport 51820 accept; iifname keel0 accept")
+    rules = FILTER.replace("iifname lo accept", ADMIT_MESH)
     lab.exec(C, ["nft", "-f", "-"], input=rules)
     expect_first(lab, report, C, "firewall-loopback").type("nft insert")
     expect_none(lab, report, C)
     shell(lab, "nft delete table inet filter")
+
+
+def install_bans(lab: Lab, packages: str) -> None:
+    lab.put_tree(C, image.layer("bans") / "repo", "/srv/bans")
+    shell(lab, f"cd /srv/bans; DEBIAN_FRONTEND=noninteractive dpkg -i {packages}")
+
+
+def expect_ban(lab: Lab, report: Report, program: str) -> hints.Raised:
+    """A script on a logs in to c under a wrong name, until c bans the mesh address of a."""
+    address = etcdcluster.address(lab, A)
+
+    def is_banned() -> bool:
+        lab.exec(A, ["timeout", "5", *SSH, "backups@c.keel", "true"], check=False)
+        return address in shell(lab, "nft list ruleset")
+
+    lab.wait(is_banned, SETTLE_SECONDS, f"{program} to ban a")
+    found = expect_first(lab, report, C, "firewall-mesh")
+    is_right = found.hint.startswith(f"{program} has banned {address}") and "nft" not in found.hint
+    report.expect(is_right, f"the hint names {program}, and neither a rule nor a file of nftables")
+    return found
+
+
+def sshguard(lab: Lab, report: Report) -> None:
+    """c also has a firewall of its own, which admits the mesh."""
+    lab.exec(C, ["nft", "-f", "-"], input=FILTER.replace("tcp dport 22 accept", ADMIT_MESH))
+    install_bans(lab, "sshguard_*.deb")
+    shell(lab, "systemctl start sshguard")
+    expect_ban(lab, report, "sshguard").type("printf")
+    expect_none(lab, report, C)
+    shell(lab, "systemctl is-active sshguard; systemctl disable --now sshguard")
+    shell(lab, "nft delete table inet filter")
+
+
+def fail2ban(lab: Lab, report: Report) -> None:
+    """The jail closes all TCP ports, as the jail `recidive` does."""
+    jail = "[sshd]\nmaxretry = 2\nbanaction = nftables[type=allports]\n"
+    lab.put(C, JAILS, jail)
+    install_bans(lab, "fail2ban_*.deb python3-systemd_*.deb")
+    shell(lab, "systemctl start fail2ban")
+    found = expect_ban(lab, report, "fail2ban")
+    address = etcdcluster.address(lab, A)
+    lab.put(C, JAILS, f"[DEFAULT]\nignoreip = {address}\n{jail}")
+    found.type("fail2ban-client")
+    expect_none(lab, report, C)
+    report.expect(address in shell(lab, "fail2ban-client get sshd ignoreip"), "a is allowed")
+    shell(lab, "systemctl disable --now fail2ban")
+
+
+def redirected(lab: Lab, report: Report) -> None:
+    """A NAT rule takes the packets away. The chain that filters them is innocent."""
+    lab.exec(C, ["nft", "-f", "-"], input=REDIRECT)
+    (check,) = (one for one in examine(lab, C)["checks"] if one["name"] == "firewall")
+    is_right = check["result"] == "unknown" and "no rule dropped" in check["detail"]
+    report.expect(is_right, f"the firewall is not blamed: {check}")
+    shell(lab, "nft delete table inet other")
 
 
 def install_ufw(lab: Lab) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.doctor.nft_rules import Packet, find_drop, parse
+from keel.mesh.doctor.nft_rules import Packet, find_drop, parse, priorities
 
 UDP = Packet(hook="input", version=4, protocol="udp", port=51820, not_interfaces=("lo", "keel0"))
 TCP = Packet(hook="input", version=6, protocol="tcp", port=4780, interface="keel0")
@@ -104,3 +104,12 @@ def test_a_dormant_table_drops_nothing():
 def test_a_table_sees_only_its_family_and_an_accept_does_not_overrule_another_table():
     text = f"{ruleset('accept')}\n{ruleset('', family='ip6')}"
     assert dropped(text) == "tcp"
+
+
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [("filter", 0), ("filter - 10", -10), ("mangle + 5", -145), ("-500", -500), ("20", 20)],
+)
+def test_the_priority_of_a_chain(text, number):
+    tables = parse(ruleset("").replace("input priority filter", f"input priority {text}"))
+    assert priorities(tables, "input") == {number}

@@ -1,7 +1,7 @@
 """Fakes that record keel's use of the machine: programs, units, locks, alerts and the terminal."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -288,6 +288,7 @@ class FakeMachine:
     firewall: str = "table inet keel {\n}\ntable netdev keel {\n}\n"
     dropped: list[dict[str, object]] = field(default_factory=list)
     """The firewall drops each flow whose fields have all the values of one entry."""
+    drop_priority: int = 0  # where in the hook those packets are lost
     legacy_firewall: bool = False
     forwards: set[int] = field(default_factory=lambda: {4, 6})  # IP versions
     closes_connections: bool = True
@@ -325,11 +326,17 @@ class FakeMachine:
     def can_close_connections(self) -> bool:
         return self.closes_connections
 
-    def count_packets(self, flows: Sequence[Flow], during: Callable[[], None]) -> dict[Flow, Count]:
+    def count_packets(
+        self, flows: Sequence[Flow], during: Callable[[], None], priorities: Collection[int]
+    ) -> dict[Flow, Count]:
         self.counts = dict.fromkeys(flows, Count())
         during()
         counts, self.counts = self.counts, {}
-        return counts
+        lost_at = self.drop_priority if self.drop_priority in priorities else None
+        return {
+            flow: Count(seen=n.seen, lost_at=lost_at) if n.is_dropped else n
+            for flow, n in counts.items()
+        }
 
     def passes(self, flow: Flow) -> bool:
         """Count one packet, and return whether the firewall lets it pass."""

@@ -39,9 +39,23 @@ def test_the_counts_are_read_from_the_listing():
         )
     proc = FakeProc()
     proc.answers["nft", "list"] = listing.encode()
-    counts = LinuxMachine(proc, SystemClock()).count_packets([UDP, TCP], lambda: None)
+    counts = LinuxMachine(proc, SystemClock()).count_packets([UDP, TCP], lambda: None, ())
     assert counts == {UDP: Count(seen=7, passed=0), TCP: Count()}
     assert [count.is_dropped for count in counts.values()] == [True, False]
+
+
+@pytest.mark.parametrize(("last", "lost_at"), [(-10, -10), (-1, -1), (0, 0), (-9, None), (1, None)])
+def test_a_loss_is_traced_to_the_priority_that_the_packets_never_left(last, lost_at):
+    places = {"seen": -999, **{f"at{edge}": edge for edge in (-10, -9, -1, 0, 1)}}
+    proc = FakeProc()
+    proc.answers["nft", "list"] = "".join(
+        packet_counters.table([UDP], {place: edge}).replace(
+            "counter comment", f"counter packets {3 if edge <= last else 0} bytes 9 comment"
+        )
+        for place, edge in places.items()
+    ).encode()
+    counts = packet_counters.count(proc, [UDP], lambda: None, (-10, -1, 0))
+    assert counts == {UDP: Count(seen=3, passed=0, lost_at=lost_at)}
 
 
 def test_the_table_is_deleted_after_an_interruption():
@@ -50,7 +64,7 @@ def test_the_table_is_deleted_after_an_interruption():
 
     proc = FakeProc()
     with pytest.raises(KeyboardInterrupt):
-        packet_counters.count(proc, FLOWS, interrupt)
+        packet_counters.count(proc, FLOWS, interrupt, ())
     assert proc.calls[-1].stdin == packet_counters.DELETE.encode()
 
 

@@ -1,6 +1,6 @@
 """Observes the bridges and the guests' interfaces, for keel.mesh.doctor.bridge_check."""
 
-from keel.mesh.doctor import firewall_check
+from keel.mesh.doctor import firewall_tables
 from keel.mesh.doctor.bridge_check import GUESTS, Facts, Way
 from keel.mesh.wireguard import access_checks, bridge_survey
 from keel.ports import Host
@@ -23,7 +23,7 @@ def observe(host: Host, network: Network) -> Facts:
         bridges=bridges,
         ways=ways,
         tunnels=[name for name in sorted(others) if not access_checks.bridge_fault(host, name)],
-        tables=firewall_check.foreign_tables(host.machine.firewall_rules()) if ways else (),
+        tables=firewall_tables.observe(host) if ways else (),
         has_legacy_firewall=host.machine.has_legacy_firewall(),
     )
 

@@ -24,6 +24,8 @@ from keel.mesh.doctor import (
     etcd_option_checks,
     findings,
     firewall_check,
+    firewall_remedies,
+    firewall_tables,
     firewall_traffic,
     machine_checks,
     reach_checks,
@@ -297,10 +299,17 @@ class _Examination:
         )
         host = self.host
         can_test = self.device and reports and not (self.mesh and self.mesh.removed)
-        counts = firewall_traffic.measure(host, self.mesh, needs) if self.mesh and can_test else {}
         ufw = host.files.read_shared(host.paths.ufw_settings, max_bytes=MAX_SETTINGS_BYTES) or b""
-        rules = host.machine.firewall_rules()
-        return firewall_check.check(rules, ufw.decode("utf-8", "replace"), counts, needs)
+        tables = firewall_tables.observe(host)
+        firewall = firewall_check.Firewall(
+            tables=tables,
+            has_legacy=host.machine.has_legacy_firewall(),
+            ufw_drops_ipv6=firewall_remedies.ufw_lacks_ipv6(tables, ufw.decode("utf-8", "replace")),
+        )
+        if self.mesh and can_test:
+            counts = firewall_traffic.measure(host, self.mesh, needs, firewall.priorities)
+            firewall = replace(firewall, counts=counts)
+        return firewall_check.check(firewall, needs)
 
     def _ipv4_members(self) -> dict[str, IPv4Address]:
         """Only the range in force is routed into the mesh (D2)."""

@@ -1,14 +1,16 @@
 """Judges whether this host's firewall lets the mesh's packets pass. Pure.
 
-The evidence is the count of real packets before and after the firewall. The rules are read only to
-name the chain for the remedy, and to find a certain drop of packets that cannot be sent, as before
-a join. A drop outside the hooks `input` and `output` looks like a drop in a router.
+The evidence is the count of real packets before and after the firewall's chains. The rules are read
+only to name the chain for the remedy, and to find a certain drop of packets that cannot be sent, as
+before a join. A drop outside the hooks `input` and `output` looks like a drop in a router.
 
 Invariants:
 (W1) The result is "ok" only if packets of every needed kind have passed, and a new connection from
      every member to every port. A member's replies do not count, because they pass by another rule.
      Over IPv4, where the services are the operator's, a reply from every member must have passed.
-(W2) A finding rests on counted packets that were all dropped, or on a drop that is certain.
+(W2) A finding rests on counted packets that were all lost in a chain of the firewall, or on a rule
+     that certainly drops them. The kernel loses packets for other reasons too, such as a full table
+     of connections. The result is then "unknown".
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -28,10 +30,11 @@ from keel.ports import CHANNEL_PORT
 from keel.ports.packets import Count, Flow
 from keel.record_types import replace
 
-OWN_TABLES = ("keel", "keel-counters")
+LEGACY_PRIORITIES = (-300, -150, 0, 50)  # the tables raw, mangle, filter and security
 DIRECTIONS = {"input": "incoming", "output": "outgoing"}
 WAYS = {"input": "in", "output": "out"}
 TAILSCALE = IPv4Network("100.64.0.0/10")
+OTHER_CAUSES = "look for a NAT rule, or for a full conntrack table in `journalctl -k`"
 
 
 class Needs(Struct, frozen=True, kw_only=True):
@@ -52,8 +55,24 @@ class Firewall(Struct, frozen=True, kw_only=True):
     """The tables of other programs, and the packets that were counted."""
 
     tables: Sequence[Table]
-    counts: Mapping[Flow, Count]
+    has_legacy: bool  # iptables-legacy, whose rules keel does not read
     ufw_drops_ipv6: bool
+    counts: Mapping[Flow, Count] = {}
+
+    @property
+    def priorities(self) -> set[int]:
+        own = (nft_rules.priorities(self.tables, hook) for hook in DIRECTIONS)
+        return set(LEGACY_PRIORITIES if self.has_legacy else ()).union(*own)
+
+    def drops_of(self, flow: Flow) -> list[Drop]:
+        """Return the chains in which the packets were lost. Only relayed ones have no address."""
+        version = flow.remote.version if flow.remote else 4
+        return nft_rules.drops_at(self.tables, flow.hook, version, self.counts[flow].lost_at)
+
+    def has_dropped(self, flow: Flow) -> bool:
+        count = self.counts[flow]
+        by_legacy = self.has_legacy and count.lost_at in LEGACY_PRIORITIES
+        return count.is_dropped and (by_legacy or bool(self.drops_of(flow)))
 
     def counts_of(self, kind: Flow) -> dict[Flow, Count]:
         """A `kind` without a remote address includes the flows of all remote addresses."""
@@ -74,30 +93,26 @@ class _Loss(Struct, frozen=True):
         return bool(self.drops or self.counts)
 
 
-def foreign_tables(ruleset: str) -> list[Table]:
-    return [table for table in nft_rules.parse(ruleset) if table.name not in OWN_TABLES]
-
-
-def check(ruleset: str, ufw_settings: str, counts: Mapping[Flow, Count], needs: Needs) -> Check:
-    tables = foreign_tables(ruleset)
-    ufw_drops_ipv6 = firewall_remedies.ufw_lacks_ipv6(tables, ufw_settings)
+def check(whole: Firewall, needs: Needs) -> Check:
     # The mesh's IPv4 must neither prove nor disprove anything about keel's own connections.
     ipv4_flows = _ipv4_flows(needs, "input") + _ipv4_flows(needs, "output")
-    own = {flow: count for flow, count in counts.items() if flow not in ipv4_flows}
-    firewall = Firewall(tables=tables, counts=own, ufw_drops_ipv6=ufw_drops_ipv6)
-    ipv4 = replace(firewall, counts=counts)
+    own = {flow: count for flow, count in whole.counts.items() if flow not in ipv4_flows}
+    firewall = replace(whole, counts=own)
     findings = [
         finding
         for judge in (_udp_findings, _tcp_findings, _loopback_findings)
         for hook in DIRECTIONS
         for finding in judge(firewall, needs, hook)
     ]
-    findings += _ipv4_findings(ipv4, needs)
+    findings += _ipv4_findings(whole, needs)
     if findings:
         # One setting of ufw explains all these findings, so its hint is shown only once.
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
-    if untested := _untested(firewall, needs) or _untested_ipv4(ipv4, needs):
+    if lost := {flow: count for flow, count in whole.counts.items() if count.is_dropped}:
+        detail = f"{next(_describe_counts(lost))}, but no rule dropped them; {OTHER_CAUSES}"
+        return Check(Topic.FIREWALL, detail, is_known=False)
+    if untested := _untested(firewall, needs) or _untested_ipv4(whole, needs):
         return Check(Topic.FIREWALL, f"found nothing blocked, but {untested}", is_known=False)
     return Check(Topic.FIREWALL, "packets to and from the other members have passed")
 
@@ -246,8 +261,13 @@ def _ipv4_findings(firewall: Firewall, needs: Needs) -> Iterator[Problem]:
     if loss := _Loss(by_source or loss.drops, loss.counts):
         traffic = f"incoming IPv4 packets on {interface}"
         found = _finding(firewall, Code.FIREWALL_IPV4, traffic, loss, _replies(interface, "input"))
-        is_range = by_source or (loss.counts and any(source in TAILSCALE for source in sources))
+        is_shared = any(source in TAILSCALE for source in sources)
+        is_range = by_source or (is_shared and all(map(_names_tailscale, loss.drops)))
         yield replace(found, remedy=firewall_remedies.OTHER_RANGE) if is_range else found
+
+
+def _names_tailscale(drop: Drop) -> bool:
+    return any(str(TAILSCALE) in rule for rules in drop.table.chains.values() for rule in rules)
 
 
 def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
@@ -284,29 +304,21 @@ def _tcp_loss(firewall: Firewall, hook: str, ports: Sequence[int], interface: st
 
 
 def _loss(firewall: Firewall, kinds: Sequence[Flow], packets: Sequence[Packet]) -> _Loss:
-    """If the rules do not explain a counted drop, every chain that saw the packets is named."""
+    """If the rules do not explain a counted drop, the chain that has lost the packets is named."""
     counts = {
         flow: count
         for kind in kinds
         for flow, count in firewall.counts_of(kind).items()
-        if count.is_dropped
+        if firewall.has_dropped(flow)
     }
     certain = [drop for each in packets if (drop := nft_rules.find_drop(firewall.tables, each))]
-    possible = [
-        drop
-        for flow in counts
-        for drop in nft_rules.possible_drops(firewall.tables, flow.hook, _version(flow))
-    ]
-    return _Loss(certain or possible, counts)
-
-
-def _version(flow: Flow) -> int:
-    """Only relayed packets have no remote address."""
-    return flow.remote.version if flow.remote else 4
+    return _Loss(certain or [drop for flow in counts for drop in firewall.drops_of(flow)], counts)
 
 
 def _finding(firewall: Firewall, code: Code, traffic: str, loss: _Loss, match: Match) -> Problem:
     places = (f"{drop.place}: {drop.rule}" for drop in loss.drops)
+    remotes = dict.fromkeys(str(flow.remote) for flow in loss.counts if flow.remote)
+    match = replace(match, addresses=" ".join(remotes))
     return finding(
         code,
         *_describe_counts(loss.counts),

@@ -1,4 +1,9 @@
-"""Says how to accept some traffic, in the syntax of the firewall that drops it. Pure."""
+"""Says how to accept some traffic, in the syntax of the firewall that drops it. Pure.
+
+Invariants:
+(R1) A hint names a file for an nftables rule only if that file defines the rule's table. Otherwise
+     nftables would reject the whole file at the next boot, and the server would have no firewall.
+"""
 
 import re
 from collections.abc import Collection, Sequence
@@ -7,7 +12,20 @@ from msgspec import Struct
 
 from keel.mesh.doctor.nft_rules import Drop, Table
 
-SAVE = "To keep the rule after a reboot, add it to /etc/nftables.conf. See docs/install.md"
+SAVE = "To keep the rule after a reboot, add it to {file}. See docs/install.md"
+NOT_SAVED = (
+    "The rule is temporary, because /etc/nftables.conf does not define the table {table}. Allow the"
+    " traffic in the program that creates that table, for example in its list of allowed addresses"
+)
+BANS = {
+    "sshguard": "sshguard has banned {addresses} after failed logins. To end the ban and prevent"
+    " another, run `printf '\\n%s\\n' {addresses} >>/etc/sshguard/whitelist && systemctl restart"
+    " sshguard`",
+    "f2b-table": "fail2ban has banned {addresses}. To prevent another ban, add {addresses}"
+    " to ignoreip in the section [DEFAULT] of /etc/fail2ban/jail.local. Then run"
+    " `fail2ban-client reload && fail2ban-client unban {addresses}`",
+}
+"""The remedies for the tables of programs that ban addresses, by the table's name."""
 SAVE_IPTABLES = "To keep the rule after a reboot, add it to the rules that are loaded at boot"
 IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
 ENABLE_IPV6 = (
@@ -29,6 +47,7 @@ class Match(Struct, frozen=True, kw_only=True):
     iptables: str
     ufw: str
     firewalld: str = ""
+    addresses: str = ""  # the remote addresses of the dropped packets, separated by blanks
     back: "Match | None" = None  # Only forwarded traffic has its replies in the same chain.
 
 
@@ -45,6 +64,12 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
             "no nftables chain filters these packets. Run `iptables-legacy -S` and"
             f" `ip6tables-legacy -S` to find the rule, and accept `{match.iptables}` before it"
         )
+    if match.addresses and (name := next((t.name for t in tables if t.name in BANS), None)):
+        ban = BANS[name].format(addresses=match.addresses)
+        if others := [drop for drop in drops if drop.table.name != name]:
+            rest = remedy(others, match, ufw_drops_ipv6=ufw_drops_ipv6)
+            return f"{ban}. Another chain may drop the packets too: {rest}"
+        return ban
     if ufw_drops_ipv6 and any((table.family, table.name) == ("ip6", "filter") for table in tables):
         return ENABLE_IPV6
     if all(map(_belongs_to_ufw, tables)):
@@ -58,7 +83,14 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
     matches = (match, match.back) if match.back else (match,)
     accepts = (_accept_command(drop, each) for drop in drops for each in matches)
     commands = " && ".join(dict.fromkeys(accepts))
-    return f"run `{commands}`. {SAVE_IPTABLES if _belongs_to_iptables(tables[0]) else SAVE}"
+    return ". ".join((f"run `{commands}`", *dict.fromkeys(map(_how_to_save, tables))))
+
+
+def _how_to_save(table: Table) -> str:
+    if _belongs_to_iptables(table):
+        return SAVE_IPTABLES
+    text = SAVE if table.file else NOT_SAVED  # (R1)
+    return text.format(file=table.file, table=f"{table.family} {table.name}")
 
 
 def _accept_command(drop: Drop, match: Match) -> str:

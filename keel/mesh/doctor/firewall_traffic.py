@@ -1,6 +1,6 @@
 """Sends each kind of keel's packets through this host's firewall, and counts which of them pass."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 
@@ -22,10 +22,12 @@ HANDSHAKE_SECONDS = 6.0
 """A member without a session is heard only at WireGuard's next attempt at a handshake."""
 
 
-def measure(host: Host, mesh: MeshReport, needs: Needs) -> Mapping[Flow, Count]:
+def measure(
+    host: Host, mesh: MeshReport, needs: Needs, priorities: Collection[int]
+) -> Mapping[Flow, Count]:
     host.console.waiting("Testing the firewall with packets to and from the other members")
     flows = tuple(dict.fromkeys(_flows(host, mesh, needs)))
-    return host.machine.count_packets(flows, partial(_cause_traffic, host, mesh, needs))
+    return host.machine.count_packets(flows, partial(_cause_traffic, host, mesh, needs), priorities)
 
 
 def _flows(host: Host, mesh: MeshReport, needs: Needs) -> Iterator[Flow]:

@@ -32,7 +32,9 @@ _IMPLIED = {
     "reject with icmpv6 ": "meta nfproto ipv6",
 }
 """The conditions that nft adds to these verdicts, and does not always print."""
-_HOOK = re.compile(r"type filter hook (\w+) .*policy (\w+);")
+_HOOK = re.compile(r"type filter hook (\w+) .*priority ([^;]+); policy (\w+);")
+_PRIORITIES = {"raw": -300, "mangle": -150, "dstnat": -100, "security": 50, "srcnat": 100}
+_MAY_DROP = re.compile(r"\b(drop|reject|queue|vmap|xt target|synproxy)\b")
 
 
 class Packet(Struct, frozen=True, kw_only=True):
@@ -57,6 +59,7 @@ class Table(Struct, frozen=True):
     family: str
     name: str
     chains: dict[str, list[str]]
+    file: str = ""  # the file that creates the table at boot, if that file is known
 
 
 class Drop(Struct, frozen=True):
@@ -95,7 +98,7 @@ def find_drop(tables: Sequence[Table], packet: Packet) -> Drop | None:
     for table in tables:
         if table.family not in _FAMILIES[packet.version]:
             continue
-        for chain, policy in _base_chains(table, packet.hook):
+        for chain, _, policy in _base_chains(table, packet.hook):
             verdict = _follow(table, chain, packet, MAX_DEPTH)
             if isinstance(verdict, Drop):
                 return verdict
@@ -110,16 +113,32 @@ def possible_drops(tables: Sequence[Table], hook: str, version: int) -> list[Dro
         Drop(table, chain, "filters these packets")
         for table in tables
         if table.family in _FAMILIES[version]
-        for chain, policy in _base_chains(table, hook)
+        for chain, _, policy in _base_chains(table, hook)
         if policy == "drop" or len(table.chains[chain]) > 1
     ]
 
 
-def _base_chains(table: Table, hook: str) -> Iterator[tuple[str, str]]:
+def drops_at(tables: Sequence[Table], hook: str, version: int, priority: int | None) -> list[Drop]:
+    """Return the base chains of this priority whose tables have a verdict that drops."""
+    return [
+        drop
+        for drop in possible_drops(tables, hook, version)
+        if any(base[:2] == (drop.chain, priority) for base in _base_chains(drop.table, hook))
+        and any(_MAY_DROP.search(rule) for rules in drop.table.chains.values() for rule in rules)
+    ]
+
+
+def priorities(tables: Sequence[Table], hook: str) -> set[int]:
+    return {priority for table in tables for _, priority, _ in _base_chains(table, hook)}
+
+
+def _base_chains(table: Table, hook: str) -> Iterator[tuple[str, int, str]]:
+    """Yield each chain with its priority and policy. nft prints a priority as in `mangle - 5`."""
     for chain, rules in table.chains.items():
         for match in filter(None, map(_HOOK.match, rules)):
             if match[1] == hook:
-                yield chain, match[2]
+                name, offset = re.findall(r"([a-z]*)([-+]?\d*)", match[2].replace(" ", ""))[0]
+                yield chain, _PRIORITIES.get(name, 0) + int(offset or 0), match[3]
 
 
 def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool | None:

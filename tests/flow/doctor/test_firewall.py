@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.membership.records import CALL_BACK
 from keel.mesh.reach import relay_addresses
 from tests.flow.arranged import given
-from tests.flow.doctor.doctor_kit import codes, diagnosis, first, healthy
+from tests.flow.doctor.doctor_kit import codes, detail, diagnosis, first, healthy
 from tests.flow.held import codes as warning_codes
 
 world = given(healthy)
@@ -88,10 +88,91 @@ def test_a_drop_that_the_rules_do_not_show_is_counted(world, dropped, code, matc
 def test_a_drop_of_one_member_is_found_although_the_others_pass(world):
     address = world.loaded("c").address
     world.net.nodes["a"].machine.dropped.append({"hook": "input", "remote": address})
+    world.net.nodes["a"].machine.legacy_firewall = True
     finding = first(world)
     assert finding["code"] == "firewall-mesh"
     assert str(address) in finding["evidence"][0]
     assert "`iptables-legacy -S`" in finding["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("rules", "has_legacy", "priority"),
+    [
+        ("", False, 0),
+        ("", True, -200),
+        (ruleset(OPAQUE, hook="output"), False, -200),
+        (ruleset(OPAQUE, hook="output", table="ip filter"), False, 0),
+        (ruleset("counter", hook="output").replace("drop", "accept"), False, 0),
+    ],
+)
+def test_a_loss_outside_the_rules_is_not_blamed_on_the_firewall(world, rules, has_legacy, priority):
+    """The kernel tracks connections at the priority -200, and drops packets if that fails."""
+    machine = world.net.nodes["a"].machine
+    machine.firewall += rules
+    machine.legacy_firewall, machine.drop_priority = has_legacy, priority
+    address = world.loaded("c").address
+    machine.dropped.append({"hook": "output", "remote": address})
+    assert (result(world), codes(world)) == ("unknown", [])
+    assert f"packets to {address}: " in detail(world, "firewall")
+
+
+def ban(world, table, priority):
+    """The operator's own firewall, at the priority 0, admits the packets of c."""
+    machine = world.net.nodes["a"].machine
+    rules = ruleset("ip6 saddr @banned drop", table=table)
+    machine.firewall += ruleset(OPAQUE) + rules.replace(
+        "0; policy drop", f"{priority}; policy accept"
+    )
+    machine.drop_priority = priority
+    machine.dropped.append({"hook": "input", "remote": world.loaded("c").address})
+
+
+@pytest.mark.parametrize(
+    ("table", "owner", "place"),
+    [
+        ("ip6 sshguard", "sshguard", "/etc/sshguard/whitelist"),
+        ("inet f2b-table", "fail2ban", "ignoreip"),
+    ],
+)
+def test_a_ban_is_lifted_by_the_program_that_owns_the_table(world, table, owner, place):
+    ban(world, table, -10)
+    world.net.nodes["a"].paths.nftables_conf.write_text(f"table {table} {{\n}}\n")
+    finding = first(world)
+    assert finding["evidence"][1:] == [f"nftables chain {table} input: filters these packets"]
+    assert finding["remedy"].startswith(f"{owner} has banned {world.loaded('c').address}")
+    assert place in finding["remedy"]
+    assert "nft" not in finding["remedy"]
+
+
+def test_chains_of_the_same_priority_both_get_their_remedy(world):
+    ban(world, "ip6 sshguard", 0)
+    remedy = first(world)["remedy"]
+    assert "/etc/sshguard/whitelist" in remedy
+    assert "`nft insert rule inet filter input" in remedy
+    assert "rule ip6 sshguard" not in remedy
+
+
+@pytest.mark.parametrize(
+    ("text", "file"),
+    [
+        ("table ip6 bouncer {\n}", "/etc/nftables.conf"),
+        ("add table ip6 bouncer", "/etc/nftables.conf"),
+        ('include "/etc/nftables.d/*.nft"', "/etc/nftables.d/own.nft"),
+        ('include "nftables.conf"\ninclude "nftables.d/own.nft"', "/etc/nftables.d/own.nft"),
+        ('include "/etc/nftables.d/*.conf"\ninclude "/etc/nftables.d"', None),
+        ("table inet filter {\n}\n# table ip6 bouncer {", None),
+        ("table bouncer {\n}\ntable ip6 bouncer2 {\n}\ndelete table ip6 bouncer", None),
+    ],
+)
+def test_a_file_is_advised_only_for_a_table_that_it_defines(world, text, file):
+    ban(world, "ip6 bouncer", -10)
+    conf = world.net.nodes["a"].paths.nftables_conf
+    conf.write_text(text)
+    conf.with_name("nftables.d").mkdir()
+    (conf.with_name("nftables.d") / "own.nft").write_text("table ip6 bouncer {\n}\n")
+    remedy = first(world)["remedy"]
+    assert (f"add it to {file}." if file else "does not define the table ip6 bouncer") in remedy
+    assert ("add it to" in remedy) == bool(file)
 
 
 def test_a_new_relayed_packet_is_tested_although_a_relayed_member_passes(world):
@@ -100,6 +181,7 @@ def test_a_new_relayed_packet_is_tested_although_a_relayed_member_passes(world):
     node = world.loaded("a")
     numbers = relay_addresses.numbers(node.roster)
     own = relay_addresses.through(numbers[world.loaded("b").key], numbers[node.key])
+    world.net.nodes["a"].machine.firewall += ruleset(OPAQUE)
     world.net.nodes["a"].machine.dropped.append({"remote": own})
     assert first(world)["code"] == "firewall-udp"
 

@@ -80,6 +80,13 @@ def test_a_counted_drop_of_ipv4_is_not_blamed_on_the_mesh_itself(world, hook, ma
     assert finding(world, "firewall-mesh") is None
 
 
+def test_tailscale_is_not_blamed_for_the_drop_of_another_table(world):
+    configure(world, "ab", SHARED)
+    machine(world).firewall += ruleset(OPAQUE)
+    machine(world).dropped.append({"hook": "input", "remote": own(world, "b")})
+    assert "`nft insert rule inet filter input" in finding(world, "firewall-ipv4")["remedy"]
+
+
 def test_a_firewall_may_close_every_ipv4_port(world):
     rules = ("ct state established accept", "udp dport 51820 accept", "meta nfproto ipv6 accept")
     machine(world).firewall += ruleset(*rules)

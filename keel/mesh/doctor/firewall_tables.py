@@ -1,0 +1,47 @@
+"""Observes the nftables tables of other programs, and finds the files that define them."""
+
+import re
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from os.path import join, normpath
+
+from keel.errors import KeelError
+from keel.mesh.doctor import nft_rules
+from keel.mesh.doctor.nft_rules import Table
+from keel.mesh.monitoring.observing.local_status import MAX_FIREWALL_BYTES
+from keel.ports import Host
+from keel.record_types import replace
+
+OWN_TABLES = ("keel", "keel-counters")
+
+_TABLE = re.compile(r"(?m)^[ \t]*(?:add |create )?table[ \t]+(?:(\w+)[ \t]+)?([\w./-]+)")
+_INCLUDE = re.compile(r'(?m)^[ \t]*include[ \t]+"(.+?)"')
+
+
+def observe(host: Host) -> list[Table]:
+    files = _defining_files(host)
+    return [
+        replace(table, file=files.get((table.family, table.name), ""))
+        for table in nft_rules.parse(host.machine.firewall_rules())
+        if table.name not in OWN_TABLES
+    ]
+
+
+def _defining_files(host: Host) -> dict[tuple[str, str], str]:
+    """Search /etc/nftables.conf and the files that it includes. A table's default family is ip."""
+    root = host.paths.root
+    files: dict[tuple[str, str], str] = {}
+    paths = [host.paths.nftables_conf]
+    for path in paths:  # The loop appends the included files, each of them once.
+        with suppress(KeelError):
+            content = host.files.read_shared(path, max_bytes=MAX_FIREWALL_BYTES) or b""
+            text = content.decode("utf-8", "replace")
+            for family, name in _TABLE.findall(text):
+                files.setdefault((family or "ip", name), f"/{path.relative_to(root)}")
+            for included in _INCLUDE.findall(text):
+                pattern = root / normpath(join("/etc", included)).lstrip("/")
+                names = (
+                    n for n in host.files.names(pattern.parent) if fnmatchcase(n, pattern.name)
+                )
+                paths += [one for name in names if (one := pattern.parent / name) not in paths]
+    return files
