@@ -1,8 +1,14 @@
 // hooks.py puts this code before the theme's search worker, so it sees each message first.
 addEventListener("message", ({ data: message }) => {
   const [SETUP, QUERY] = [0, 2];
-  // The theme turns off lunr's correction for length, so a long table would match every question.
-  if (message.type === SETUP) lunr.Builder.prototype.b = () => {};
+  if (message.type === SETUP) {
+    // The theme turns off lunr's correction for length, so a long table would match every question.
+    lunr.Builder.prototype.b = () => {};
+    // The theme prefers the top of a page, which then hides the section that has the answer.
+    for (const entry of message.data.docs) {
+      if (!entry.location.includes("#")) entry.boost = 0.6 * (entry.boost ?? 1);
+    }
+  }
   if (message.type !== QUERY) return;
   // The theme takes each word as a prefix, and drops small words only from the index.
   const words = message.data.toLowerCase().replace(/[?!,]|\.(?=\s|$)/g, " ").split(/[\s-]+/);
