@@ -1,7 +1,8 @@
 """Renders etcd.env, the EnvironmentFile with etcd's settings.
 
 The long heartbeat and election timeout keep the leader stable over slow links that lose packets.
-With more than CATCH_UP_ENTRIES writes in memory, values of 50 kB would exhaust 512 MB.
+etcd keeps only CATCH_UP_ENTRIES writes in memory, because more writes of 50 kB would exhaust a
+machine with 512 MB.
 
 Invariants:
 (C1) All settings are environment variables. etcd does not start if a flag repeats a variable.

@@ -1,8 +1,10 @@
 """The inviter's side of a join's last step, in which the joining node becomes a member.
 
 Only the admitter that is nearest to the founder may remove a key. A second admitter could therefore
-cancel a removal that it has not heard of yet. A reconnection leaves no record, so an inviter whose
-disk is restored within a day accepts that token again.
+cancel a removal that it has not heard of yet.
+
+A token that only reconnects an existing member leaves no record in the roster. So an inviter whose
+disk is restored within a day accepts such a token again.
 
 Invariants:
 (C1) The new admission enters the roster only if the key is neither a member nor removed.

@@ -11,9 +11,9 @@ connected only while both use the old key, or both use the new key. The steps, i
 5. Ask every member under the new key. Repeat step 4 for the members that do not respond.
 6. Overwrite the old key with the new key, and delete the second file.
 
-The old key may remain in backups and in free blocks of the disk. After a rotation, a used or
-expired token gets no answer instead of a refusal. The signing key is never rotated, because a thief
-could also sign the record that passes the membership on.
+The old key may remain in backups and in free blocks of the disk. After a rotation, a join with an
+earlier token gets no answer, instead of a refusal. The signing key is never rotated, because a
+thief could also sign the record that passes the membership on.
 
 Invariants:
 (K1) The stored self record decides which key this node uses (keel.mesh.node.store, S5). So step 3

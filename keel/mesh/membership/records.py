@@ -67,7 +67,7 @@ DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 LOWEST_VERSION = "0.7"
 """An older member is reported as too old. Only the previous release is tested with this one."""
 REQUIRED_FEATURE = SOCKETS
-"""A self record has no release number, so this word tells that release from the older ones."""
+"""A self record has no release number, so this word identifies LOWEST_VERSION and later."""
 
 # keel.mesh.membership.announced has the words for a member's settings and disks.
 

@@ -1,7 +1,7 @@
 """Restarts or otherwise interrupts a serving etcd, one voter at a time.
 
-Two voters that are down at the same time can cost the quorum. So can one restart: two voters
-without a path between them both serve only while the third voter is their leader (S2).
+Two voters that are down at the same time can cost the quorum. One restart can also cost it,
+if the other two voters have no path to each other (S2).
 
 Invariants:
 (S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A

@@ -22,6 +22,7 @@ Invariants:
      stop an etcd that the guard would keep down.
 """
 
+import fnmatch
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -124,7 +125,7 @@ def _install(host: Host, wanted: Mapping[str, Secret], *, has_data: bool) -> Non
     except DiskTrouble as trouble:
         if not has_data or not all(host.overlay.laid(name) for name in wanted):
             raise
-        host.console.say(f"etcd starts with its previous files: {trouble.summary()}")  # (S9)
+        host.console.say(f"etcd starts with files that may be outdated: {trouble.summary()}")
 
 
 def _record_start(host: Host, invocation: str, *, has_data: bool) -> None:
@@ -189,25 +190,40 @@ def refuse_next_start(host: Host) -> None:
     No other member is queried, unless the quota is lowered, or the data has outgrown the quota.
     """
     runs = host.units.state(ETCD_UNIT).runs
-    foreign = etcd_overrides.find_unit_override(runs) or _find_in_environment_files(host, runs)
+    variables, missing = _read_environment_files(host, runs)
+    env = host.overlay.laid(ENV_FILE)
+    foreign = (
+        etcd_overrides.find_unit_override(runs)
+        or etcd_overrides.find_override(variables, env.reveal() if env else b"")
+        or (f"the missing file {missing[0]} (EnvironmentFile=)" if missing else None)
+    )
     view = _with_roster(host, replace(_observe(host), foreign=foreign), None)
     judge_start(view, host.clock.now())
-    quota.refuse_restart(host, _next_quota(host, runs.environment), _other_members(view))
+    given = f"{runs.environment} {unit_quota.VARIABLE}={variables.get(unit_quota.VARIABLE)}"
+    quota.refuse_restart(host, _next_quota(host, given), _other_members(view))
 
 
-def _find_in_environment_files(host: Host, runs: UnitRuns) -> str | None:
-    """The guard gets these variables from systemd, but `systemctl show` prints only the paths."""
+def _read_environment_files(host: Host, runs: UnitRuns) -> tuple[dict[str, str], list[str]]:
+    """Return the variables in the unit's files, and the required files that are missing.
+
+    The guard gets these variables from systemd, but `systemctl show` prints only the paths. A
+    pass's sandbox hides some directories, so a file in an empty or unreadable one is not judged.
+    """
     variables: dict[str, str] = {}
+    missing = []
     for path, is_optional in runs.environment_files:
-        file = host.paths.root / path.lstrip("/")
-        content = host.files.read_shared(file, max_bytes=etcd_overrides.MAX_FILE_BYTES)
-        if content is None and not is_optional and "*" not in path:
-            return f"the missing file {path} (EnvironmentFile=)"
-        variables |= etcd_overrides.variables_in(content or b"")
+        pattern = host.paths.root / path.lstrip("/")
+        with suppress(DiskTrouble):
+            names = host.files.names(pattern.parent)
+            matching = fnmatch.filter(names, pattern.name)
+            if names and not matching and not is_optional:
+                missing.append(path)
+            for file in map(pattern.with_name, matching):
+                content = host.files.read_shared(file, max_bytes=etcd_overrides.MAX_FILE_BYTES)
+                variables |= etcd_overrides.variables_in(content or b"")
     for name in etcd_overrides.UNSET:
         variables.pop(name, None)
-    env = host.overlay.laid(ENV_FILE)
-    return etcd_overrides.find_override(variables, env.reveal() if env else b"")
+    return variables, missing
 
 
 def is_awaited(

@@ -402,7 +402,7 @@ class _Noted(StateRecord, frozen=True, kw_only=True):
 
 
 def _elections_in_last_hour(host: Host) -> int:
-    """The first entry is the leader that this node found, and no election."""
+    """The first entry is the leader that this node found, not an election."""
     with suppress(StateCorrupt):  # The next tend repairs the file.
         noted = store.load_anyway(host, _Noted, host.paths.alerts) or _Noted()
         now = host.clock.now()

@@ -59,7 +59,7 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ETCD_UNGUARDED: critical(
         "etcd on this node was started without keel's safety checks, or while /run was full. etcd"
         " may be running outside the cluster, or with wrong settings",
-        "run `systemctl restart etcd`",
+        "free some space if /run is full, then run `systemctl restart etcd`",
     ),
     Code.ETCD_UNIT_CHANGED: critical(
         "etcd's configuration is unsafe: {detail}",

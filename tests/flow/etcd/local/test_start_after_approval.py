@@ -39,7 +39,7 @@ def test_a_voter_starts_although_no_write_succeeds(world, trouble, after_boot):
     assert world.refused == []
     assert node.units.state(ETCD_UNIT).active == "active"
     said = "\n".join(node.console.said)
-    assert "etcd starts with its previous files" in said
+    assert "etcd starts with files that may be outdated" in said
     assert "etcd starts without a record of this check" in said
 
 
@@ -63,12 +63,12 @@ def test_etcd_does_not_start_if_its_missing_revocation_list_cannot_be_written(wo
     assert "no space left" in world.refused[-1][1].summary()
 
 
-def with_environment_file(world, content, *, is_optional=False):
+def with_environment_file(world, content, *, path="/etc/etcd.local", is_optional=False):
     node = world.net.nodes["c"]
     if content is not None:
         (node.paths.root / "etc/etcd.local").write_text(content)
     unit = node.units.unit(ETCD_UNIT)
-    unit.runs = UnitRuns(environment_files=(KEELS_FILE, ("/etc/etcd.local", is_optional)))
+    unit.runs = UnitRuns(environment_files=(KEELS_FILE, (path, is_optional)))
     return unit
 
 
@@ -95,4 +95,15 @@ def test_a_restart_is_refused_for_an_environment_file_that_would_keep_etcd_down(
 )
 def test_a_harmless_environment_file_does_not_prevent_a_restart(world, content):
     with_environment_file(world, content, is_optional=True)
+    assert restart.restart(world.host("c"), world.loaded("c")) is None
+
+
+def test_a_wildcard_in_the_name_of_an_environment_file_is_expanded(world):
+    with_environment_file(world, "ETCD_FORCE_NEW_CLUSTER=true\n", path="/etc/*.local")
+    with pytest.raises(Refused, match="ETCD_FORCE_NEW_CLUSTER"):
+        start_guard.refuse_next_start(world.host("c"))
+
+
+def test_a_file_that_the_sandbox_hides_does_not_prevent_a_restart(world):
+    with_environment_file(world, None, path="/root/etcd.env")
     assert restart.restart(world.host("c"), world.loaded("c")) is None
