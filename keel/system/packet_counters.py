@@ -25,11 +25,12 @@ def count(
     The kernel runs a new chain before the older chains of the same priority. So the counters at a
     priority and at the next priority enclose the firewall's chains.
     """
-    proc.run(["nft", "-f", "-"], stdin=(DELETE + table(flows)).encode(), check=False)
+    edges = sorted({*priorities, *(priority + 1 for priority in priorities)})
+    inner = (table(flows, {f"at{edge}": edge}) for edge in edges)
     try:
-        for edge in sorted({*priorities, *(priority + 1 for priority in priorities)}):
-            # In an unprivileged container, the size of one transaction is limited.
-            text = table(flows, {f"at{edge}": edge})
+        # `seen` is listed first and filled last, so the inner counters miss none of its packets.
+        # One transaction could be too large for an unprivileged container.
+        for text in (DELETE + table(()), *inner, table(flows)):
             proc.run(["nft", "-f", "-"], stdin=text.encode(), check=False)
         during()
         listed = proc.run(["nft", "list", "table", *TABLE.split()], check=False).stdout
