@@ -10,27 +10,13 @@ from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, rea
 from keel.errors import DiskTrouble, Exit, KeelError, NotRoot, SpecError
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.node import hosts_file, pending_change, sandbox, spec_file, store
-from keel.mesh.reconcile import apply as apply_flow, diff as differences, etcd_settings, spec_plan
-from keel.mesh.reconcile.etcd_settings import Setting, Source
+from keel.mesh.reconcile import apply as apply_flow, diff as differences, settings_table, spec_plan
+from keel.mesh.reconcile.settings_table import Setting, Source
 from keel.outcome import Done
 from keel.ports import Host
 from keel.record_types import fields_of, replace
 from keel.spec import model, parse
 
-FIXED = {
-    "etcd.quota_mb": "your drop-in for etcd.service overrides the spec with {now} MB. Remove that"
-    " quota with `systemctl edit etcd`, then run `keel mesh etcd restart`",
-    "installation.mode": "a member of the etcd cluster must keep the mode {now}. Set the value"
-    " back, or this node's certificates are not renewed. To leave the cluster, run"
-    " `keel mesh leave`",
-    "network.wireguard.interface": "a member cannot rename its interface. Set the value back to"
-    " {now}, or leave the mesh and join again",
-    "node.name": "a member cannot change its name. Set the value back to {now}, or leave the mesh"
-    " and join again",
-    "overlays.etcd": "a member of the etcd cluster cannot disable etcd. Set the value back to"
-    " {now}. To leave the cluster, run `keel mesh leave`",
-}
-"""The note for each difference that `keel spec apply` does not remove."""
 ETCD_FILES = ("etcd.unit", "etcd.files")
 SOURCES = {
     Source.SPEC: "from this node's spec",
@@ -62,8 +48,8 @@ def show(host: Host) -> Report:
     spec = _read_spec(host, None if host.machine.is_root() else host.paths.spec)
     settings: tuple[Setting, ...] = ()
     try:
-        if host.machine.is_root() and (node := store.load(host)):
-            settings = spec_plan.settings_in_force(host, spec, node)
+        if host.machine.is_root():
+            settings = spec_plan.make(host, spec).settings
         notes = list(map(_describe_setting, settings))
     except KeelError as error:
         notes = [f"cannot find the values that are in force: {error.summary()}"]
@@ -71,7 +57,7 @@ def show(host: Host) -> Report:
         "keel.spec/1",
         parse.render_spec(spec),
         spec=parse.as_document(spec),
-        settings=list(map(fields_of, settings)),
+        settings=[{**fields_of(one), "obstacle": one.obstacle_text} for one in settings],
         notes=notes,
         verbatim=True,
     )
@@ -79,6 +65,8 @@ def show(host: Host) -> Report:
 
 def _describe_setting(setting: Setting) -> str:
     name, wanted, source = setting.name, setting.wanted, SOURCES[setting.source]
+    if setting.obstacle_text:
+        return setting.obstacle_text
     if setting.in_force is None:
         return f"{name}: etcd starts with {wanted} ({source})"
     if not setting.is_outdated:
@@ -123,8 +111,7 @@ def check(host: Host, *, file: Path | None) -> Report:
         raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error
     notes = list(sandbox.notes_on_spec(host)) if path == host.paths.spec else []
     if is_member:
-        apply_flow.refuse_unsuitable(host, spec)
-        notes += _fixed(apply_flow.fixed_differences(host, spec))
+        notes += _obstacles(apply_flow.refuse_unsuitable(host, spec).settings)
     return report("keel.check/1", f"{path} is valid.", valid=True, notes=notes)
 
 
@@ -142,7 +129,7 @@ def apply(host: Host) -> Report:
     The exit status is 4 if you must confirm a network change yourself. Run `keel network confirm`
     and then this command again.
     """
-    old_port = _old_port(apply_flow.differences(host), spec_file.read_strict(host))
+    old_port = _old_port(apply_flow.compare(host).differences, spec_file.read_strict(host))
     spec_file.make_durable(host)
     applied = report_applied(host, apply_flow.apply(host))
     return replace(applied, notes=(*applied.notes, *old_port))
@@ -152,7 +139,7 @@ def report_applied(host: Host, done: Done[apply_flow.Applied]) -> Report:
     if done.value.waiting is not None:
         return remove.report_pending(done.value.waiting)
     notes = [wait.text for wait in done.value.left.waiting]
-    notes += _fixed(apply_flow.fixed_differences(host, spec_file.read_strict(host)))
+    notes += _obstacles(done.value.settings)
     if problem := hosts_file.current_problem(host, lasting_seconds=0):
         notes += [
             f"cannot change the members' names in {host.paths.hosts}: {problem}",
@@ -188,22 +175,25 @@ def diff(host: Host) -> Report:
     """Show where this node differs from its configuration in /etc/keel/spec.yaml.
 
     The command changes nothing, and prints nothing if there is no difference. A setting that etcd
-    loads only at its next start counts as a difference until then.
+    loads only at its next start counts as a difference until then. So does a setting that cannot
+    take effect, and a note says why.
 
     The exit status is 0 if there is no difference, 1 if there are differences, and 2 if the file is
     not valid.
     """
-    applicable = apply_flow.differences(host)
-    fixed = apply_flow.fixed_differences(host, spec_file.read_strict(host))
-    rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in (*applicable, *fixed)]
+    found = apply_flow.compare(host)
+    blocked = {one.name: one.difference for one in found.settings if one.obstacle}
+    applicable = [d for d in found.differences if d.name not in blocked]
+    listed = (*applicable, *blocked.values())
+    rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in listed]
     # Hide etcd's files if a listed setting explains why they differ.
-    is_explained = any(row["name"] in etcd_settings.NAMES for row in rows)
+    is_explained = any(row["name"] in settings_table.OF_ETCD for row in rows)
     shown = [row for row in rows if not (is_explained and row["name"] in ETCD_FILES)]
     return report(
         "keel.diff/1",
         render.table(("NAME", "NOW", "WANTED"), shown) if rows else "",
         differences=rows,
-        notes=(*_hints({d.name for d in applicable}), *_fixed(fixed)),
+        notes=(*_hints({d.name for d in applicable}), *_obstacles(found.settings)),
         exit=Exit.DIFFERS if rows else Exit.DONE,
     )
 
@@ -229,5 +219,5 @@ def _hints(names: set[str]) -> Iterator[str]:
         yield "hint: run `keel mesh etcd tend` to renew the certificates, or to see why that fails"
 
 
-def _fixed(fixed: Iterable[differences.Difference]) -> list[str]:
-    return [f"{setting.name}: {FIXED[setting.name].format(now=setting.now)}" for setting in fixed]
+def _obstacles(settings: Iterable[Setting]) -> list[str]:
+    return [setting.obstacle_text for setting in settings if setting.obstacle_text]

@@ -101,6 +101,8 @@ def taken_before_start(lab: Lab, report: Report) -> None:
     lab.exec(B, etcdcluster.TEND, check=False)
     report.expect("starts without 127.0.0.1" in lab.journal(B, "-u", "etcd"), "b votes without it")
     report.expect("etcd-port-taken" in findings(lab, B), "doctor reports the taken port")
+    names = [row["name"] for row in keel(lab, B, "diff")["differences"]]
+    report.expect("etcd.ipv4_loopback" in names, f"the diff shows the setting: {names}")
     lab.exec(B, ["systemctl", "stop", OTHER])
     report.expect("etcd-ipv4-off" in findings(lab, B), "doctor reports the missing address")
     etcdoptions.apply(lab, B)

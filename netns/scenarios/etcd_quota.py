@@ -59,6 +59,8 @@ def refuses_small_quota(lab: Lab, report: Report) -> None:
     etcdoptions.write(lab, B, "quota_mb: 256")
     refusal = json.loads(lab.exec(B, ["keel", "spec", "apply", "--json"], check=False).stdout)
     report.expect(refusal.get("rule") == "quota-too-small", f"b refuses a lower quota: {refusal}")
+    diff = lab.exec(B, ["keel", "diff"], check=False)
+    report.expect("is too small" in diff.stderr, f"the diff names the obstacle: {diff.stderr!r}")
     etcdoptions.write(lab, B, f"quota_mb: {QUOTA_MB}")
 
 

@@ -7,7 +7,7 @@ from keel.entrypoints.command import plan_command
 from keel.errors import DiskTrouble, KeelError, Refused, SpecError
 from keel.mesh.lifecycle import create
 from keel.mesh.node import spec_file, store
-from keel.mesh.reconcile import apply
+from keel.mesh.reconcile import apply, spec_plan
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
 from keel.spec.model import Overlay, Spec
@@ -38,7 +38,7 @@ def make_member(root):
 
 def test_a_node_in_no_mesh_is_left_alone(tmp_path):
     node = FakeNet(tmp_path).node("a")
-    assert apply.differences(node.host) == ()
+    assert apply.compare(node.host).differences == ()
     assert not plan_command(node.host, apply.apply)
     assert apply.apply(node.host).changed == ()
 
@@ -62,7 +62,7 @@ def test_apply_removes_the_differences_and_lists_its_changes(tmp_path):
         f"set the channel's address to [{store.require(node.host).address}]:4780",
         "enable and start keel-mesh-sync.timer",
     )
-    assert apply.differences(node.host) == ()
+    assert apply.compare(node.host).differences == ()
     assert all(node.units.unit(name).active for name in ENABLED_UNITS)
     device = node.wireguard.show("keel0")
     assert (device.port, device.mtu) == (51999, 1300)
@@ -88,7 +88,7 @@ def test_apply_killed_at_any_point_completes_when_run_again(tmp_path):
         assert node.effects.crashed_before == point.text
         node.new_life()
         apply.apply(node.host)
-        assert apply.differences(node.host) == ()
+        assert apply.compare(node.host).differences == ()
     assert len(points) > 5
 
 
@@ -97,10 +97,10 @@ def test_tcp_is_bound_and_unbound_as_the_spec_says(tmp_path):
     node.overlay_etcd_installed = True
     write_spec(node, "installation: {mode: cloud_advanced}\nnetwork: {tcp_bound: host}\n")
     create.create(node.host, spec_file.load(node.host))
-    assert apply.differences(node.host) == ()
+    assert apply.compare(node.host).differences == ()
     assert node.machine.tcp_bound_now() != "off"
     write_spec(node, "installation: {mode: cloud_advanced}\nnetwork: {tcp_bound: off}\n")
-    assert [item.name for item in apply.differences(node.host)] == ["tcp_bound"]
+    assert [item.name for item in apply.compare(node.host).differences] == ["tcp_bound"]
     apply.apply(node.host)
     assert node.machine.tcp_bound_now() == "off"
 
@@ -138,19 +138,19 @@ def test_a_change_of_the_interface_name_is_refused_and_changes_nothing(tmp_path)
     assert not [text for text in node.effects.done if not text.startswith("lock")]
     tunnel.bring_up(node.host, spec_file.load(node.host), store.require(node.host), ())
     assert list(node.wireguard.devices) == ["keel0"]
-    assert [one.name for one in apply.differences(node.host)] == ["wireguard.mtu"]
+    assert [one.name for one in apply.compare(node.host).differences] == ["wireguard.mtu"]
 
 
 def test_a_changed_setting_that_is_fixed_for_a_member_is_reported(tmp_path):
     node = FakeNet(tmp_path).node("a")
     write_spec(node, "node: {name: a}\n")
     create.create(node.host, spec_file.load(node.host))
-    assert apply.fixed_differences(node.host, spec_file.read_strict(node.host)) == ()
+    assert apply.compare(node.host).settings == ()
     write_spec(node, "node: {name: z}\nnetwork: {wireguard: {interface: keel7}}\n")
-    found = apply.fixed_differences(node.host, spec_file.read_strict(node.host))
-    assert [(one.name, one.now, one.wanted) for one in found] == [
-        ("network.wireguard.interface", "keel0", "keel7"),
+    found = apply.compare(node.host).settings
+    assert [(one.name, one.in_force, one.stated) for one in found if one.obstacle] == [
         ("node.name", "a", "z"),
+        ("network.wireguard.interface", "keel0", "keel7"),
     ]
 
 
@@ -162,7 +162,8 @@ def test_disabling_etcd_on_a_cluster_member_is_reported_as_a_fixed_setting(
 ):
     world = World(tmp_path)
     world.mesh(members)
-    assert [setting.name for setting in apply.fixed_differences(world.host("a"), Spec())] == names
+    table = spec_plan.make(world.host("a"), Spec()).settings
+    assert [setting.name for setting in table if setting.obstacle] == names
 
 
 @pytest.mark.parametrize(("root", "code"), [(False, "not-root"), (True, "disk-trouble")])
@@ -200,7 +201,7 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
     node = make_member(tmp_path)
     apply.apply(node.host)
     write_spec(node, node.paths.spec.read_text() + CHANNELS)
-    (found,) = apply.differences(node.host)
+    (found,) = apply.compare(node.host).differences
     assert (found.name, found.wanted) == ("monitor.channels", "1 as in the spec")
     assert [step.action for step in plan_command(node.host, apply.apply).steps] == [
         Action.KEEP_CHANNELS
@@ -209,7 +210,7 @@ def test_a_change_of_the_channels_alone_is_a_change(tmp_path):
     assert said == "keep the alert channels as a fallback, in case the spec becomes unreadable"
     assert b"a@b.example" in node.paths.spec_cache.read_bytes()
     assert "a@b.example" not in said
-    assert apply.differences(node.host) == ()
+    assert apply.compare(node.host).differences == ()
     assert apply.apply(node.host).changed == ()
 
 

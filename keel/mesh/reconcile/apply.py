@@ -7,13 +7,8 @@ from msgspec import Struct
 
 from keel.errors import Refused, after_change
 from keel.mesh.etcd.cluster import restart
-from keel.mesh.etcd.local import (
-    ipv4_loopback,
-    quota,
-    service as local_etcd,
-    start_guard,
-)
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcd.local import service as local_etcd, start_guard
+from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.monitoring.deciding.etcd_report import ROOT
 from keel.mesh.monitoring.observing import etcd_status
@@ -24,21 +19,19 @@ from keel.mesh.node import (
     spec_file,
     store,
     tend_steps,
-    unit_quota,
     units,
 )
 from keel.mesh.node.pending_change import PendingChange, settings_of
 from keel.mesh.node.store import Node, others
 from keel.mesh.reconcile import diff, spec_plan
-from keel.mesh.reconcile.diff import Action, Difference
+from keel.mesh.reconcile.diff import Action
+from keel.mesh.reconcile.settings_table import Setting
+from keel.mesh.reconcile.spec_plan import SpecPlan
 from keel.mesh.wireguard import access_checks, commit_confirm, tunnel
 from keel.outcome import Done, Incomplete, Plan, Step
 from keel.ports import Host
 from keel.record_types import replace
-from keel.spec.model import Overlay, Spec
-from keel.types import Mode
-
-INTERFACE = "network.wireguard.interface"
+from keel.spec.model import Spec
 
 
 class Applied(Struct, frozen=True, kw_only=True):
@@ -48,78 +41,44 @@ class Applied(Struct, frozen=True, kw_only=True):
     """The completed steps."""
     left: Plan = Plan()
     """The work on etcd that has to wait."""
+    settings: tuple[Setting, ...] = ()
+    """The table of settings before the change."""
     restart_due: bool = False
     """etcd is still running with older settings."""
     waiting: Incomplete[PendingChange] | None = None
     """A network change that only the operator can confirm. The rest was not applied."""
 
 
-def differences(host: Host) -> tuple[Difference, ...]:
-    """Return the differences between this node and its spec. This changes nothing."""
-    spec = spec_file.read_strict(host)
-    node = store.load(host)
-    if node is None:
-        return ()
-    interface = spec_file.load(host).network.wireguard.interface  # See fixed_differences.
-    spec = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
+def compare(host: Host) -> SpecPlan:
+    """Compare this node with its spec. This changes nothing."""
+    found = spec_plan.make(host, spec_file.read_strict(host))
+    if store.load(host) is None:
+        return found
     failures = files.load_failures(host).entries
     renewing = (tend_steps.RENEWAL.name, tend_steps.SERVED.name)
     renewals = [f.text for f in failures if f.subject in renewing]
     certificates = etcd_status.certificates(State(host))
     expiries = {kind: certificate.not_valid_after_utc for kind, certificate in certificates}
     expiries.pop(ROOT, None)  # No pass renews a root. Status warns of its expiry.
-    return (
-        *spec_plan.make(host, spec, node).differences,
-        *diff.certificate_differences(renewals, expiries, host.clock.now()),
-    )
+    expiring = diff.certificate_differences(renewals, expiries, host.clock.now())
+    return replace(found, differences=(*found.differences, *expiring))
 
 
-def fixed_differences(host: Host, spec: Spec) -> tuple[Difference, ...]:
-    """Return the differences that `apply` cannot remove, and ignores."""
-    node = store.load(host)
-    me = node.me if node else None
-    if me is None:
-        return ()
-    rows: list[tuple[str, str, str]] = [("node.name", me.name, spec.node.name or me.name)]
-    if (settings := net_settings.load(host)) and settings.interface:
-        rows.append((INTERFACE, settings.interface, spec.network.wireguard.interface))
-    if files.load_cluster(host).stage is not Stage.IDLE:
-        rows.append(("installation.mode", Mode.CLOUD_ADVANCED.value, spec.installation.mode.value))
-        if local_etcd.is_installed(host):  # Until then, the tend has yet to enable etcd.
-            rows.append(("overlays.etcd", Overlay.ENABLED.value, spec.overlays.etcd.value))
-        stated = spec.etcd.stated("quota_mb")
-        if stated and (overriding := unit_quota.of_operator(host)):
-            rows.append(("etcd.quota_mb", str(overriding), str(stated)))
-    return tuple(
-        Difference(name, now, wanted) for name, now, wanted in sorted(rows) if now != wanted
-    )
-
-
-def refuse_unsuitable(host: Host, spec: Spec) -> None:
+def refuse_unsuitable(host: Host, spec: Spec) -> SpecPlan:
     """Refuse a setting that this member cannot use. `keel spec check` must agree with `apply`."""
-    refuse_interface(host, spec)
-    ipv4_loopback.refuse_taken_port(host, spec)
-    quota.refuse_unusable(host, spec)
+    found = spec_plan.make(host, spec)
+    for setting in found.settings:
+        if isinstance(setting.obstacle, Refused):
+            raise setting.obstacle
     access_checks.refuse_unsuitable(host, spec)
+    return found
 
 
-def refuse_interface(host: Host, spec: Spec) -> None:
-    """Refuse a spec that renames a member's interface. The old interface would stay in use."""
-    for item in fixed_differences(host, spec):
-        if item.name == INTERFACE:
-            raise Refused(
-                "interface-fixed",
-                f"{INTERFACE}: cannot rename the interface {item.now} while this node is a member",
-                f"set the value back to {item.now}. To use another name, run `keel mesh leave`"
-                " and join again",
-            )
-
-
-def check(host: Host, spec: Spec, node: Node) -> Plan:
-    """Refuse a spec that cannot be applied to this node. Return the steps that would apply it."""
-    refuse_unsuitable(host, spec)
+def check(host: Host, spec: Spec) -> SpecPlan:
+    """Refuse a spec that cannot be applied to this node. Return the plan that would apply it."""
+    found = refuse_unsuitable(host, spec)
     units.refuse_masked(host)
-    return spec_plan.make(host, spec, node).plan
+    return found
 
 
 def apply(host: Host) -> Done[Applied]:
@@ -128,17 +87,18 @@ def apply(host: Host) -> Done[Applied]:
     node = store.load(host)
     if node is None:
         return Done(value=Applied())
-    host.begin(check(host, spec, node))
+    found = check(host, spec)
+    host.begin(found.plan)
     network = _change_network(host, spec)
     if isinstance(network, Incomplete):
         return Done(value=Applied(waiting=network))
     with after_change(changed=bool(network)):
         steps = tuple(dict.fromkeys((*network, *_apply_mesh(host, spec))))
     if not spec_plan.manages_etcd(spec, node):
-        return _done(Applied(steps=steps))
+        return _done(Applied(steps=steps, settings=found.settings))
     with after_change(changed=bool(steps)), store.between_passes(host):
         etcd = _apply_etcd(host, spec, node)
-    return _done(replace(etcd, steps=(*steps, *etcd.steps)))
+    return _done(replace(etcd, steps=(*steps, *etcd.steps), settings=found.settings))
 
 
 def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:

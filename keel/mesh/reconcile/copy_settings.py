@@ -18,13 +18,12 @@ from keel import codec
 from keel.errors import Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
-from keel.mesh.etcd.local import ipv4_loopback, quota
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import SETTINGS
 from keel.mesh.node import removed, spec_file, store, units
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile import apply
+from keel.mesh.reconcile import apply, spec_plan
 from keel.mesh.wireguard import access_checks, commit_confirm
 from keel.outcome import Done, Plan
 from keel.ports import Host
@@ -64,7 +63,7 @@ def propose(host: Host, source: Member, *, exact: bool = False) -> Proposal:
     comparison = _compare(host, own, offer, source, exact=exact)
     wanted = parse.parse_spec(_edited(host, comparison.changes))
     edits = ((True, "edit-spec", change.setting, change.text) for change in comparison.changes)
-    plan = Plan.of(*edits, apply.check(host, wanted, node))
+    plan = Plan.of(*edits, apply.check(host, wanted).plan)
     # A new range is both an edit and a network change, with the same text.
     plan = replace(plan, steps=tuple({step.text: step for step in plan.steps}.values()))
     return Proposal(source=source, offer=offer, exact=exact, comparison=comparison, plan=plan)
@@ -144,11 +143,10 @@ def _refuse_unsuitable(host: Host, own: Spec, change: Change) -> None:
     if change.setting == sharing.IPV4_RANGE:
         network = Network(wireguard=own.network.wireguard, ipv4_range=change.value)
         access_checks.refuse_unsuitable(host, replace(own, network=network))
-    elif change.setting == sharing.IPV4_LOOPBACK:
-        etcd = replace(own.etcd, ipv4_loopback=change.value)
-        ipv4_loopback.refuse_taken_port(host, replace(own, etcd=etcd))
-    elif change.setting == sharing.QUOTA:
-        quota.refuse_unusable(host, parse.parse_spec(_edited(host, [change])))
+    elif change.setting in (sharing.IPV4_LOOPBACK, sharing.QUOTA):
+        for setting in spec_plan.make(host, parse.parse_spec(_edited(host, [change]))).settings:
+            if setting.name == change.setting and isinstance(setting.obstacle, Refused):
+                raise setting.obstacle
 
 
 def _edited(host: Host, changes: Sequence[Change]) -> bytes:

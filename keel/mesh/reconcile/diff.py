@@ -149,7 +149,9 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
         pairs["keepalive"] = (" ".join(map(str, keepalives)), str(wireguard.keepalive))
     for name, (now, wanted) in pairs.items():
         action = Action.RESET if name in guarded else Action.RAISE
-        yield Difference(name=f"wireguard.{name}", now=now or ABSENT, wanted=wanted, action=action)
+        # A value that was set by hand is not in force, because the next sync undoes it.
+        shown = str(getattr(in_force, name)) if name in guarded and now == wanted else now
+        yield Difference(f"wireguard.{name}", shown or ABSENT, wanted, action)
 
 
 def _access(spec: Spec, view: NodeView) -> Iterator[Difference]:

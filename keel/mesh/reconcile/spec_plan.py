@@ -4,7 +4,8 @@ Invariants:
 (D1) `keel diff` shows the plan's differences, and `keel spec apply` takes its steps. Every step has
      a difference, so `apply` changes nothing while `diff` is empty. Like any sync, it may still
      update the self record and the spec's cache.
-(D2) The status names the differences that only `apply` removes, and finds them in the same way.
+(D2) The status names the differences that only `apply` removes, and the settings that have an
+     obstacle. It finds them in the same way as `keel diff`.
 """
 
 from msgspec import Struct
@@ -15,15 +16,14 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import words_of
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
-from keel.mesh.node import hosts_file, net_settings, self_record, spec_file
+from keel.mesh.node import hosts_file, net_settings, self_record, spec_file, store
 from keel.mesh.node.pending_change import settings_of
 from keel.mesh.node.store import Node
-from keel.mesh.reconcile import diff, etcd_settings
-from keel.mesh.reconcile.diff import Action, Difference, NodeView
-from keel.mesh.reconcile.etcd_settings import Setting, Source
+from keel.mesh.reconcile import diff, settings_table
+from keel.mesh.reconcile.diff import Difference, NodeView
+from keel.mesh.reconcile.settings_table import Setting
 from keel.outcome import Plan, Step
-from keel.ports import Host, UnitState
-from keel.ports.etcd import EtcdStatus
+from keel.ports import Host
 from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
@@ -31,12 +31,12 @@ from keel.unit_names import ENABLED_UNITS, ETCD_UNIT
 RESTART = Step(action="restart", subject=ETCD_UNIT, why="restart etcd with the new settings")
 OTHER_SETTINGS = Difference("etcd.settings", "outdated", "loaded by a restart")
 """The difference if a restart is due for another reason than the spec, such as a new keel."""
-_NEED_APPLY = (Action.RESET, Action.UNBOUND_TCP)  # A sync or a warning covers the other actions.
 
 
 class SpecPlan(Struct, frozen=True):
-    differences: tuple[Difference, ...]
-    plan: Plan
+    differences: tuple[Difference, ...] = ()
+    plan: Plan = Plan()
+    settings: tuple[Setting, ...] = ()
 
 
 def manages_etcd(spec: Spec, node: Node) -> bool:
@@ -44,19 +44,28 @@ def manages_etcd(spec: Spec, node: Node) -> bool:
     return spec.etcd_enabled and not node.is_removed
 
 
-def make(host: Host, spec: Spec, node: Node) -> SpecPlan:
-    view = observe(host, spec, node)
-    differences, plan = diff.differences(spec, view), diff.decide(spec, view)
-    if not manages_etcd(spec, node):
-        return SpecPlan(differences, plan)
+def make(host: Host, spec: Spec) -> SpecPlan:
+    """Outside a mesh, the plan is empty."""
+    node = store.load(host)
+    if node is None:
+        return SpecPlan()
     state = State(host, node, spec)
+    interface = net_settings.in_force(host, spec).network.wireguard.interface  # It keeps its name.
+    possible = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
+    view = observe(host, possible, node)
+    differences, plan = diff.differences(possible, view), diff.decide(possible, view)
+    of_node = tuple(settings_table.of_node(state, spec, view))
+    if not manages_etcd(spec, node):
+        return SpecPlan(differences, plan, of_node)
     own, unit = local_status.ask_local(host), host.units.state(ETCD_UNIT)
     etcd = local_etcd.plan(state, own, unit)
-    unloaded = _unloaded(state, own.status, unit)
+    of_etcd = settings_table.of_etcd(state, own.status, unit)
+    unloaded = _unloaded(of_etcd) if local_etcd.needs_restart(state, own.status, unit) else ()
     restart = f"{RESTART.why} if no other voter objects"
     return SpecPlan(
         (*differences, *diff.etcd_differences(etcd), *unloaded),
         Plan.of(plan, etcd, (bool(unloaded), RESTART.action, RESTART.subject, restart)),
+        (*of_node, *of_etcd),
     )
 
 
@@ -74,18 +83,6 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         words=words_of(node.me) if node.me else None,
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )
-
-
-def settings_in_force(host: Host, spec: Spec, node: Node) -> tuple[Setting, ...]:
-    """Return the network settings that wait for `apply`, and all settings of this node's etcd."""
-    network = tuple(
-        Setting(one.name, one.now, one.wanted, Source.SPEC)
-        for one in _unapplied_network(spec, observe(host, spec, node))
-    )
-    if not manages_etcd(spec, node):
-        return network
-    own, unit = local_status.status(host), host.units.state(ETCD_UNIT)
-    return (*network, *etcd_settings.compare(State(host, node, spec), own, unit))
 
 
 def with_unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> MeshReport:
@@ -107,20 +104,17 @@ def _unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, .
         channel_drop_in=None,
         in_force=settings_of(state.spec),
     )
-    unloaded = _unloaded(state, etcd.status, mesh.units.etcd) if spec.etcd_enabled else ()
-    return tuple(one.name for one in (*_unapplied_network(spec, view), *unloaded))
+    names = [one.name for one in settings_table.of_node(state, spec, view)]
+    if spec.etcd_enabled:
+        of_etcd = settings_table.of_etcd(state, etcd.status, mesh.units.etcd)
+        names += [one.name for one in of_etcd if one.obstacle]
+        if local_etcd.needs_restart(state, etcd.status, mesh.units.etcd):
+            names += [one.name for one in _unloaded(of_etcd)]
+    return tuple(dict.fromkeys(names))
 
 
-def _unapplied_network(spec: Spec, view: NodeView) -> list[Difference]:
-    """The differences have their full names from the spec."""
-    waiting = (one for one in diff.differences(spec, view) if one.action in _NEED_APPLY)
-    return [replace(one, name=f"network.{one.name}") for one in waiting]
-
-
-def _unloaded(state: State, own: EtcdStatus | None, unit: UnitState) -> tuple[Difference, ...]:
-    """Return the differences that a restart of etcd removes."""
-    if not local_etcd.needs_restart(state, own, unit):
-        return ()
-    outdated = (one for one in etcd_settings.compare(state, own, unit) if one.is_outdated)
+def _unloaded(of_etcd: tuple[Setting, ...]) -> tuple[Difference, ...]:
+    """Return the differences that a due restart of etcd removes."""
+    outdated = (one for one in of_etcd if one.is_outdated)
     named = tuple(Difference(one.name, str(one.in_force), str(one.wanted)) for one in outdated)
     return named or (OTHER_SETTINGS,)

@@ -151,7 +151,7 @@ def changed(world: World) -> None:
     for name in "abc":
         me = world.member(name, "a")
         assert [str(one) for one in me.endpoints] == [f"203.0.113.1:{PORT}"]
-    assert apply.differences(world.host("a")) == ()
+    assert apply.compare(world.host("a")).differences == ()
     ended(world)
 
 

@@ -182,7 +182,7 @@ def test_new_settings_are_confirmed_if_most_members_respond(world):
     assert done.changed == ("change the WireGuard port from 51820 to 51999",)
     assert not store.change_is_pending(world.host("a"))
     assert seen(world, "a")[0] == 51999
-    assert apply.differences(world.host("a")) == ()
+    assert apply.compare(world.host("a")).differences == ()
 
 
 def test_new_settings_are_undone_unless_most_members_respond(world):
@@ -200,7 +200,7 @@ def test_new_settings_are_undone_unless_most_members_respond(world):
     assert "b did not respond" in refused.value.summary()
     assert "`keel mesh sync --at a=ADDRESS:51999`" in refused.value.remedy()
     assert seen(world, "a") == before
-    assert [one.name for one in apply.differences(world.host("a"))] == ["wireguard.port"]
+    assert [one.name for one in apply.compare(world.host("a")).differences] == ["wireguard.port"]
     assert any(
         "1 of 2 responded, waiting for b" in text for text in world.net.nodes["a"].console.waited
     )
@@ -213,7 +213,7 @@ def test_an_edit_of_the_spec_takes_no_effect_before_it_is_applied(world):
     rebooted(world)
     assert seen(world, "a") == before
     assert settings_of(world.spec("a")).port == 51820
-    found = [one.name for one in apply.differences(world.host("a"))]
+    found = [one.name for one in apply.compare(world.host("a")).differences]
     assert [name for name in found if "unit" not in name] == ["wireguard.mtu", "wireguard.port"]
 
 

@@ -6,7 +6,7 @@ from keel.mesh.membership.members import stated_quota_of
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.quota_kit import MB, apply, edit_unit, running, with_large_quota, write
+from tests.flow.etcd.quota_kit import MB, apply, edit_unit, follow, running, with_large_quota, write
 from tests.flow.growing import grow, three_voters
 from tests.flow.held import status_json
 from tests.records import replace
@@ -56,6 +56,65 @@ def test_the_status_names_a_network_setting_that_was_never_applied(world):
     assert differences(world, "b") == {"wireguard.port": ("51820", "51821")}
     status, text, _ = typed(world, "b", "mesh status --check")
     assert (status, "not in force on this node: network.wireguard.port" in text) == (0, True)
+
+
+def blocked(world, name, setting):
+    """Return the row and the note of a setting, after checking that all commands agree on it."""
+    status, found = document(world, name, "diff")
+    (row,) = (one for one in found["differences"] if one["name"] == setting)
+    table = document(world, name, "spec show")[1]["settings"]
+    (shown,) = (one for one in table if one["name"] == setting)
+    advice = {one["code"]: one["text"] for one in status_json(world.host(name))["advice"]}
+    assert (status, str(shown["stated"])) == (1, row["wanted"])
+    assert setting in advice["spec-not-applied"]
+    assert typed(world, name, "diff")[2] == [f"keel: {shown['obstacle']}"]
+    return row["now"], row["wanted"], shown["obstacle"]
+
+
+def test_a_taken_port_differs_although_no_restart_is_due(world):
+    listeners = world.net.nodes["b"].machine.listening_on_ipv4
+    listeners[2379] = "etcd (process 7)"
+    write(world, "b", "ipv4_loopback: on")
+    world.timers("b")
+    world.net.nodes["b"].units.restart(ETCD_UNIT)
+    now, wanted, obstacle = blocked(world, "b", "etcd.ipv4_loopback")
+    assert (now, wanted, "which etcd (process 7) uses" in obstacle) == ("off", "on", True)
+    assert document(world, "b", "spec apply")[1]["rule"] == "etcd-port-taken"
+    del listeners[2379]
+    apply(world, "b", "ipv4_loopback: on")
+    assert differences(world, "b") == {}
+
+
+def test_a_quota_that_apply_refuses_differs(large):
+    large.etcd.used = 272 * MB
+    write(large, "b", "quota_mb: 256")
+    large.timers("b")
+    now, wanted, obstacle = blocked(large, "b", "etcd.quota_mb")
+    assert (now, wanted) == ("512", "256")
+    follow(large, obstacle, here="b")
+    assert differences(large, "b") == {}
+
+
+def test_a_quota_that_the_unit_overrides_differs_until_etcd_runs_without_it(large):
+    edit_unit(large, "b", 1024)
+    large.net.nodes["b"].units.restart(ETCD_UNIT)
+    assert blocked(large, "b", "etcd.quota_mb")[:2] == ("1024", "512")
+    edit_unit(large, "b", None)
+    assert blocked(large, "b", "etcd.quota_mb")[:2] == ("1024", "512")
+    assert document(large, "b", "mesh etcd restart")[0] == 0
+    assert differences(large, "b") == {}
+
+
+def test_an_mtu_that_was_set_by_hand_and_in_the_spec_differs_until_it_is_applied(world):
+    node = world.net.nodes["b"]
+    before = world.spec("b").network.wireguard.mtu
+    node.wireguard.devices["keel0"].mtu = 1300
+    spec = node.paths.spec
+    spec.write_text(spec.read_text().replace("port: 51820", "port: 51820, mtu: 1300"))
+    assert differences(world, "b") == {"wireguard.mtu": (str(before), "1300")}
+    assert document(world, "b", "spec apply")[0] == 0
+    world.timers("b")
+    assert (differences(world, "b"), node.wireguard.devices["keel0"].mtu) == ({}, 1300)
 
 
 def test_a_small_quota_is_not_inherited_and_ends_with_its_line(world):

@@ -83,6 +83,8 @@ UNAPPLIED = {
     "the advice about unapplied edits reads the spec as `keel diff` does": "spec.yaml .spec.json",
     "that advice compares etcd's wanted and loaded settings": "50-keel.conf etcd-loaded.json",
     "the wanted quota depends on the data": "etcd-outgrown.json space-sample.json",
+    "the table of settings has the wanted quota too": "etcd-outgrown.json space-sample.json",
+    "that table has the values in force": "etcd-loaded.json space-sample.json",
 }
 SYNC = {
     "the time is stored only if the clock is confirmed": "clock.json",

@@ -76,7 +76,10 @@ def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberL
 
 
 def _stated_quota(host: Host, node: Node, new: Member) -> int | None:
-    """Return the quota of the node, or None if the node takes the cluster's quota."""
+    """Return the quota of the node, or None if the node takes the cluster's quota.
+
+    The roster's value may be older than an edit that precedes `keel mesh etcd recover`.
+    """
     if new.key == node.key:
         return spec_file.load(host).etcd.stated("quota_mb")
     value: object = None  # keel 0.5 does not tell its quota.

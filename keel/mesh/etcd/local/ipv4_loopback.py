@@ -41,8 +41,9 @@ def usable_options(host: Host, spec: Spec) -> Etcd:
     return replace(spec.etcd, ipv4_loopback=Switch.OFF)
 
 
-def refuse_taken_port(host: Host, spec: Spec) -> None:
-    """Refuse a spec with which etcd could not start (V1)."""
+def taken_port(host: Host, spec: Spec) -> Refused | None:
+    """Return the refusal of a spec with which etcd could not start (V1)."""
     if spec.etcd_enabled and (program := competitor(host, spec)):
         text = f"etcd.ipv4_loopback: etcd cannot listen on {IPV4_LISTENER}, which {program} uses"
-        raise Refused(TAKEN, text, FREE_THE_PORT)
+        return Refused(TAKEN, text, FREE_THE_PORT)
+    return None

@@ -14,18 +14,16 @@ from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
-from keel.mesh.etcd.local.quota_policy import Quotas
 from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership.members import quota_of, stated_quota_of
+from keel.mesh.membership.members import Member, quota_of, stated_quota_of
 from keel.mesh.node import space_sample, store, unit_quota, units
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.ports.local_etcd import DataState
 from keel.record_types import StateRecord
-from keel.spec.model import Spec
 
 TOO_SMALL = "quota-too-small"
 HERE = "this node"
@@ -56,21 +54,16 @@ def for_next_start(state: State, own: EtcdStatus | None) -> int:
     """Return the quota for keel's drop-in. `own` is the status of this node's etcd."""
     host = state.host
     stated = state.spec.etcd.stated("quota_mb")
-    quotas = Quotas(
-        wanted=stated or max(of_specs(state), _for_foreign_data(state)),
+    return quota_policy.choose(
+        stated or max(inherited(state), _for_foreign_data(state)),
         is_stated=stated is not None,
-        installed=unit_quota.installed(host),
-        running=space_sample.load(host, state.node.me).quota_mb,
+        installed=unit_quota.installed(host) or 0,
+        running=space_sample.load(host, state.node.me).quota_mb or 0,
+        size_bytes=own.db_size_bytes if own else (None if _has_data(host) else 0),
     )
-    if own is not None:
-        return quota_policy.choose(quotas, own.db_size_bytes)
-    return quota_policy.choose(quotas, None if _has_data(host) else 0)
 
 
-def of_specs(state: State) -> int:
-    """Return the quota that this node's spec states, or else the one that this node inherits."""
-    if stated := state.spec.etcd.stated("quota_mb"):
-        return stated
+def inherited(state: State) -> int:
     return quota_policy.inherited(map(stated_quota_of, store.others(state.node)))
 
 
@@ -78,22 +71,16 @@ def _for_foreign_data(state: State) -> int:
     """Return the least quota for the data that this member has yet to get from the others."""
     if outgrown := store.load_hint(state.host, Outgrown, state.host.paths.etcd_outgrown):
         return quota_policy.for_spec(outgrown.wanted_mb)
-    if _is_newcomer(state):  # Even the smallest quota holds the data.
-        return quota_policy.for_spec(min(_of_other_members(state), default=0))
-    return 0
-
-
-def _of_other_members(state: State) -> list[int]:
-    """Return the quotas with which the other members of etcd's cluster run."""
     record = savereceived.current_record(state)
-    members = (one for one in store.others(state.node) if record and one.address in record.members)
-    return list(filter(None, map(quota_of, members)))
+    if record is None or record.state is not RecordState.EXISTING or _has_data(state.host):
+        return 0
+    running = filter(None, map(quota_of, _other_members(state)))
+    return quota_policy.for_spec(min(running, default=0))  # Even the smallest holds the data.
 
 
-def _is_newcomer(state: State) -> bool:
-    """Whether this member is about to copy the data of a running cluster."""
+def _other_members(state: State) -> list[Member]:
     record = savereceived.current_record(state)
-    return record is not None and record.state is RecordState.EXISTING and not _has_data(state.host)
+    return [one for one in store.others(state.node) if record and one.address in record.members]
 
 
 def _has_data(host: Host) -> bool:
@@ -125,24 +112,22 @@ def unusable_for_recovery(state: State, voters: Iterable[IPv6Address]) -> Refuse
     return outgrown.refusal() if outgrown else None
 
 
-def refuse_unusable(host: Host, spec: Spec) -> None:
-    node = store.load(host)
-    stated = spec.etcd.stated("quota_mb")
-    if node is None or stated is None:
-        return
-    state = State(host, node, spec)
-    record = savereceived.current_record(state)
-    others = [one for one in (record.members if record else ()) if one != node.address]
-    if refusal := unusable(state, _largest(host, stated, others)):
-        raise refusal
+def unusable_in_cluster(state: State, own: EtcdStatus | None) -> Refused | None:
+    """Like `unusable`, but the other members' databases count too."""
+    stated = state.spec.etcd.stated("quota_mb")
+    if stated is None:
+        return None
+    others = (member.address for member in _other_members(state))
+    return unusable(state, own) or unusable(state, _largest(state.host, stated, own, others))
 
 
-def _largest(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> EtcdStatus | None:
+def _largest(
+    host: Host, quota_mb: int, own: EtcdStatus | None, others: Iterable[IPv6Address]
+) -> EtcdStatus | None:
     """Return the status of the largest database, or None if this node's etcd does not respond.
 
     This member may lag. So the other members are asked too, but only if the quota is lowered.
     """
-    own = local_status.status(host)
     present_mb = max(unit_quota.installed(host) or 0, space_sample.load(host, None).quota_mb or 0)
     if own is None or quota_mb >= present_mb:
         return own
@@ -172,7 +157,7 @@ def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Addr
     """Make the start guard's check before etcd is stopped. This changes nothing."""
     if quota_mb is None:
         return
-    largest = _largest(host, quota_mb, others)
+    largest = _largest(host, quota_mb, local_status.status(host), others)
     if largest is None or quota_policy.holds(quota_mb, largest.db_size_bytes):
         return
     if outgrown := _find_outgrown(host, quota_mb, others):

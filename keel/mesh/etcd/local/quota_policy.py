@@ -12,8 +12,6 @@ Invariants:
 
 from collections.abc import Iterable
 
-from msgspec import Struct
-
 from keel.remedy import join_names
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 
@@ -22,28 +20,20 @@ FILLING_PERCENT = 80  # The status warns from here on.
 NEARLY_FULL_PERCENT = 90
 
 
-class Quotas(Struct, frozen=True, kw_only=True):
-    """The quotas in MB that concern one member. None means that the quota is unknown."""
-
-    wanted: int
-    is_stated: bool  # in this member's spec
-    installed: int | None = None  # in keel's drop-in for etcd.service
-    running: int | None = None
-
-
 def inherited(stated: Iterable[int | None]) -> int:
     """Return the quota of a member that has none of its own (Q1)."""
     return for_spec(max([DEFAULT_QUOTA_MB, *filter(None, stated)]))
 
 
-def choose(quotas: Quotas, size_bytes: int | None) -> int:
-    """Return the quota for etcd's next start. `size_bytes` is None if the size is unknown."""
-    wanted, installed = quotas.wanted, quotas.installed or 0
+def choose(
+    wanted: int, *, is_stated: bool, installed: int, running: int, size_bytes: int | None
+) -> int:
+    """Return the quota in MB for etcd's next start. `size_bytes` is None if the size is unknown."""
     if size_bytes is None:  # (Q2)
         return max(wanted, installed)
-    if percent(wanted, size_bytes) < (NEARLY_FULL_PERCENT if quotas.is_stated else ROOMY_PERCENT):
+    if percent(wanted, size_bytes) < (NEARLY_FULL_PERCENT if is_stated else ROOMY_PERCENT):
         return wanted
-    return max(wanted, installed, for_spec(quotas.running or 0))
+    return max(wanted, installed, for_spec(running))
 
 
 def holds(quota_mb: int, size_bytes: int) -> bool:

@@ -205,7 +205,7 @@ def test_no_certificate_outlives_its_issuer(world):
 
 
 def certificates(world, name):
-    found = apply.differences(world.host(name))
+    found = apply.compare(world.host(name)).differences
     return [one.now for one in found if one.name == "etcd.certificates"]
 
 

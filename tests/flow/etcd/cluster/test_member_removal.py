@@ -507,4 +507,4 @@ def test_a_lost_quorum_does_not_reopen_a_removal_that_is_finished(tmp_path):
 def test_after_a_removal_the_signer_does_not_differ_from_its_spec(world):
     remove(world, "a", "c")
     world.rest("a", "b")
-    assert apply.differences(world.host("a")) == ()
+    assert apply.compare(world.host("a")).differences == ()
