@@ -14,6 +14,7 @@ from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcdstate.remedies import unblock_others
 from keel.mesh.etcdstate.signer import revive_or_replace
+from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder, succession
 from keel.mesh.membership.members import Member, View, join_names, list_names
 from keel.mesh.node.snapshot import Node
@@ -133,9 +134,15 @@ def too_few(retry: Retry, offline: Sequence[Member]) -> Refused:
 
 def _revive_or_name(retry: Retry, offline: Sequence[Member]) -> Remedy:
     names = [member.display for member in offline]
-    return Remedy.of(
-        f"bring {join_names(names)} online", when(Case.LOST, names, run(retry.command(offline)))
+    # A machine with only IPv6 looks like a public server, even behind a router's firewall.
+    moved = (
+        f"if {one.display} is running with a new IPv6 prefix, run"
+        f" `keel mesh sync --at {one.display}=[ADDRESS]:PORT` on this node"
+        for one in offline
+        if {endpoint.host.version for endpoint in public(one.endpoints)} == {6}
     )
+    if_lost = when(Case.LOST, names, run(retry.command(offline)))
+    return Remedy.of(f"bring {join_names(names)} online", *moved, if_lost)
 
 
 def silent_signer(node: Node, signer: Member) -> Refused:
