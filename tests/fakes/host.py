@@ -38,9 +38,10 @@ from tests.fakes.wireguard import FakeWireGuard
 
 Handler = Callable[[str, IPv6Address, bytes], tuple[int, bytes]]
 
-Nat = Literal["open", "masquerade", "random"]
-"""An open router forwards its port to the node. The other two accept packets only from where the
-node has sent to. A random router also uses another port for each destination."""
+Nat = Literal["open", "masquerade", "random", "firewall"]
+"""An open router forwards its port to the node. The others accept packets only from where the
+node has sent to. A random router also uses another port for each destination. A firewall translates
+nothing, because the node has a global IPv6 address."""
 
 NAT_PORT = 40000
 VOLATILE = "run"
@@ -58,8 +59,8 @@ class FakeNode:
         *,
         clock: VirtualClock,
         seed: str,
-        outside: IPv4Address,
-        inside: IPv4Address,
+        outside: IPv4Address | IPv6Address,
+        inside: IPv4Address | IPv6Address,
     ) -> None:
         root.mkdir(parents=True)
         for shipped in PACKAGED:
@@ -157,6 +158,8 @@ class FakeNode:
         if self.nat == "open":
             return self.endpoint(port)
         unused = NAT_PORT + (len(self.nat_ports) + 1 if self.nat == "random" else 0)
+        if self.nat == "firewall":
+            unused = port
         return Endpoint(host=self.outside, port=self.nat_ports.setdefault(destination, unused))
 
     def accepts(self, destination: Endpoint, source: Endpoint, port: int) -> bool:
@@ -171,13 +174,14 @@ class FakeNode:
         loads = (call for call in reversed(self.proc.calls) if b"table inet keel" in call.stdin)
         return any(b"fwd to" in call.stdin for call in itertools.islice(loads, 1))
 
-    def move(self, outside: IPv4Address) -> None:
+    def move(self, outside: IPv4Address | IPv6Address) -> None:
         """Change the node's underlay address."""
         nat = self.inside != self.outside
         self.nat_ports.clear()
         self.outside = outside
         self.inside = self.inside if nat else outside
-        self.machine.hosts = (Endpoint(host=self.inside, port=1),)
+        others = self.machine.hosts[1:] if self.nat == "firewall" else ()
+        self.machine.hosts = (Endpoint(host=self.inside, port=1), *others)
 
     # crashes and boots
 

@@ -138,6 +138,9 @@ class FakeNet:
             inside=IPv4Address(f"192.168.0.{number}") if behind_nat or nat else outside,
         )
         node.nat = nat or "open"
+        if nat == "firewall":
+            node.outside = node.inside = IPv6Address(f"2001:db8:{number}::2")
+            node.machine.hosts = (Endpoint(host=node.inside, port=1), *node.machine.hosts)
         node.wireguard.on_ping = partial(self._send_ping, node)
         node.wireguard.is_connected = partial(self.connected, node)
         node.wireguard.on_probe = partial(self._send_probe, node)

@@ -5,7 +5,7 @@ new node instead. That command contains no secret.
 """
 
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from ipaddress import ip_network
 
 from keel.mesh.invite.token import MAX_ENDPOINTS
@@ -27,6 +27,29 @@ def public(endpoints: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
         for endpoint in endpoints
         if not any(endpoint.host in network for network in _PRIVATE_NETWORKS)
     )
+
+
+def accepts_connections(member: Member) -> bool:
+    """Whether the member's endpoints suggest that any machine can connect to the member.
+
+    A global IPv6 address does not, if the member has IPv4 only in a LAN. The router of that LAN
+    usually admits only replies, also over IPv6.
+    """
+    outside = public(member.endpoints)
+    ipv4 = [endpoint for endpoint in member.endpoints if endpoint.host.version == 4]
+    # `is_private` omits carrier-grade NAT, whose addresses belong to a provider and not to a LAN.
+    is_in_lan = not public(ipv4) and any(endpoint.host.is_private for endpoint in ipv4)
+    return bool(outside) and not is_in_lan
+
+
+def reachable(members: Collection[Member]) -> list[Member]:
+    """Return the members to which the other members can probably connect.
+
+    Servers behind a provider's 1:1 NAT look like machines in a LAN. A mesh needs a reachable
+    member, so every global address counts if no member has a better one.
+    """
+    likely = list(filter(accepts_connections, members))
+    return likely or [member for member in members if public(member.endpoints)]
 
 
 def accept_command(invite: InviteId, own: Sequence[Endpoint], port: int) -> str:
@@ -68,9 +91,7 @@ def notes_for_inviter(endpoints: Sequence[Endpoint], others: Iterable[Member]) -
         "hint: if the new node has a public address, join as usual. The join then prints a"
         " `keel mesh accept` command to run on this node"
     )
-    reachable = [member.display for member in others if public(member.endpoints)]
-    if reachable:
-        names = join_names(reachable)
+    if names := join_names(member.display for member in reachable(list(others))):
         alternative = f"an invite from a member with a public address ({names}) works for any node"
     else:
         alternative = (

@@ -16,7 +16,7 @@ from msgspec import Struct
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite import files, invite_state
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import public, reachable
 from keel.mesh.invite.invite_state import InviteState
 from keel.mesh.lifecycle import inviter
 from keel.mesh.lifecycle.joiner import Joined
@@ -80,7 +80,8 @@ def _find_cut_off(host: Host, spec: Spec, joined: Joined) -> _CutOff:
     seen_at = next((path.endpoint for path in reported if path.member == node.key), None)
     others = [member for member in store.others(node) if member not in line.namesakes]
     is_public = public((*me.endpoints, *filter(None, (seen_at,))))
-    has_other_relay = any(public(member.endpoints) for member in others if member.key in reached)
+    relays = reachable(node.view.members)
+    has_other_relay = any(member in relays for member in others if member.key in reached)
     if not line.namesakes and (has_other_relay or not is_public):
         return _CutOff()  # This is an ordinary replacement, and the silent members are offline.
     return _CutOff(tuple(member for member in others if member.key not in reached), seen_at)

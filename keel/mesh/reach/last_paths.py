@@ -2,7 +2,8 @@
 
 A relayed path needs its relay. A direct path to a member behind NAT needs a member with a public
 address, too: once a router has changed its mapping, only that member can tell the two ends where to
-find each other. Without such a member, silence says nothing about the machine at the other end.
+find each other. The same holds for global IPv6 addresses behind routers that admit only replies,
+once a prefix has changed. Without such a member, silence says nothing about the other end.
 
 Invariants:
 (L1) A member's last path changes only when the member responds, or when its relay is removed as
@@ -16,8 +17,9 @@ Invariants:
 """
 
 from collections.abc import Collection, Mapping
+from ipaddress import ip_network
 
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import public, reachable
 from keel.mesh.membership import succession
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
@@ -86,21 +88,31 @@ def note_relay(host: Host, relay: SigningKey, members: Collection[Member]) -> No
 
 def _direct(node: Node, hints: Hints, member: Member, source: Endpoint | None) -> LastPath:
     """`source` is where the member's packets came from, or None if no direct packet has arrived."""
-    if source and any(source.host == endpoint.host for endpoint in member.endpoints):
+    if source and _is_neighbor(node, member, source):
         return LastPath()
-    versions = {source.host.version} if source else {4, 6}
-    reachable = {
+    # A pair that uses IPv4 may have no IPv6.
+    versions = {4} if source and source.host.version == 4 else {4, 6}
+    ways_in = {other.key for other in node.view.members if hints.of(other.key).host_names} | {
         other.key
-        for other in node.view.members
-        if hints.of(other.key).host_names
-        or any(endpoint.host.version in versions for endpoint in public(other.endpoints))
+        for other in reachable(node.view.members)
+        if any(endpoint.host.version in versions for endpoint in public(other.endpoints))
     }
-    if member.key in reachable:
+    if member.key in ways_in:
         return LastPath()
-    if node.key not in reachable:
-        return LastPath(needs=tuple(sorted(reachable)))
+    if node.key not in ways_in:
+        return LastPath(needs=tuple(sorted(ways_in)))
     place = succession.of(node.view, node.key)
     predecessors = {*place.predecessors, *(other.key for other in place.namesakes)}
     if source is None and predecessors and member.key not in predecessors:  # L3
-        return LastPath(needs=tuple(sorted((reachable - {node.key}) | predecessors)))
+        return LastPath(needs=tuple(sorted((ways_in - {node.key}) | predecessors)))
     return LastPath()
+
+
+def _is_neighbor(node: Node, member: Member, source: Endpoint) -> bool:
+    """Whether the member's packets come from a network that it shares with this node."""
+    if not public([source]):
+        return any(source.host == endpoint.host for endpoint in member.endpoints)
+    if source.host.version == 4 or node.me is None:
+        return False
+    link = ip_network((source.host, 64), strict=False)
+    return any(endpoint.host in link for endpoint in node.me.endpoints)

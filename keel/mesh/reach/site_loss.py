@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 
 from keel.majority import majority_of
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import reachable
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.reach import tolerance
 from keel.mesh.reach.sites import Site
@@ -112,6 +112,6 @@ def _join_again(members: Sequence[Member], inviter: str) -> Remedy:
 
 def _inviter(layout: Layout, site: Site) -> str:
     """Return a member that a machine behind NAT can reach, and that stays in the mesh."""
-    elsewhere = [member for other in layout.sites if other is not site for member in other.members]
-    names = (m.display for m in elsewhere if m.key in layout.voters and public(m.endpoints))
+    members = reachable([member for other in layout.sites for member in other.members])
+    names = (member.display for member in members if member.key in layout.voters - site.keys)
     return min(names, default=Place.REACHABLE)

@@ -171,8 +171,8 @@ class LastPath(StateRecord, frozen=True, kw_only=True):
     """How this node reached a member when that member last responded.
 
     This node can find the member again only while one of the members in `needs` is running. That is
-    the relay of a `relayed` path, or any member with a public address for a direct path between two
-    NAT routers. `needs` is empty for every other path.
+    the relay of a `relayed` path, or any reachable member for a direct path between two routers
+    that admit only replies. `needs` is empty for every other path.
     """
 
     relayed: bool = False

@@ -84,13 +84,13 @@ def if_stuck(found: Survey, lost: LostRelay) -> Remedy:
 def _move_signer(found: Survey) -> Iterator[NextCommand]:
     """Suggest a signer that every member reaches directly."""
     me = found.node.me
-    if me is None or fallback.public(me.endpoints):
+    if me is None:
         return
     for target in found.targets:
         # Behind a provider's 1:1 NAT, the new machine does not publish its public address.
         machines = [machine for machine in (target.newcomer, target.member) if machine]
-        is_public = any(fallback.public(machine.endpoints) for machine in machines)
-        if is_public and machines[0].capable and machines[0] != me:
+        reachable = fallback.reachable((me, *machines))
+        if reachable and me not in reachable and machines[0].capable and machines[0] != me:
             yield NextCommand(
                 on=me.display,
                 command=f"{MOVE_SIGNER} {target.name}",

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from itertools import combinations
 
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import public, reachable
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.mesh_report import MeshReport
@@ -34,7 +34,7 @@ def needs(mesh: MeshReport) -> str:
 def only_way_in(mesh: MeshReport) -> str | None:
     """Return the name of the other member that this node must find, if there is only one."""
     direct = [report.member for report in mesh.members if report.lost_path is None]
-    candidates = [member for member in direct if public(member.endpoints)] or direct
+    candidates = [one for one in reachable(mesh.node.view.members) if one in direct] or direct
     return candidates[0].display if len(candidates) == 1 else None
 
 

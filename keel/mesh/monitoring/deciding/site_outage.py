@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import public, reachable
 from keel.mesh.monitoring.deciding import unreachable
 from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
 from keel.mesh.monitoring.deciding.liveness import Liveness
@@ -39,8 +39,8 @@ def _is_near(mesh: MeshReport, report: MemberReport) -> bool:
 
 def hears_only_this_site(mesh: MeshReport) -> bool:
     others = at_other_sites(mesh)
-    me = mesh.node.me
-    is_behind_nat = me is not None and not public(me.endpoints) and mesh.device is not None
+    me, members = mesh.node.me, mesh.node.view.members
+    is_behind_nat = me is not None and me not in reachable(members) and mesh.device is not None
     return bool(others) and (_is_anyone_up(mesh) or is_behind_nat) and _are_silent(mesh, others)
 
 

@@ -9,7 +9,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from keel.mesh.etcd.local import plan as local_plan
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import accepts_connections
 from keel.mesh.membership import record_builder, succession
 from keel.mesh.membership.members import Member
 from keel.mesh.monitoring.deciding import etcd_warnings, silent_members, site_outage, unreachable
@@ -189,7 +189,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         """Return a running member through which the stranded members can reconnect."""
         candidates = [self.successor(key) for key in sorted(self.lost_relays())]
         if self.has_removed_relay():
-            candidates += [member for member in self.running() if public(member.endpoints)]
+            candidates += [member for member in self.running() if accepts_connections(member)]
         return next(filter(None, candidates), None)
 
     # --- etcd
