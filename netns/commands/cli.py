@@ -62,7 +62,8 @@ environment:
 The appliances are named a, b, c, ... Their addresses on the links are
 198.51.100.1, .2, .3, ... and 2001:db8:64::1, ::2, ::3, ...
 Behind NAT the router has that IPv4 address, and the appliances have
-192.168.1.2, 192.168.2.2, 192.168.3.2, ... and no IPv6.
+192.168.1.2, 192.168.2.2, 192.168.3.2, ... and no IPv6. Behind a firewall they
+also have 2001:db8:64:1::2, 2001:db8:64:2::2, 2001:db8:64:3::2, ...
 `exec` exits with the status of the command that it ran.
 An appliance that reboots itself stays off until you run `netns/lab start`.
 """
@@ -115,6 +116,7 @@ def parser() -> argparse.ArgumentParser:
         help="put an appliance behind a NAT router; can be repeated. sticky is like masquerade,"
         " but keeps its flows after a move. masquerade keeps the source"
         " port, random picks a port for each destination, and 1:1 translates only the address."
+        " firewall is like masquerade, and routes an IPv6 prefix that gets only replies."
         " Implies --packaged-spec",
     )
     up.add_argument(

@@ -29,7 +29,7 @@ from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS, Cap
 from netns.machines.state import State
 from netns.network import backends, sysctls
 from netns.network.link import Counters, Link, Pair
-from netns.network.router import Router
+from netns.network.router import Router, route_to_prefixes
 from netns.network.topology import (
     MAX_HOST,
     Family,
@@ -319,8 +319,9 @@ class Lab:
     def move(self, name: Name, host: int) -> None:
         """Change the appliance's underlay addresses to .host and ::host, as a provider might.
 
-        Behind NAT the router's address changes, and the appliance keeps its private address. An
-        appliance that is off has the new addresses when it boots. Host 0 undoes the move.
+        Behind NAT the router's address changes, and the appliance keeps its private address.
+        Behind a firewall the IPv6 prefix changes. An appliance that is off has the new addresses
+        when it boots. Host 0 undoes the move.
         """
         is_running = self.running(name)
         with self._changing() as current:
@@ -559,6 +560,8 @@ class Lab:
         self._link(current).attach(member)
         if member.nat:
             Router(node=member, anchor_pid=current.anchor_pid).translate()
+        elif Nat.FIREWALL in current.nat.values():
+            route_to_prefixes(member, current.anchor_pid)
 
     def _power_off(self, machine: Machine) -> None:
         was_running = machine.leader() is not None
@@ -592,7 +595,9 @@ def _check_routers(routers: Mapping[Name, Nat], everyone: Sequence[Name], family
             raise LabError(
                 f"appliance {name!r} does not exist\nhint: use one of {', '.join(everyone)}"
             )
-    if routers and family == Family.IPV6:
+    if Nat.FIREWALL in routers.values() and family == Family.IPV4:
+        raise LabError("the firewall routers need IPv6\nhint: use the family ipv6 or dual")
+    if set(routers.values()) - {Nat.FIREWALL} and family == Family.IPV6:
         raise LabError("the NAT routers need IPv4\nhint: use the family ipv4 or dual")
 
 

@@ -5,19 +5,23 @@
                                 wan0 198.51.100.2 ---------- the link
 
 The router takes the appliance's place on the link, so delay, loss and cuts apply to the translated
-packets. The network behind a router has only IPv4. A router loses power with its appliance.
+packets. A router loses power with its appliance.
+
+The network behind a router has only IPv4, unless the router is of the kind `firewall`. That router
+also routes an IPv6 prefix without translation, and a move replaces the prefix.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import subprocess
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from netns.machines.appliance import within
-from netns.network.topology import INTERFACE, Nat, Node
+from netns.network.topology import INTERFACE, PREFIXES, Nat, Node
 
 INSIDE = "lan0"
 
@@ -38,6 +42,15 @@ table ip router {{
   chain forward {{
     type filter hook forward priority filter;
     iifname "{outside}" ct state new counter drop
+  }}
+}}
+"""
+
+_FIREWALL = """\
+table ip6 router {{
+  chain forward {{
+    type filter hook forward priority filter;
+    iifname "{outside}" ct state != {{ established, related }} counter drop
   }}
 }}
 """
@@ -81,6 +94,9 @@ class Router:
         namespace = self.node.namespace
         self._within(["ip", "netns", "exec", namespace, "nft", "-f", "-"], input=rules(self.node))
         self._within(["ip", "-n", namespace, "route", "replace", "default", "dev", INTERFACE])
+        if self.node.nat == Nat.FIREWALL:
+            for argv in delegation(self.node):
+                self._within(argv)
 
     def forward(self, port: int) -> None:
         """Forward a UDP port to the appliance, until the next move or power cut."""
@@ -115,6 +131,12 @@ class Router:
         subprocess.run(within(self.anchor_pid, argv), input=input, text=True, check=True)
 
 
+def route_to_prefixes(member: Node, anchor_pid: int) -> None:
+    """Give an appliance without a router a route to the prefixes behind the firewalls."""
+    argv = ["ip", "-n", member.name, "route", "replace", str(PREFIXES), "dev", INTERFACE]
+    subprocess.run(within(anchor_pid, argv), check=True)
+
+
 def wiring(member: Node) -> list[list[str]]:
     """Return the commands that create the router and the private network behind it."""
     appliance = ["ip", "-n", member.name]
@@ -134,6 +156,24 @@ def wiring(member: Node) -> list[list[str]]:
     ]
 
 
+def delegation(member: Node) -> list[list[str]]:
+    """Return the commands that move the IPv6 address from the router to the appliance."""
+    appliance = ["ip", "-6", "-n", member.name]
+    router = ["ip", "-6", "-n", member.namespace]
+    address = ipaddress.ip_interface(member.addresses[-1])
+    gateway = address.network[1]
+    forward = "echo 1 > /proc/sys/net/ipv6/conf/all/forwarding"
+    return [
+        ["ip", "netns", "exec", member.namespace, "sh", "-c", forward],
+        [*router, "address", "flush", "scope", "global"],
+        [*router, "address", "add", f"{gateway}/64", "dev", INSIDE, "nodad"],
+        [*router, "route", "replace", "default", "dev", INTERFACE],
+        [*appliance, "address", "flush", "dev", INTERFACE, "scope", "global"],
+        [*appliance, "address", "add", str(address), "dev", INTERFACE, "nodad"],
+        [*appliance, "route", "replace", "default", "via", str(gateway)],
+    ]
+
+
 def rules(member: Node) -> str:
     """Return the router's nftables rules."""
     if member.nat == Nat.ONE_TO_ONE:
@@ -141,4 +181,5 @@ def rules(member: Node) -> str:
     translation = "masquerade fully-random" if member.nat == Nat.RANDOM else "masquerade"
     if member.nat == Nat.STICKY:  # When an address goes, Linux forgets only masqueraded flows.
         translation = f"snat to {member.hosts[0]}"
-    return _MASQUERADE.format(outside=INTERFACE, translation=translation)
+    text = _MASQUERADE + _FIREWALL if member.nat == Nat.FIREWALL else _MASQUERADE
+    return text.format(outside=INTERFACE, translation=translation)

@@ -14,7 +14,8 @@
 
 Each appliance is Debian with systemd as PID 1, in a separate network namespace. An appliance can
 reach neither this machine nor this machine's network. An appliance behind NAT has a private
-address, and its router (netns.network.router) has the address on the underlay.
+address, and its router (netns.network.router) has the address on the underlay. Behind a router of
+the kind `firewall`, the appliance also has a global IPv6 address, such as 2001:db8:64:2::2.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ Name = NewType("Name", str)
 INTERFACE = "wan0"
 IPV4 = ipaddress.IPv4Network("198.51.100.0/24")
 IPV6 = ipaddress.IPv6Network("2001:db8:64::/64")
+PREFIXES = ipaddress.IPv6Network("2001:db8:64::/48")  # The underlay, and a /64 for each firewall.
 MAX_MEMBERS = 15  # A `prio` qdisc has 16 bands: a default band, and one per sender.
 MAX_HOST = 254  # The last address of the IPv4 underlay.
 WIREGUARD_PORT = 51820
@@ -60,6 +62,7 @@ class Nat(StrEnum):
     RANDOM = "random"  # Like MASQUERADE, but with a random source port for each destination.
     STICKY = "sticky"  # Like MASQUERADE, but a flow keeps its old public address after a move.
     ONE_TO_ONE = "1:1"  # Translates only the address, in both directions.
+    FIREWALL = "firewall"  # Like MASQUERADE, and routes an IPv6 prefix that gets only replies.
 
 
 class BadLink(ValueError):
@@ -151,9 +154,10 @@ def node(
     index = string.ascii_lowercase.index(name) + 1
     number = host or index
     ipv4 = f"{IPV4[number]}/{IPV4.prefixlen}"
-    ipv6 = f"{IPV6[number]}/{IPV6.prefixlen}"
+    host_bits = (number << 64) + 2 if nat == Nat.FIREWALL else number
+    ipv6 = f"{PREFIXES[host_bits]}/{IPV6.prefixlen}"
     of_family = {Family.DUAL: (ipv4, ipv6), Family.IPV4: (ipv4,), Family.IPV6: (ipv6,)}
-    addresses = (ipv4,) if nat else of_family[family]
+    addresses = of_family[family] if nat in (None, Nat.FIREWALL) else (ipv4,)
     return Node(name=name, index=index, addresses=addresses, nat=nat)
 
 

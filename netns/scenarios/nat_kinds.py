@@ -2,7 +2,10 @@
 
 Each mesh gets three voters, and carries full-size packets between all pairs. Status shows the paths
 and the same fault tolerance on every member. Where the pair behind NAT is direct, etcd survives the
-loss of the public member."""
+loss of the public member.
+
+Last, the pair has global IPv6 addresses behind routers that admit only replies. The public member
+dies, and one prefix changes. The hints then replace only the dead member, without a reset."""
 
 from __future__ import annotations
 
@@ -11,12 +14,14 @@ from functools import partial
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
-from netns.network.topology import Family, Nat, names
-from netns.scenario import STANDARD, Report
-from netns.steps import etcdcluster, mesh, tunnels
+from netns.network.topology import Family, Name, Nat, names
+from netns.scenario import SHORT, STANDARD, Report
+from netns.steps import etcdcluster, mesh, replacing, tunnels
+from netns.steps.lost_relay import Disaster, Terminal
 from netns.steps.tunnels import DIRECT
 
 A, B, C = EVERYONE = names(3)
+SUCCESSOR = names(4)[-1]
 
 NAME = "nat_kinds"
 LINK = "125ms,12.5ms,1%"
@@ -34,6 +39,7 @@ def run(lab: Lab, report: Report) -> None:
             lab.up(link=STANDARD, family=FAMILY, nat={B: kind, C: kind})
         report.note(f"b and c are behind NAT of the kind {kind}")
         behind_nat(lab, report, path)
+    behind_firewalls(lab, report)
 
 
 def behind_nat(lab: Lab, report: Report, path: str) -> None:
@@ -51,6 +57,44 @@ def behind_nat(lab: Lab, report: Report, path: str) -> None:
         took = etcdcluster.wait_for_write(lab, B, "after", "without a", PATIENCE_SECONDS)
         read = etcdcluster.get(lab, C, "after")
         report.expect(read == "without a", f"a is off, and c reads b's write after {took:.0f} s")
+
+
+class NewPrefix(Disaster):
+    """The direct path between b and c outlasts a, but not c's prefix."""
+
+    def lose_relay(self) -> None:
+        found = tunnels.Tunnels(self.lab, EVERYONE)
+        found.expect_status(self.report, B, C, DIRECT)
+        for name in (B, C):  # The sync stores the last path.
+            self.lab.exec(name, ["systemctl", "start", "keel-mesh-sync.service"])
+        endpoint = found.endpoint(B, C)
+        self.report.expect(self.lab.address(C) in endpoint, f"b sends to c at {endpoint}")
+        super().lose_relay()
+        replacing.wait_for_a_write(self.lab, self.writers[0])
+        self.lab.move(C, 77)
+        self.report.note(f"c has the new address {self.lab.address(C)}")
+
+
+def behind_firewalls(lab: Lab, report: Report) -> None:
+    lab.down()
+    lab.up(members=4, link=SHORT, family=Family.IPV6, nat={B: Nat.FIREWALL, C: Nat.FIREWALL})
+    report.note("b and c have global IPv6 addresses behind routers that admit only replies")
+    disaster = NewPrefix(lab, report, (B, C))
+    for name, other in ((B, C), (C, B)):
+        what = f"{name} to call a down, and {other} unreachable"
+        lab.wait(partial(blames_only_a, lab, name, other), PATIENCE_SECONDS, what)
+        report.note(f"{name} calls a down, and {other} unreachable")
+    replace = Terminal(lab, report, B, disaster.hinted_command(B))
+    tokens = disaster.join_successor(replace, SUCCESSOR)
+    report.expect(list(tokens) == [C], f"the join has printed tokens for {list(tokens)}")
+    disaster.start_join(C, tokens[C]).finish()
+    report.expect("Replaced a." in replace.finish(), "the waiting command has finished")
+    disaster.expect_recovered(SUCCESSOR)
+
+
+def blames_only_a(lab: Lab, name: Name, other: Name) -> bool:
+    down = (one for one in mesh.status(lab, name)["members"] if one["state"] == "down")
+    return {one["name"]: one["unreachable"] for one in down} == {A: False, other: True}
 
 
 def expect_tolerance(lab: Lab, report: Report, wanted: int) -> None:

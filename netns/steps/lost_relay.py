@@ -103,7 +103,9 @@ class Disaster:
         token = replace.read_until(TOKEN)[2]
         accept = replace.read_until(r"keel mesh accept \S+ ADDRESS:\d+")[0]
         join = self.start_join(machine, token)
-        self.type(replace.name, accept.replace("ADDRESS", self.lab.address(machine)))
+        address = self.lab.address(machine)
+        host = f"[{address}]" if ":" in address else address
+        self.type(replace.name, accept.replace("ADDRESS", host))
         return {Name(name): token for name, token in re.findall(TOKEN, join.finish())}
 
     def expect_recovered(self, machine: Name) -> None:

@@ -173,9 +173,22 @@ def test_a_router_and_a_move_outlast_a_power_cut_and_a_snapshot() -> None:
         assert node(HOME).private in lab.exec(HOME, ["ip", "address"]).stdout
 
 
+def test_a_firewall_routes_a_prefix_and_admits_only_replies() -> None:
+    with Lab(f"nat-firewall-{os.getpid()}") as lab:
+        lab.up(members=2, nat={HOME: Nat.FIREWALL})
+        for host, address in ((0, "2001:db8:64:2::2"), (77, "2001:db8:64:4d::2")):
+            lab.move(HOME, host)
+            shown = lab.exec(HOME, ["ip", "-brief", "address", "show", "scope", "global"]).stdout
+            assert shown.split()[2:] == [f"{node(HOME).private}/24", f"{address}/64"]
+            assert not ping(lab, PUBLIC, address, 3).times_ms
+            assert all(ping(lab, HOME, public, 3).times_ms for public in node(PUBLIC).hosts)
+
+
 def test_a_router_needs_an_appliance_and_ipv4() -> None:
     lab = Lab(f"nat-bad-{os.getpid()}")
     with pytest.raises(LabError, match="appliance 'b' does not exist"):
         lab.up(members=1, nat={HOME: Nat.RANDOM})
     with pytest.raises(LabError, match="need IPv4"):
         lab.up(members=2, nat={HOME: Nat.RANDOM}, family=Family.IPV6)
+    with pytest.raises(LabError, match="need IPv6"):
+        lab.up(members=2, nat={HOME: Nat.FIREWALL}, family=Family.IPV4)
