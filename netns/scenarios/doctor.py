@@ -218,7 +218,7 @@ def redirected(lab: Lab, report: Report) -> None:
     """A NAT rule takes the packets away. The chain that filters them is innocent."""
     lab.exec(C, ["nft", "-f", "-"], input=REDIRECT)
     (check,) = (one for one in examine(lab, C)["checks"] if one["name"] == "firewall")
-    is_right = check["result"] == "unknown" and "no rule dropped" in check["detail"]
+    is_right = check["result"] == "unknown" and "found no rule" in check["detail"]
     report.expect(is_right, f"the firewall is not blamed: {check}")
     shell(lab, "nft delete table inet other")
 

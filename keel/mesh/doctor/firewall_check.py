@@ -110,7 +110,7 @@ def check(whole: Firewall, needs: Needs) -> Check:
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
     if lost := {flow: count for flow, count in whole.counts.items() if count.is_dropped}:
-        detail = f"{next(_describe_counts(lost))}, but no rule dropped them; {OTHER_CAUSES}"
+        detail = f"{next(_describe_counts(lost))}, but keel found no rule that drops them; {OTHER_CAUSES}"
         return Check(Topic.FIREWALL, detail, is_known=False)
     if untested := _untested(firewall, needs) or _untested_ipv4(whole, needs):
         return Check(Topic.FIREWALL, f"found nothing blocked, but {untested}", is_known=False)
@@ -317,7 +317,8 @@ def _loss(firewall: Firewall, kinds: Sequence[Flow], packets: Sequence[Packet]) 
 
 def _finding(firewall: Firewall, code: Code, traffic: str, loss: _Loss, match: Match) -> Problem:
     places = (f"{drop.place}: {drop.rule}" for drop in loss.drops)
-    remotes = dict.fromkeys(str(flow.remote) for flow in loss.counts if flow.remote)
+    banned = [flow for flow in loss.counts if firewall_remedies.has_ban(firewall.drops_of(flow))]
+    remotes = dict.fromkeys(str(flow.remote) for flow in banned or loss.counts if flow.remote)
     match = replace(match, addresses=" ".join(remotes))
     return finding(
         code,

@@ -57,6 +57,10 @@ def ufw_lacks_ipv6(tables: Sequence[Table], settings: str) -> bool:
     return bool(values) and values[-1].lower() != "yes" and any(map(_belongs_to_ufw, tables))
 
 
+def has_ban(drops: Collection[Drop]) -> bool:
+    return any(drop.table.name in BANS for drop in drops)
+
+
 def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> str:
     tables = [drop.table for drop in drops]
     if not tables:
