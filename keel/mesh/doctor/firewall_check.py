@@ -110,7 +110,8 @@ def check(whole: Firewall, needs: Needs) -> Check:
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
     if lost := {flow: count for flow, count in whole.counts.items() if count.is_dropped}:
-        detail = f"{next(_describe_counts(lost))}, but keel found no rule that drops them; {OTHER_CAUSES}"
+        counted = next(_describe_counts(lost))
+        detail = f"{counted}, but keel found no rule that drops them; {OTHER_CAUSES}"
         return Check(Topic.FIREWALL, detail, is_known=False)
     if untested := _untested(firewall, needs) or _untested_ipv4(whole, needs):
         return Check(Topic.FIREWALL, f"found nothing blocked, but {untested}", is_known=False)
