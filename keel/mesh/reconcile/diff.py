@@ -64,6 +64,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     bbr: Bbr = Bbr.MISSING
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
+    awaits_confirmation: bool = False  # A network change is on trial.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
     words: tuple[str, ...] | None = None  # What this node has announced. None if it was removed.
 
@@ -150,7 +151,8 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
     for name, (now, wanted) in pairs.items():
         action = Action.RESET if name in guarded else Action.RAISE
         # A value that was set by hand is not in force, because the next sync undoes it.
-        shown = str(getattr(in_force, name)) if name in guarded and now == wanted else now
+        is_by_hand = name in guarded and now == wanted and not view.awaits_confirmation
+        shown = str(getattr(in_force, name)) if is_by_hand else now
         yield Difference(f"wireguard.{name}", shown or ABSENT, wanted, action)
 
 

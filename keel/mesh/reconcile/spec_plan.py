@@ -79,6 +79,7 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         channel_drop_in=host.files.read(host.paths.channel_drop_in),
         bbr=host.wireguard.bbr(spec.network.wireguard.interface),
         in_force=net_settings.load(host),
+        awaits_confirmation=store.change_is_pending(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
         words=words_of(node.me) if node.me else None,
         hosts_outdated=hosts_file.is_outdated(host, spec, node),

@@ -137,6 +137,12 @@ def test_a_change_that_the_operator_confirms_is_permanent(world, change):
     assert seen(world, "a") == armed
 
 
+def test_settings_that_await_confirmation_are_no_difference(world):
+    open_reset(world)
+    found = [one.name for one in apply.compare(world.host("a")).differences]
+    assert [name for name in found if name.startswith("wireguard.")] == []
+
+
 LEAPS = {
     "+1h": timedelta(hours=1),
     "-1d": timedelta(days=-1),
