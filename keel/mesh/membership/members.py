@@ -24,7 +24,6 @@ from msgspec import Struct
 from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
-    QUOTA,
     REQUIRED_FEATURE,
     Admission,
     Genesis,
@@ -212,8 +211,8 @@ def words_of(member: Member | None) -> tuple[str, ...]:
 
 
 def quota_of(member: Member) -> int | None:
-    """Return the quota in MB with which the member's etcd runs. None for an older keel."""
-    default = DEFAULT_QUOTA_MB if member.speaks(QUOTA) else None
+    """Return the quota in MB with which the member's etcd runs. None without a self record."""
+    default = DEFAULT_QUOTA_MB if member.self_record else None
     return announced.QUOTA.value_in(words_of(member)) or default
 
 

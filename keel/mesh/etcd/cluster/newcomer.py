@@ -18,12 +18,11 @@ from keel.mesh.etcd.local.status import STATUS_SECONDS
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
 from keel.mesh.membership.members import Member
-from keel.mesh.membership.records import QUOTA, SETTINGS
+from keel.mesh.membership.records import QUOTA
 from keel.mesh.node import space_sample, spec_file
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
-from keel.spec.sharing import Offer
+from keel.spec.model import MAX_QUOTA_MB, MIN_QUOTA_MB
 
 REPLAY_MARGIN = 1.125
 """With the margin of `quota_policy.holds`, the file may be a quarter larger than the log."""
@@ -82,15 +81,10 @@ def _stated_quota(host: Host, node: Node, new: Member) -> int | None:
     """
     if new.key == node.key:
         return spec_file.load(host).etcd.stated("quota_mb")
-    value: object = None  # keel 0.5 does not tell its quota.
     if new.self_record is None:
         raise PeerError(new.display, "no-settings", "its settings have not arrived yet")
-    if new.speaks(QUOTA):
-        value = rpc.call(host, node, new, QUOTA, Ask(), QuotaAnswer).body.quota_mb
-    elif new.speaks(SETTINGS):
-        offer = rpc.call(host, node, new, SETTINGS, Ask(), Offer).body
-        value = offer.values.get("etcd.quota_mb", DEFAULT_QUOTA_MB)
-    return quota_policy.for_spec(value) if isinstance(value, int) else None
+    stated = rpc.call(host, node, new, QUOTA, Ask(), QuotaAnswer).body.quota_mb
+    return None if stated is None else quota_policy.for_spec(stated)
 
 
 def _refuse_version(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:

@@ -5,7 +5,7 @@ that stops the writes of all members. So the smallest quota limits the cluster, 
 
 Invariants:
 (Q1) A member without a quota of its own takes the largest of the default and the quotas that the
-     other members state, in their spec or with `systemctl edit`. So it is never the limit.
+     other members state, in their spec or with `systemctl edit`. So no stated quota is larger.
 (Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
      because the database may grow before etcd's next start.
 """

@@ -236,8 +236,7 @@ def _quotas(
 ) -> dict[str, int]:
     """Return the announced quotas of etcd's members. A silent member may return with its quota.
 
-    Before a warning names a member, its etcd is asked. The announcement may be a minute old, and a
-    member of keel 0.6 announces no quota.
+    Before a warning names a member, its etcd is asked. The announcement may be a minute old.
     """
     host, node = state.host, state.node
     is_full = own is not None and any(alarm is Alarm.FULL for _, alarm in own.alarms)

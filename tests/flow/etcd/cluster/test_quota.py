@@ -6,10 +6,8 @@ import shutil
 import pytest
 
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcd.cluster import member_list, newcomer
 from keel.mesh.etcd.local import quota
 from keel.mesh.membership.members import quota_of
-from keel.mesh.membership.records import QUOTA, VERSIONS
 from keel.mesh.node import space_sample, unit_quota
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
@@ -71,18 +69,6 @@ def test_a_new_member_learns_a_quota_that_no_member_announces(world):
     join_d(world)
     grow(world, *"abcd")
     assert (running(world, "d"), accepts_writes(world)) == (512, True)
-
-
-def test_a_node_of_the_previous_release_needs_the_quota_in_its_spec(world):
-    host, node, member = world.host("a"), world.loaded("a"), world.member("a", "c")
-    words = tuple(word for word in VERSIONS if word != f"{QUOTA}.v1")
-    older = replace(member, self_record=replace(member.self_record, versions=words))
-    listed = member_list.read_list(host)
-    newcomer.refuse_unfit(host, node, older, listed)
-    write(world, "c", "")
-    newcomer.refuse_unfit(host, node, member, listed)
-    with pytest.raises(Refused, match=r"c has etcd\.quota_mb: 256, which cannot join"):
-        newcomer.refuse_unfit(host, node, older, listed)
 
 
 @pytest.mark.lives
