@@ -184,7 +184,7 @@ def diff(host: Host) -> Report:
     found = apply_flow.compare(host)
     blocked = {one.name: one.difference for one in found.settings if one.obstacle}
     applicable = [d for d in found.differences if d.name not in blocked]
-    listed = (*applicable, *blocked.values())
+    listed = (*applicable, *(blocked[name] for name in sorted(blocked)))
     rows = [{"name": d.name, "now": d.now, "wanted": d.wanted} for d in listed]
     # Hide etcd's files if a listed setting explains why they differ.
     is_explained = any(row["name"] in settings_table.OF_ETCD for row in rows)
