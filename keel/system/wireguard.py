@@ -156,6 +156,8 @@ class WireGuardTools:
         if current is None:
             self._create(interface)
         link, device = self._wait_for(interface, current)
+        if link.mtu < MIN_MTU:  # The kernel has removed IPv6, and its switch, from the interface.
+            self._proc.run(["ip", "link", "set", "dev", interface, "mtu", str(mtu)])
         self._enable_ipv6(interface)
         self._enable_ipv6("lo")  # etcd listens on ::1, and does not start without that address.
         if device.key is None:  # The interface is new, and nothing is known about its paths.

@@ -24,9 +24,16 @@ NARROW = dataclasses.replace(SHORT, mtu=1400)
 
 
 def run(lab: Lab, report: Report) -> None:
-    hints.run_steps(
-        lab, report, narrow_path, removed_while_off, wireguard_key_restored, wireguard_key_lost
-    )
+    of_keys = (wireguard_key_restored, wireguard_key_lost)
+    hints.run_steps(lab, report, mtu_without_ipv6, narrow_path, removed_while_off, *of_keys)
+
+
+def mtu_without_ipv6(lab: Lab, report: Report) -> None:
+    """Below an MTU of 1280, the kernel removes IPv6 from the interface."""
+    lab.exec(C, ["ip", "link", "set", "keel0", "mtu", "1000"])
+    lab.exec(C, ["keel", "mesh", "up"])
+    answer = lab.exec(C, ["ping", "-c", "1", "-w", "20", f"{A}.keel"], check=False)
+    report.expect(answer.returncode == 0, "`keel mesh up` has repaired c's interface")
 
 
 def narrow_path(lab: Lab, report: Report) -> None:

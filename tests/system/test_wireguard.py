@@ -129,6 +129,18 @@ def test_a_kernel_interface_is_created_and_gets_its_key_on_stdin(played):
     assert played.units.effects.done == []
 
 
+def test_an_mtu_that_is_too_small_for_ipv6_is_raised_first(played):
+    def restore_ipv6(_call):
+        played.switch.write_text("1\n")
+        return b""
+
+    played.switch.unlink()
+    played.proc.answers[SHOW_LINK] = _link(mtu=1000)
+    played.proc.answers["ip", "link", "set", "dev", "keel0", "mtu"] = restore_ipv6
+    played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
+    assert played.changes()[0] == ("ip link set dev keel0 mtu 1280", b"")
+
+
 def test_an_interface_that_is_up_keeps_its_socket_and_gets_only_its_key(played):
     played.tools.raise_interface("keel0", port=51820, mtu=1280, private=PRIVATE)
     assert played.changes() == [("wg set keel0 private-key /dev/stdin", PRIVATE_TEXT)]
