@@ -65,6 +65,7 @@ HARMLESS_VALUES: Mapping[str, tuple[str, ...]] = {
     "ETCD_TLS_MAX_VERSION": ("TLS1.3",),
 }
 """The values with which a setting in HARM has no effect. etcd also ignores an empty value."""
+QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
 GATES = "ETCD_FEATURE_GATES"
 OWN_GATES = ("InitialCorruptCheck", "CompactHashCheck")
 """The checks for corruption. Up to etcd 3.6, keel enables them by their older variables, and 3.6
@@ -77,7 +78,7 @@ ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's ar
 FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the start guard may write another value
-        "ETCD_QUOTA_BACKEND_BYTES",  # keel 0.1 wrote this setting into etcd.env
+        QUOTA,  # keel 0.1 wrote this setting into etcd.env
         # Another path for a certificate is harmless, and is reported as `renewal-not-served`.
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),
     }
@@ -94,6 +95,7 @@ LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
 USER = "etcd"
 
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
+_BYTES = re.compile(r"[-+]?[\d_]*|0[xX][\da-fA-F_]+|\$.*")  # systemd expands a variable in a flag
 _ASSIGNMENT = re.compile(r"^[ \t]*([A-Za-z_]\w{0,99})[ \t]*=(.*)", re.MULTILINE)
 
 
@@ -102,6 +104,8 @@ def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
     for name, value in (*_flags(environment).items(), *environment.items()):
         if name in HARM and value and value not in HARMLESS_VALUES.get(name, ()):
             return f"{name}, which {HARM[name]}"
+        if name == QUOTA and not _BYTES.fullmatch(value):
+            return f"{name}, whose value must be a number of bytes without a unit"
         if name == GATES and (gate := next((gate for gate in OWN_GATES if gate in value), None)):
             return f"{gate} in {name}, which keel sets itself"
     return None

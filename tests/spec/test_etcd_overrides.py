@@ -75,6 +75,7 @@ def test_a_harmful_setting_is_named_with_its_effect(name):
         ("ETCD_ENABLE_V2", "true"),
         ("ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", "1"),
         ("ETCD_TLS_MAX_VERSION", "TLS1.2"),
+        ("ETCD_QUOTA_BACKEND_BYTES", "2G"),
         ("ETCD_DISCOVERY_SRV", "example.org"),
         ("ETCD_FEATURE_GATES", "LeaseCheckpoint=true,InitialCorruptCheck=false"),
         ("ETCD_WAL_DIR", "off"),  # a directory of that name
@@ -94,7 +95,7 @@ def test_a_harmful_value_is_refused_as_a_variable_and_as_a_flag(name, value):
         {"ETCD_TLS_MAX_VERSION": "TLS1.3", "ETCD_FEATURE_GATES": "LeaseCheckpoint=true"},
         {"DAEMON_ARGS": "--proxy off --tls-max-version TLS1.3 --log-level debug"},
         {"ETCD_UNSUPPORTED_ARCH": "riscv64", "ETCD_UNKNOWN_TO_ETCD": "true"},
-        dict.fromkeys(HARMLESS, "true"),
+        dict.fromkeys(HARMLESS, "1"),
     ],
     ids=["off", "harmless values", "values as words", "no setting of etcd's", "all harmless ones"],
 )

@@ -94,8 +94,9 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
         raise Refused(
             "start-settings-foreign",
             f"cannot start etcd: etcd.service would run etcd with {view.foreign}",
-            "run `systemctl cat etcd` to find the change. Undo the change, then run"
-            " `systemctl daemon-reload`. systemd retries a failed start automatically",
+            "find the change with `systemctl cat etcd`, or in a file that EnvironmentFile= names"
+            " there. Undo the change, then run `systemctl daemon-reload`. systemd retries a failed"
+            " start automatically",
         )
     if not view.address_present:
         raise Refused(
