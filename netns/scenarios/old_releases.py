@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from netns.machines.lab import Lab
 from netns.scenario import SHORT, Report
-from netns.scenarios.mixed import run_passes
+from netns.scenarios.mixed import receive_alerts, run_passes
 from netns.scenarios.names import expect_certified, expect_names
 from netns.steps import keptstate, mesh
 
@@ -14,12 +14,16 @@ NAME = "old_releases"
 LINK = "5ms,0ms,0%"
 
 A, B, C = VOTERS = keptstate.VOTERS
+WITH_RECEIVER = 5  # e receives the alerts.
 
 
 def run(lab: Lab, report: Report) -> None:
     for state in keptstate.OLDER:
         lab.down()
-        lab.up(members=len(state.members), link=SHORT, nat=state.nat)
+        machines = WITH_RECEIVER if state.has_webhook else len(state.members)
+        lab.up(members=machines, link=SHORT, nat=state.nat)
+        if state.has_webhook:
+            receive_alerts(lab)
         state.restore(lab, report)
         mesh.wait_until_whole(lab, state.members)
         mesh.wait_for_cluster(lab, VOTERS)

@@ -48,6 +48,7 @@ class KeptState:
     copy: str = ""  # An encrypted copy in b's /srv/copies.
     members: Sequence[Name] = VOTERS
     nat: Mapping[Name, Nat] = field(default_factory=dict)  # The routers that the lab must have.
+    has_webhook: bool = False  # The members send their alerts to a webhook on e.
 
     @property
     def archive(self) -> Path:
@@ -123,6 +124,7 @@ OLDER = (
         datetime(2027, 12, 31, tzinfo=UTC),
         copy="b-802a7695-e07c0f36-20270101T015432Z.age",
         members=names(4),
+        has_webhook=True,
     ),
 )
 """The releases before the previous one, from 0.1 on."""
@@ -130,6 +132,7 @@ PREVIOUS = KeptState(
     "35106c84",
     datetime(2028, 1, 2, tzinfo=UTC),
     copy="b-1487ded9-6c9fe850-20270103T061853Z.age",
+    has_webhook=True,
 )
-"""a is the signer, and was killed while it removed c. c has its state behind links. The members
-send their alerts to a webhook on e. The archive also has d, which was removed."""
+"""a is the signer, and was killed while it removed c. c has its state behind links. The archive
+also has d, which was removed."""
