@@ -45,3 +45,27 @@ lost_slot() {
     [ "$(sql 'select slot_name from pg_replication_slots')" = b ]
     [ "$(grep -c 'authentication failed' /tmp/log)" = 0 ]
 }
+
+# The standby has followed a new timeline, but has made no restart point on it.
+passed_over_data() {
+    kept=${data%/*}/keel.old/today/passed-over
+    install -d -o postgres "${kept%/*}"
+    as_postgres pg_basebackup --checkpoint fast --write-recovery-conf -D "$kept"
+    as_postgres pg_ctl start -D "$kept" -l /tmp/standby -o --port=5433
+    touch "$data/standby.signal"
+    as_postgres pg_ctl restart -D "$data" -l /tmp/log
+    as_postgres pg_ctl promote -D "$data"
+    sql 'insert into orders values (2)'
+    until [ "$(sql 'select count(*) from orders' --port 5433)" = 2 ]; do sleep 0.2; done
+    as_postgres pg_ctl stop -D "$kept" -m immediate
+    # The timeline of the forced promotion has left this host behind.
+    printf '1\t0/1\tforced\n' | install -o postgres /dev/stdin "$kept/pg_wal/00000003.history"
+
+    sed -n '/^runuser.*passed-over/,/^```/{/^```/!p}' "$source/docs/postgresql-repair.md" >/tmp/manual
+    bash -e /tmp/manual
+    for _ in {1..50}; do
+        [ "$(sql 'select count(*) from orders' --port 5433)" = 2 ] && return
+        sleep 0.2
+    done
+    false
+}
