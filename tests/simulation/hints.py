@@ -39,7 +39,9 @@ FOR_ANOTHER_CASE = re.compile(
     r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join|etcd restore /"
 )
 """Texts offer these commands for an operator who has changed their mind, or who has a token."""
-LEAVE_AND_RETURN = "`keel mesh leave` and join with a new invite"
+LEAVE_AND_RETURN = re.compile(
+    r"`keel mesh leave` (and join with a new|on this node, then join with an) invite"
+)
 """This advice is for a member that the operator wants to keep."""
 
 
@@ -96,7 +98,7 @@ def in_text(hint, refused=None, *, is_foreign=False):
 
 
 def _implied_conditions(advice, hint):
-    if advice.line.startswith("mesh leave") and LEAVE_AND_RETURN not in hint:
+    if advice.line.startswith("mesh leave") and not LEAVE_AND_RETURN.search(hint):
         return (Condition(Case.UNWANTED, advice.places),)
     if advice.line.startswith(("mesh replace", "mesh remove")) or "--dead" in advice.line:
         return (Condition(Case.LOST, tuple(re.findall(rf"(?<= ){NAME}(?= |$)", advice.line))),)
