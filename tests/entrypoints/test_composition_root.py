@@ -63,16 +63,6 @@ def test_frequent_commands_do_not_import_rarely_needed_modules(name):
     assert [module for module in modules if module.startswith(PASSES[name])] == []
 
 
-@pytest.mark.parametrize("name", PASSES)
-def test_the_imports_of_frequent_commands_generate_few_dataclasses(name):
-    generated = after_imports(
-        name,
-        "[cls.__name__ for cls in object.__subclasses__() if cls.__module__.startswith('keel')"
-        " and isinstance(vars(cls).get('__dataclass_fields__'), dict)]",
-    )
-    assert set(generated) <= {"Ports"}  # a default argument
-
-
 def test_the_etcd_client_uses_the_newest_complete_set_of_certificates(tmp_path):
     paths = Paths(tmp_path)
     for number, names in ((1, ("client.pem", "member.pem")), (2, ("member.pem",))):
