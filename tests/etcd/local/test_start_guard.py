@@ -270,9 +270,10 @@ class Listed:
     cluster_id: int = 0
     lists: tuple[EtcdMember, ...] = ()
     broken: bool = False
+    seconds: float = 0
 
     def look(self, *, timeout_seconds=20.0):
-        if self.broken:
+        if self.broken or self.seconds > timeout_seconds:
             raise EtcdError(14, "no answer")
         return replace(LED, cluster_id=self.cluster_id, members=self.lists)
 
@@ -295,6 +296,7 @@ BROKEN = Listed(broken=True)
 NEVER, ONCE = (Listed(OURS, listed("abc", started=names)) for names in ("ab", "abc"))
 SAID = {
     "never started": ([NEVER], True, False),
+    "never started, on a slow machine": ([Listed(OURS, NEVER.lists, seconds=12)], True, False),
     "started once": ([ONCE], False, True),
     "removed": ([Listed(OURS, listed("ab", started="ab"))], False, False),
     "another member more": ([Listed(OURS, listed("abcd", started="ab"))], False, False),

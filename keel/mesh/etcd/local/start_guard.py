@@ -55,6 +55,8 @@ from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
 ADDRESS_SECONDS = 60.0  # At a boot, the mesh address may appear after etcd's unit has started.
+AWAITED_SECONDS = 20.0
+"""Slow machines need that long for the member list, without which the start is refused."""
 
 
 class PeerReport(Struct, frozen=True, kw_only=True):
@@ -230,7 +232,8 @@ def is_awaited(
     at: EtcdAt, leaders: Sequence[IPv6Address], record: ClusterRecord, me: IPv6Address
 ) -> bool:
     """Whether the running cluster has exactly the record's members, and `me` has never started."""
-    listed = {member.address: member for member in _read_members(at, leaders, record)}
+    members = _read_members(at, leaders, record, AWAITED_SECONDS)
+    listed = {member.address: member for member in members}
     # etcd lists all members of a bootstrap at once, but adds client URLs only when a member starts.
     never_started = me in listed and not listed[me].client_urls
     return never_started and set(listed) == set(record.members)
@@ -253,17 +256,18 @@ def served_before(
     `asked` are the members to query, by default all members of the record.
     """
     members = record.members if asked is None else asked
-    listed = _read_members(at, [member for member in members if member != me], record)
+    others = [member for member in members if member != me]
+    listed = _read_members(at, others, record, local_status.LIST_SECONDS)
     return any(member.address == me and member.client_urls for member in listed)
 
 
 def _read_members(
-    at: EtcdAt, members: Iterable[IPv6Address], record: ClusterRecord
+    at: EtcdAt, members: Iterable[IPv6Address], record: ClusterRecord, seconds: float
 ) -> tuple[EtcdMember, ...]:
     """Return the member list from the first of `members` that serves the record's cluster."""
     for member in members:
         try:
-            status = at(member).look(timeout_seconds=local_status.LIST_SECONDS)
+            status = at(member).look(timeout_seconds=seconds)
         except EtcdError:
             continue
         if status.members is not None and status.cluster_id == record.cluster_id:
