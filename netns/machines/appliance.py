@@ -298,6 +298,16 @@ class Machine:
         """Return the CPU seconds that the running appliance has used since its boot."""
         return anchor.cpu_seconds(self.anchor_pid, self._group)
 
+    def runnable_threads(self) -> int:
+        """Count the appliance's threads that are running, or waiting for a processor."""
+        count = 0
+        for directory, _, _ in os.walk(self._group_directory):
+            with contextlib.suppress(OSError):  # The group or a thread has gone.
+                for thread in Path(directory, "cgroup.threads").read_text().split():
+                    state = Path(f"/proc/{thread}/stat").read_text().rpartition(") ")[2]
+                    count += state.startswith("R")
+        return count
+
     def processes_of(self, unit: str) -> list[int]:
         """Return the PIDs of a service's processes on this machine."""
         listed = self._group_directory / "payload/system.slice" / unit / "cgroup.procs"

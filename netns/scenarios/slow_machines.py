@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import threading
 import time
 from collections.abc import Iterator
 
+from netns.machines.appliance import Machine
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
@@ -22,7 +24,10 @@ LINK = "125ms,12.5ms,0%"
 
 A, B, C = EVERYONE = names(3)
 SLOWDOWN = 50
-TURN_SECONDS = 0.01
+PROCESSORS = 2
+CHECK_SECONDS = 0.005
+BURST_SECONDS = 0.01
+"""An idle appliance saves up at most this much CPU time."""
 COMMAND_SECONDS = 600.0
 VOTERS_SECONDS = 180.0
 """Less than a bootstrap takes if it has to wait for the etcd timer."""
@@ -38,7 +43,9 @@ def run(lab: Lab, report: Report) -> None:
             token = keel_mesh(lab, report, A, "invite")
             keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)
         etcdcluster.wait_for_voters(lab, EVERYONE, VOTERS_SECONDS)
-        report.note("the cluster has three voters")
+        journals = "".join(lab.journal(name, "-u", "etcd") for name in EVERYONE)
+        is_refused = "a cluster has already started" in journals
+        report.expect(not is_refused, "there are three voters, and the guard has refused none")
         cut_and_heal(lab, report)
     sent = [f"{name}: {alert.text}" for name in EVERYONE for alert in false_alerts(lab, name)]
     report.expect(not sent, f"false alerts: {'; '.join(sent) or 'none'}")
@@ -77,26 +84,48 @@ def keel_mesh(lab: Lab, report: Report, name: Name, *words: str, input: str = ""
 
 @contextlib.contextmanager
 def slowed(lab: Lab) -> Iterator[None]:
-    """Let the appliances run in turns, each for one part in SLOWDOWN of the time.
-
-    The freezer is part of every cgroup v2, but the controller for `cpu.max` is often missing.
-    """
-    machines = [lab.machine(name) for name in EVERYONE]
+    """Give each appliance PROCESSORS that are SLOWDOWN times slower, whatever the load is."""
+    shares = [Share(lab.machine(name)) for name in EVERYONE]
     ended = threading.Event()
 
-    def take_turns() -> None:
-        while not ended.wait(TURN_SECONDS * (SLOWDOWN - len(machines))):
-            for machine in machines:
-                machine.freeze(frozen=False)
-                time.sleep(TURN_SECONDS)
-                machine.freeze(frozen=True)
-        for machine in machines:
-            machine.freeze(frozen=False)
+    def enforce() -> None:
+        os.nice(-20)  # A late check would let an appliance run up a debt, and so a long pause.
+        while not ended.wait(CHECK_SECONDS):
+            for share in shares:
+                share.enforce()
+        for share in shares:
+            share.machine.freeze(frozen=False)
 
-    thread = threading.Thread(target=take_turns)
+    thread = threading.Thread(target=enforce)
     thread.start()
     try:
         yield
     finally:
         ended.set()
         thread.join()
+
+
+class Share:
+    """Suspends an appliance that has used up its CPU time, as `cpu.max` does.
+
+    The freezer is part of every cgroup v2, but the controller for `cpu.max` is often missing.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self.machine = machine
+        self._checked = time.monotonic()
+        self._used = machine.cpu_seconds()
+        self._credit = 0.0
+        self._is_frozen = False
+
+    def enforce(self) -> None:
+        now, used = time.monotonic(), self.machine.cpu_seconds()
+        earned = (now - self._checked) / SLOWDOWN
+        spent = used - self._used
+        if spent > CHECK_SECONDS / 10:  # Counting the threads takes too long for an idle appliance.
+            spent /= min(max(self.machine.runnable_threads(), 1), PROCESSORS)
+        self._credit = min(self._credit + earned - spent, BURST_SECONDS)
+        self._checked, self._used = now, used
+        if self._is_frozen != (self._credit <= 0):
+            self._is_frozen = not self._is_frozen
+            self.machine.freeze(frozen=self._is_frozen)
