@@ -39,7 +39,7 @@ SPEC_DESCRIPTION = (
 )
 SPEC_EXAMPLE = """\
 installation: {mode: cloud_advanced}
-node: {name: web-1}
+node: {name: berlin}
 network:
   wireguard:
     port: 51820

@@ -36,7 +36,7 @@ CONSENTS = (
 
 
 @changes(
-    "keel mesh remove web-3 --key /root/recovery.key",
+    "keel mesh remove paris --key /root/recovery.key",
     argument("member", "NODE", "the name, address or key of the member to remove"),
     either(
         argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),

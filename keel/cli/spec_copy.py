@@ -17,7 +17,7 @@ from keel.spec.model import DirectoryCopy
 
 
 @changes(
-    "keel spec copy web-1",
+    "keel spec copy berlin",
     argument("member", "NODE", "the name or address of the member that has the settings"),
     flag("--exact", "also remove the entries and values that the other member does not have"),
     flag("--yes", "do not ask for confirmation on a terminal"),

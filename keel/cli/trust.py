@@ -26,7 +26,7 @@ def trust_list(host: Host) -> Report:
     return report("keel.trust/1", text, members=rows, notes=notes)
 
 
-@changes("keel mesh trust add --root web-2", ROOT)
+@changes("keel mesh trust add --root oslo", ROOT)
 def trust_add(host: Host, *, member: str) -> Report:
     """Make a member a trust root of this node, and unblock it if this node blocks it.
 
@@ -50,7 +50,7 @@ def trust_add(host: Host, *, member: str) -> Report:
     return report("keel.trust-change/1", text, member=name)
 
 
-@changes("keel mesh trust drop --root web-2", ROOT)
+@changes("keel mesh trust drop --root oslo", ROOT)
 def trust_drop(host: Host, *, member: str) -> Report:
     """Remove a member from this node's trust roots.
 
@@ -66,7 +66,7 @@ def trust_drop(host: Host, *, member: str) -> Report:
 
 
 @changes(
-    "keel mesh unblock web-3",
+    "keel mesh unblock paris",
     argument("member", "NODE", "the name, address or key of the member to unblock"),
 )
 def unblock(host: Host, *, member: str) -> Report:
