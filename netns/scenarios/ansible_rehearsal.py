@@ -11,9 +11,9 @@ from netns.machines.lab import Lab
 from netns.network.topology import WIREGUARD_PORT, Family, Name, Nat, names
 from netns.scenario import Report
 from netns.scenarios.ansible_mesh import WEBHOOK, erase, expect_stop, shell
-from netns.scenarios.packages import apt
 from netns.steps import etcdcluster, mesh, replacing
 from netns.steps.laptop import CONFIGURATION, PLAY_SECONDS, USER, Laptop, Played
+from netns.steps.packaging import apt
 
 A, B, C, D = names(4)
 

@@ -1,21 +1,27 @@
-"""From three bare servers, two of them behind NAT, to PostgreSQL by two runs of Ansible. The only
-public server then dies, one run replaces it, and a committed row is still there. No token and no
-private key is logged or is an argument.
+"""The README's two playbooks take three bare servers, two of them behind NAT, to a database with a
+backup and green checks. One server has a dead source of packages, and on another a program holds
+the lock on apt's lists.
+
+The only public server then dies, one run replaces it, and the committed rows are still there. No
+token and no private key is logged or is an argument.
 """
 
 import contextlib
 import re
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from netns.machines.lab import Lab
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh, postgresql, replacing, secrets
-from netns.steps.laptop import LOG, RECOVERY_KEY, Laptop
+from netns.steps.laptop import LOG, PLAY_SECONDS, RECOVERY_KEY, Laptop
+from netns.steps.postgresql_backup import PASSPHRASE, PROGRAM, SftpStore
 
 A, B, C, D = names(4)
+HOSTS = (A, B, C)
 
 NAME = "ansible_story"
 LINK = "5ms,0ms,0%"
@@ -29,66 +35,117 @@ TOKEN = re.compile(rb"keel1\.[\w.-]{40,}")
 VERBOSE = "-vvv"  # From this level on, Ansible logs the output of each SSH command.
 SAMPLE_SECONDS = 0.2
 WRITABLE = ("home", "root", "etc", "var/lib/keel", "var/tmp")
+# apt runs this hook while it holds the lock.
+STUCK_APT = ["apt-get", "update", "-o", "APT::Update::Pre-Invoke::=sleep infinity"]
+ROWS = "select host from story order by host"
+DATABASE = {
+    "postgresql_users": [{"name": "app", "password": "lab"}],
+    "postgresql_databases": [{"name": "app", "owner": "app"}],
+    "postgresql_parameters": {"max_connections": 50},
+}
 
 
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
     laptop.prepare(A, B, C, D, layers=postgresql.LAYERS)
+    store = SftpStore(lab, D)
     with watching_arguments(lab) as arguments:
-        set_up(laptop)
-        commit_row(laptop)
-        replace(laptop)
+        write_inventory(laptop, store, A)
+        set_up_mesh(laptop)
+        set_up_database(laptop, store)
+        use_database(lab, report)
+        replace(laptop, store)
     expect_no_secret(laptop, arguments)
-    find_row(laptop)
+    find_rows(laptop)
 
 
-def write_inventory(laptop: Laptop, public: Name) -> None:
+def write_inventory(laptop: Laptop, store: SftpStore, public: Name) -> None:
     """The appliance `public` is the host a. It comes last, so the playbook has to look for it."""
     hosts = {B: laptop.host(B), C: laptop.host(C), A: laptop.host(public, public=True)}
-    laptop.write_inventory(hosts, keel_packages=laptop.copy_packages())
+    variables = {**store.variables(), **DATABASE}
+    laptop.write_inventory(hosts, keel_packages=laptop.copy_packages(), **variables)
 
 
-def set_up(laptop: Laptop) -> None:
+def set_up_mesh(laptop: Laptop) -> None:
     lab, report = laptop.lab, laptop.report
-    write_inventory(laptop, A)
     report.expect(set(laptop.play("mesh", "--check").changed) == {A, B, C}, "--check shows changes")
-    for name in (A, B, C):
+    for name in HOSTS:
         lab.exec(name, ["test", "!", "-e", "/usr/bin/python3"])
     report.expect(not laptop.path(RECOVERY_KEY).exists(), "the hosts are bare, and no key exists")
 
-    laptop.play("mesh", VERBOSE)
-    are_voters = all(etcdcluster.is_voter(lab, name) for name in (A, B, C))
+    play_mesh_despite_apt(laptop)
+    are_voters = all(etcdcluster.is_voter(lab, name) for name in HOSTS)
     report.expect(are_voters, "etcd serves on every host when the playbook ends")
     replacing.expect_whole(lab, report, {A: A, B: B, C: C})
     report.expect(not laptop.play("mesh").changed, "a second run changes nothing")
 
 
-def commit_row(laptop: Laptop) -> None:
-    laptop.play("postgresql")
-    postgresql.sql(laptop.lab, B, "create table story (x text); insert into story values ('kept')")
-
-
-def find_row(laptop: Laptop) -> None:
+def play_mesh_despite_apt(laptop: Laptop) -> None:
     lab, report = laptop.lab, laptop.report
-    postgresql.wait_for_primary(lab, [B, C])
-    report.expect("kept" in postgresql.sql(lab, B, "select x from story"), "the row is still there")
-    laptop.play("postgresql")
-    local = ["runuser", "-u", "postgres", "--", "psql", "-Atc", "select x from story"]
-    report.expect("kept" in lab.exec(D, local).stdout, "the new a has a copy of the row")
-    # Until now, the status has rightly warned that a standby is missing.
-    replacing.expect_whole(lab, report, {A: D, B: B, C: C})
+    lab.put(B, "/etc/apt/sources.list.d/dead.list", "deb file:/srv/gone stable main\n")
+    lab.exec(C, ["systemd-run", "--unit=stuck-apt", *STUCK_APT])
+    waits = "c: waiting for apt"
+    with ThreadPoolExecutor(1) as pool:
+        playing = pool.submit(laptop.play, "mesh", VERBOSE)
+        log = laptop.path(LOG)
+        lab.wait(lambda: playing.done() or waits in log.read_text(), PLAY_SECONDS, "apt on c")
+        lab.exec(C, ["systemctl", "stop", "stuck-apt"])
+        shown = playing.result().output
+    report.expect(waits in shown, "the playbook has waited for the lock")
+    report.expect("b: apt cannot read every source" in shown, "the dead source is only a warning")
 
 
-def replace(laptop: Laptop) -> None:
+def set_up_database(laptop: Laptop, store: SftpStore) -> None:
+    lab, report = laptop.lab, laptop.report
+    output = laptop.play("postgresql", VERBOSE, "--diff", postgresql_primary=C).output
+    report.expect("A restore can go back to 2" in output, "the playbook ends with a backup")
+    key = store.variables()["postgresql_backup_ssh_key"].splitlines()[4]
+    report.expect(PASSPHRASE[:12] not in output and key not in output, "no secret shows")
+    report.expect("only in etcd" not in output, "the inventory describes a new database")
+    report.expect("PostgreSQL needs a restart" not in output, "a new database needs no restart")
+    report.expect(postgresql.wait_for_primary(lab, HOSTS) == C, "c is the primary, as named")
+    limit = postgresql.sql(lab, A, "show max_connections")
+    report.expect(limit == "50", "the inventory's settings are in effect")
+
+
+def use_database(lab: Lab, report: Report) -> None:
+    as_app = f"{postgresql.LOCAL_PORT} user=app dbname=app password=lab"
+    postgresql.sql(lab, A, "create table own ()", target=as_app)
+    postgresql.sql(lab, A, "create table story (host text)")
+    for name in HOSTS:
+        insert = f"insert into story values ('{name}')"
+        postgresql.sql(lab, name, insert, target=postgresql.LOCAL_PORT)
+    rows = postgresql.sql(lab, B, ROWS).split()
+    report.expect(rows == list(HOSTS), "every host commits through its local port")
+    backups = lab.exec(A, [PROGRAM, "list"]).stdout.strip()
+    report.expect(" MB " in backups, f"the repository has a backup: {backups}")
+    for name in HOSTS:
+        argv = ["keel", "mesh", "checks", "--wait", "3m"]
+        checks = lab.exec(name, argv, timeout=PLAY_SECONDS).stdout
+        report.expect("postgresql-backup" in checks, f"all checks on {name} are ok:\n{checks}")
+
+
+def replace(laptop: Laptop, store: SftpStore) -> None:
     lab, report = laptop.lab, laptop.report
     etcdcluster.wait_for_write(lab, A, "before", "kept", 60)
     lab.kill(A)
     report.note("a is dead, and the inventory gives its name to d")
-    write_inventory(laptop, D)
+    write_inventory(laptop, store, D)
     laptop.play("replace", VERBOSE, keeps_files=True, keel_replace=A)
     report.expect(etcdcluster.get(lab, D, "before") == "kept", "the new a has etcd's data")
     etcdcluster.expect_one_cluster(lab, report, (D, B, C), "replaced")
     report.expect(not laptop.play("replace", keel_replace=A).changed, "a repeat changes nothing")
+
+
+def find_rows(laptop: Laptop) -> None:
+    lab, report = laptop.lab, laptop.report
+    postgresql.wait_for_primary(lab, [B, C])
+    report.expect(postgresql.sql(lab, B, ROWS).split() == list(HOSTS), "the rows are still there")
+    laptop.play("postgresql")
+    copied = lab.exec(D, [*postgresql.AS_POSTGRES, "psql", "-Atc", ROWS]).stdout.split()
+    report.expect(copied == list(HOSTS), "the new a has a copy of the rows")
+    # Until now, the status has rightly warned that a standby is missing.
+    replacing.expect_whole(lab, report, {A: D, B: B, C: C})
 
 
 @contextlib.contextmanager

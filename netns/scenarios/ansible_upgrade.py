@@ -9,9 +9,9 @@ from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.scenarios.apt_repository import OWNER, PACKAGES, installed, publishing, url_of
-from netns.scenarios.packages import apt
 from netns.steps import etcdcluster, mesh
 from netns.steps.laptop import PLAY_SECONDS, Laptop
+from netns.steps.packaging import apt
 from netns.steps.writer import Writer
 
 NAME = "ansible_upgrade"

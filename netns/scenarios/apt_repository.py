@@ -17,8 +17,8 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names, node
 from netns.scenario import Report
-from netns.scenarios.packages import apt, pid
 from netns.steps import etcdcluster, mesh
+from netns.steps.packaging import apt, pid
 from netns.steps.repository import APT_SECONDS
 from netns.steps.writer import Writer
 

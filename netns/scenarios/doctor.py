@@ -2,7 +2,7 @@
 Where the hint has a command that fixes the cause, that command is typed. Only
 `clock-unconfirmed` is not the first finding, because it is a consequence of silent members.
 
-A healthy node gets no finding, before and after its join. `doctor_nat` has the causes behind NAT.
+A healthy node gets no finding, before and after its join. `nat_kinds` has the causes behind NAT.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
-from netns.scenarios.packages import pid
 from netns.steps import etcdcluster, etcdoptions, hints, rekeying
+from netns.steps.packaging import pid
 from netns.steps.writer import Writer
 
 NAME = "etcd_options"

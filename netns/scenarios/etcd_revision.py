@@ -18,8 +18,8 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.scenarios.upgrade import starts
 from netns.steps import etcdcluster, mesh
+from netns.steps.packaging import starts
 from netns.steps.repository import APT_SECONDS
 
 NAME = "etcd_revision"

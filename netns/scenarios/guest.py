@@ -1,7 +1,8 @@
 """Two guests behind NAT follow docs/guests.md, and reach every member through a.
 
 They reach neither the channel nor etcd's peer port, outlast a reboot of a, and are removed one by
-one. Clients that never finish a TLS handshake do not block a's proxy for etcd.
+one. Clients that never finish a TLS handshake do not block a's proxy for etcd. The doctor finds
+what cuts a guest off. Last, a dies, and a guest uses its successor.
 """
 
 from __future__ import annotations
@@ -21,25 +22,29 @@ from netns.steps import (
     bridges,
     diagnosis,
     etcdcluster,
+    guest_faults,
     guests,
     hints,
     mesh,
     postgresql,
+    replacing,
     repository,
     tunnels,
 )
 from netns.steps.bridges import PORT, PUBLISHED_PORT, RANGE, Place
 
-A, B, C, PHONE, LAPTOP = names(5)
+A, B, C, PHONE, LAPTOP, NEW_A = names(6)
 SERVERS = (A, B, C)
 
 NAME = "guest"
 LINK = "5ms,0ms,0%"
-MEMBERS = 5
+MEMBERS = 6
 FAMILY = Family.IPV4
 IMAGE = "engines"
-NAT = {B: Nat.RANDOM, C: Nat.RANDOM, PHONE: Nat.RANDOM, LAPTOP: Nat.MASQUERADE}
+NAT = {C: Nat.RANDOM, PHONE: Nat.RANDOM, LAPTOP: Nat.MASQUERADE}
 
+FILE = f"/etc/wireguard/{guests.INTERFACE}.conf"
+GATEWAY = "gateway.example.org"
 CHANNEL_PORT, PEER_PORT = 4780, 2380
 PROXY_PLACES = 1024
 STALLED_CLIENTS = Path(inside.__file__).parent / "stalled_clients.py"
@@ -76,7 +81,9 @@ printf '[Interface]\\nPrivateKey = %s\\n' $(wg genkey) > /etc/wireguard/vpn0.con
 def run(lab: Lab, report: Report) -> None:
     tunnels.join_through_first(lab, SERVERS)
     etcdcluster.wait_for_voters(lab, SERVERS)
+    key = replacing.create_key(lab, A, report.note)
     add_guests(lab, report)
+    guest_faults.cause_and_cure(lab, report)
     services(lab, report)
     etcd(lab, report)
     private_ports(lab, report)
@@ -88,6 +95,7 @@ def run(lab: Lab, report: Report) -> None:
     stopped_interface(lab, report)
     removal(lab, report)
     health(lab, report)
+    replacement(lab, report, key)
 
 
 def add_guests(lab: Lab, report: Report) -> None:
@@ -96,13 +104,19 @@ def add_guests(lab: Lab, report: Report) -> None:
     repository.offer(lab, A, "qrencode", "ufw")
     report.expect("█" in guests.type_example(lab, A, "qrencode"), "a prints a QR code")
     guests.connect(lab, A, PHONE)
-    guests.add(lab, A, "laptop", "10.78.0.3")
+    guests.add(lab, A, "laptop", "10.78.0.3", host=GATEWAY)
+    point_name_at(lab, A)
     guests.connect(lab, A, LAPTOP, "laptop")
+    for name in SERVERS:
+        bridges.serve(lab, Place(name))
+
+
+def point_name_at(lab: Lab, member: Name) -> None:
+    lab.put(LAPTOP, "/etc/hosts", f"127.0.0.1 localhost\n{lab.address(member)} {GATEWAY}\n")
 
 
 def services(lab: Lab, report: Report) -> None:
     for name in SERVERS:
-        bridges.serve(lab, Place(name))
         bridges.expect_reaches(lab, report, Place(PHONE), bridges.address(lab, name), of_a(lab))
     guests.copy_names(lab, A, LAPTOP)
     expect_services(lab, report, LAPTOP)
@@ -194,12 +208,11 @@ def docker(lab: Lab, report: Report) -> None:
     is_open = bridges.connects(lab, Place(LAPTOP), "b.keel")
     report.expect(not is_open, "Docker on a blocks the guests")
     diagnosis.expect_first(lab, report, A, "firewall-forward")
-    file = f"/etc/wireguard/{guests.INTERFACE}.conf"
-    before = lab.exec(A, ["cat", file]).stdout
-    lab.put(A, file, before.replace("[Interface]\n", f"[Interface]\n{guests.example('iptables')}"))
+    before = lab.exec(A, ["cat", FILE]).stdout
+    lab.put(A, FILE, before.replace("[Interface]\n", f"[Interface]\n{guests.example('iptables')}"))
     lab.exec(A, ["systemctl", "restart", f"wg-quick@{guests.INTERFACE}"])
     expect_services(lab, report, LAPTOP)
-    lab.put(A, file, before)
+    lab.put(A, FILE, before)
     lab.exec(A, ["sh", "-ec", STOP_DOCKER])
 
 
@@ -249,6 +262,25 @@ def health(lab: Lab, report: Report) -> None:
     texts = [finding["text"] for finding in json.loads(doctor)["findings"]]
     is_blamed = any(guests.INTERFACE in text for text in texts)
     report.expect(not is_blamed, f"the doctor finds no fault with the guests: {texts}")
+
+
+def replacement(lab: Lab, report: Report, key: str) -> None:
+    copy = lab.exec(A, ["cat", FILE]).stdout
+    replacing.wait_for_copies(lab, SERVERS)
+    lab.kill(A)
+    replacing.bring_key(lab, B, key)
+    said: list[str] = []
+    tokens = replacing.replace(lab, B, [A], said.append)
+    report.expect(any("docs/guests.md" in line for line in said), "`replace` mentions the guests")
+    mesh.join(lab, NEW_A, tokens[A])
+    lab.put(NEW_A, FILE, copy)
+    guests.type_example(lab, NEW_A, "chmod 600")
+    bridges.configure(lab, NEW_A, RANGE, [guests.INTERFACE])
+    point_name_at(lab, NEW_A)
+    lab.exec(LAPTOP, ["wg-quick", "down", "mesh"])
+    guests.start_tunnel(lab, LAPTOP)
+    target, seen_as = (bridges.address(lab, name) for name in (B, NEW_A))
+    bridges.expect_reaches(lab, report, Place(LAPTOP), target, seen_as)
 
 
 def of_a(lab: Lab) -> str:

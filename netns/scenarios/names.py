@@ -11,8 +11,8 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.scenarios.packages import apt
 from netns.steps import bridges, etcdcluster, mesh
+from netns.steps.packaging import apt
 
 NAME = "names"
 LINK = "5ms,0ms,0%"

@@ -2,7 +2,8 @@
 
 Each mesh gets three voters, and carries full-size packets between all pairs. Status shows the paths
 and the same fault tolerance on every member. Where the pair behind NAT is direct, etcd survives the
-loss of the public member.
+loss of the public member. Where it is not, that is the doctor's first finding, until a second
+public member joins. The doctor also names the kinds of NAT.
 
 Last, the pair has global IPv6 addresses behind routers that admit only replies. The public member
 dies, and one prefix changes. The hints then replace only the dead member, without a reset."""
@@ -16,33 +17,38 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import etcdcluster, mesh, replacing, tunnels
+from netns.steps import diagnosis, etcdcluster, mesh, replacing, tunnels
 from netns.steps.lost_relay import Disaster, Terminal
 from netns.steps.tunnels import DIRECT
 
 A, B, C = EVERYONE = names(3)
-SUCCESSOR = names(4)[-1]
+D = names(4)[-1]
 
 NAME = "nat_kinds"
 LINK = "125ms,12.5ms,1%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.MASQUERADE}
 
-PATHS = {Nat.MASQUERADE: DIRECT, Nat.RANDOM: A, Nat.ONE_TO_ONE: DIRECT}
-"""The path between b and c that each kind of NAT allows."""
-
 
 def run(lab: Lab, report: Report) -> None:
-    for kind, path in PATHS.items():
-        if lab.state().nat[B] != kind:
-            lab.down()
-            lab.up(link=STANDARD, family=FAMILY, nat={B: kind, C: kind})
-        report.note(f"b and c are behind NAT of the kind {kind}")
-        behind_nat(lab, report, path)
+    behind_nat(lab, report, DIRECT)
+    boot_again(lab, {B: Nat.ONE_TO_ONE, C: Nat.ONE_TO_ONE})
+    behind_nat(lab, report, DIRECT)
+    boot_again(lab, {B: Nat.RANDOM, C: Nat.MASQUERADE}, members=4)
+    behind_nat(lab, report, A)
+    ask_doctor(lab, report)
     behind_firewalls(lab, report)
 
 
+def boot_again(lab: Lab, nat: dict[Name, Nat], *, members: int = 3) -> None:
+    lab.down()
+    lab.up(members=members, link=STANDARD, family=FAMILY, nat=nat)
+
+
 def behind_nat(lab: Lab, report: Report, path: str) -> None:
+    """`path` is the path between b and c that their kinds of NAT allow."""
+    kinds = lab.state().nat
+    report.note(f"b and c are behind NAT of the kinds {kinds[B]} and {kinds[C]}")
     found = tunnels.join_through_first(lab, EVERYONE)
     found.expect_all_pairs(report, EVERYONE)
     etcdcluster.wait_for_voters(lab, EVERYONE)
@@ -57,6 +63,26 @@ def behind_nat(lab: Lab, report: Report, path: str) -> None:
         took = etcdcluster.wait_for_write(lab, B, "after", "without a", PATIENCE_SECONDS)
         read = etcdcluster.get(lab, C, "after")
         report.expect(read == "without a", f"a is off, and c reads b's write after {took:.0f} s")
+
+
+def ask_doctor(lab: Lab, report: Report) -> None:
+    diagnosis.add_key_and_copies(lab, report, A)
+    diagnosis.expect_first(lab, report, B, "path-relayed")
+    expect_kinds(lab, report, {A: "none", B: "changes-port", C: "keeps-port"})
+    mesh.join(lab, D, mesh.invite(lab, A))
+    etcdcluster.wait_for_voters(lab, (*EVERYONE, D))
+    diagnosis.expect_none(lab, report, *EVERYONE, D)
+    expect_kinds(lab, report, {B: "varies", C: "keeps-port", D: "none"})
+    report.note(f"b# keel mesh doctor\n{lab.exec(B, diagnosis.DOCTOR).stdout}")
+
+
+def expect_kinds(lab: Lab, report: Report, kinds: dict[Name, str]) -> None:
+    def has_kind(name: Name) -> bool:
+        return bool(diagnosis.examine(lab, name)["nat"]["kind"] == kinds[name])
+
+    for name, kind in kinds.items():
+        lab.wait(partial(has_kind, name), PATIENCE_SECONDS, f"{name} to report the NAT {kind}")
+        report.note(f"{name}: the kind of NAT is {kind}")
 
 
 class NewPrefix(Disaster):
@@ -85,11 +111,9 @@ def behind_firewalls(lab: Lab, report: Report) -> None:
         lab.wait(partial(blames_only_a, lab, name, other), PATIENCE_SECONDS, what)
         report.note(f"{name} calls a down, and {other} unreachable")
     replace = Terminal(lab, report, B, disaster.hinted_command(B))
-    tokens = disaster.join_successor(replace, SUCCESSOR)
-    report.expect(list(tokens) == [C], f"the join has printed tokens for {list(tokens)}")
-    disaster.start_join(C, tokens[C]).finish()
+    disaster.reconnect(replace, D, C)
     report.expect("Replaced a." in replace.finish(), "the waiting command has finished")
-    disaster.expect_recovered(SUCCESSOR)
+    disaster.expect_recovered(D)
 
 
 def blames_only_a(lab: Lab, name: Name, other: Name) -> bool:

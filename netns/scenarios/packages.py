@@ -1,29 +1,29 @@
-"""The packages are installed, upgraded, removed, purged and reinstalled on running servers. The
-default member that etcd-server starts is stopped only if no key was ever written to it. The
-manual's commands uninstall a whole mesh, and leave the servers as they were before."""
+"""The packages are installed, upgraded, removed, purged and reinstalled on running servers.
+
+First the servers form a mesh. The manual's commands uninstall that mesh, and leave the servers as
+they were before. The default member that etcd-server starts is stopped only if no key was ever
+written to it.
+"""
 
 import json
 import re
-import subprocess
-import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from netns.images import build
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh, uninstall
-from netns.steps.repository import APT_SECONDS, install, offer
+from netns.steps import etcdcluster, mesh, package_removal, package_upgrade, packaging, uninstall
+from netns.steps.packaging import HIGHER, HIGHER_DEBS, MASK, active, apt, pid, there
+from netns.steps.repository import install, offer
 
 NAME = "packages"
 LINK = "0ms,0ms,0%"
 IMAGE = "bare"
+LAYERS = ("newer",)
 
-A, B, C = names(3)
+A, B, C = EVERYONE = names(3)
 STRAY = "/var/lib/keel-etcd/stray.json"
-MASK = "/etc/systemd/system/etcd.service"
 SHIPPED = (
     *(f"/usr/share/man/man8/{name}.8.gz" for name in ("keel", "keel-mesh", "keel-mesh-etcd")),
     "/usr/share/man/man5/keel.spec.5.gz",
@@ -37,15 +37,21 @@ FAILING_STOP = "[Service]\nExecStopPost=/bin/false\nRestart=no\n"
 """Without this drop-in, it depends on the timing whether a removed etcd ends as a failed unit."""
 HANGING_STOP = "[Service]\nKillSignal=SIGCONT\n"
 """etcd sometimes hangs after SIGTERM. With this drop-in, systemd always has to kill etcd."""
-HIGHER = "9:1"
 NEWER = "3.6.5-1"
 TUNNEL = "keel-wireguard@keel7.service"
 
 
 def run(lab: Lab, report: Report) -> None:
-    for name in (A, B, C):
+    for name in EVERYONE:
         offer(lab, name)
-    uninstall_a_mesh(lab, report)
+    before = install_a_mesh(lab)
+    etcdcluster.wait_for_write(lab, A, "before", "kept", PATIENCE_SECONDS)
+    package_removal.remove_and_reinstall(lab, report)
+    package_upgrade.upgrade_keel(lab, report)
+    upgraded = package_upgrade.upgrade_etcd(lab, report)
+    # A purge of the next Debian's etcd-server keeps the user etcd, which would spoil the inventory.
+    package_upgrade.downgrade_etcd(lab, upgraded)
+    uninstall_the_mesh(lab, report, before)
     with ThreadPoolExecutor() as pool:
         for begun in [
             pool.submit(part, lab, report) for part in (empty_stray, written_stray, at_once)
@@ -57,17 +63,21 @@ def run(lab: Lab, report: Report) -> None:
     purge_an_outsider(lab, report)
 
 
-def uninstall_a_mesh(lab: Lab, report: Report) -> None:
-    everyone = (A, B, C)
-    for name in everyone:  # apt would keep Python, which a package of the image suggests.
+def install_a_mesh(lab: Lab) -> dict[Name, set[str]]:
+    """Return each server's inventory from before the installation."""
+    for name in EVERYONE:  # apt would keep Python, which a package of the image suggests.
         lab.put(name, "/etc/apt/apt.conf.d/91autoremove", REMOVE_ALL)
     before = {  # The lab has already written the spec.
         name: {line for line in uninstall.inventory(lab, name) if "/etc/keel" not in line}
-        for name in everyone
+        for name in EVERYONE
     }
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda name: install(lab, name, "keel", "keel-overlay-etcd"), everyone))
-    mesh.join_all(lab, everyone)
+        list(pool.map(lambda name: install(lab, name, "keel", "keel-overlay-etcd"), EVERYONE))
+    mesh.join_all(lab, EVERYONE)
+    return before
+
+
+def uninstall_the_mesh(lab: Lab, report: Report, before: dict[Name, set[str]]) -> None:
     lab.exec(C, ["keel", "mesh", "etcd", "credentials", "app", "--owner", "nobody"])
     left, purged, *_ = uninstall.follow_manual(lab, C)
     warnings, _, notes = left.partition("Type this node's name")
@@ -81,7 +91,7 @@ def uninstall_a_mesh(lab: Lab, report: Report) -> None:
     lab.wait(lambda: has_two_voters(lab), PATIENCE_SECONDS, "c's removal from etcd")
     uninstall_despite(lab, B, FAILING_STOP, "--one-voter")
     uninstall_despite(lab, A, HANGING_STOP)
-    changed = {name: sorted(uninstall.inventory(lab, name) ^ before[name]) for name in everyone}
+    changed = {name: sorted(uninstall.inventory(lab, name) ^ before[name]) for name in EVERYONE}
     report.expect(
         not any(changed.values()), f"the servers are as before the installation: {changed}"
     )
@@ -170,10 +180,8 @@ def upgrade(lab: Lab, report: Report) -> None:
     pretend_membership(lab, A)
     lab.exec(A, ["systemctl", "start", "etcd", TUNNEL])
     before = {unit: pid(lab, A, unit) for unit in ("etcd", TUNNEL)}
-    with tempfile.TemporaryDirectory() as scratch:
-        for deb in raised(Path(scratch)):
-            lab.put(A, f"/srv/{deb.name}", deb.read_bytes())
-    apt(lab, A, "install", "/srv/keel.deb", "/srv/keel-overlay-etcd.deb")
+    packaging.put_higher_version(lab, A)
+    apt(lab, A, "install", *HIGHER_DEBS)
     version = lab.exec(A, ["dpkg-query", "-Wf", "${Version}", "keel"]).stdout
     report.expect(version == HIGHER, f"keel is {version}")
     after = {unit: pid(lab, A, unit) for unit in before}
@@ -233,45 +241,3 @@ def pretend_membership(lab: Lab, name: Name) -> None:
             f" > {MASK}.d/50-keel.conf; systemctl daemon-reload",
         ],
     )
-
-
-def raised(scratch: Path) -> list[Path]:
-    """Repack the checkout's packages with a higher version and another drop-in."""
-    made = []
-    debs = build.packages()
-    for package in ("keel", "keel-overlay-etcd"):
-        (deb,) = (debs or scratch).glob(f"{package}_*.deb")
-        tree, target = scratch / package, scratch / f"{package}.deb"
-        subprocess.run(["dpkg-deb", "-R", deb, tree], check=True)
-        control = tree / "DEBIAN" / "control"
-        version = deb.name.split("_")[1]
-        control.write_text(control.read_text().replace(version, HIGHER))
-        drop_in = tree / "usr/lib/systemd/system/etcd.service.d/10-keel.conf"
-        if drop_in.exists():
-            drop_in.write_text(drop_in.read_text() + "# higher\n")
-        subprocess.run(
-            ["dpkg-deb", "--root-owner-group", "-Znone", "-b", tree, target],
-            check=True,
-            capture_output=True,
-        )
-        made.append(target)
-    return made
-
-
-def apt(lab: Lab, name: Name, verb: str, *packages: str) -> str:
-    """Run apt-get, and return its output, including that of the maintainer scripts."""
-    argv = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", verb, "-q", "-y"]
-    done = lab.exec(name, [*argv, "--no-install-recommends", *packages], timeout=APT_SECONDS)
-    return done.stdout + done.stderr
-
-
-def active(lab: Lab, name: Name, unit: str) -> bool:
-    return lab.exec(name, ["systemctl", "is-active", "-q", unit], check=False).returncode == 0
-
-
-def pid(lab: Lab, name: Name, unit: str) -> int:
-    return int(lab.exec(name, ["systemctl", "show", "-P", "MainPID", unit]).stdout)
-
-
-def there(lab: Lab, name: Name, path: str) -> bool:
-    return lab.exec(name, ["test", "-e", path], check=False).returncode == 0

@@ -1,4 +1,5 @@
-"""The playbook takes over a database of version 0.4.0 without an outage, and adds the local port.
+"""The playbook takes over a database of version 0.4.0 without an outage, and adds the local port
+and backups.
 
 The port serves containers and a guest behind NAT, but no neighbor. It follows a switchover, a
 hanging Patroni, and a host that is added or replaced. Its sessions outlast a bad link.
@@ -8,13 +9,23 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Sequence
 
 from netns.images import sources
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Mode, Name, Nat, names, spec
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import etcdcluster, etcdoptions, guests, mesh, postgresql, repository
+from netns.steps import (
+    etcdcluster,
+    etcdoptions,
+    guests,
+    mesh,
+    postgresql,
+    postgresql_backup as backup,
+    postgresql_maintenance as maintenance,
+    repository,
+)
 from netns.steps.laptop import INVENTORY, Laptop
 from netns.steps.postgresql import LOCAL_PORT, PATRONICTL, Session, Writer
 
@@ -51,6 +62,7 @@ nsenter --net=/run/netns/$1 sh -ec "
 def run(lab: Lab, report: Report) -> None:
     laptop = old_database(lab, report)
     take_over(lab, report, laptop)
+    first_backup(lab, report, laptop)
     bridges(lab, report)
     guest(lab, report, laptop)
     bad_link(lab, report)
@@ -73,8 +85,17 @@ def old_database(lab: Lab, report: Report) -> Laptop:
     laptop.write_inventory({name: laptop.host(name) for name in FIRST})
     laptop.install_collection(sources.RELEASE_0_4)
     laptop.play("postgresql")
+    mode = postgresql.sql(lab, B, "show archive_mode")
+    report.expect(mode == "off", "the database of 0.4.0 archives nothing")
     postgresql.create_table(lab, A)
-    return Laptop(lab, report)
+    laptop.install_collection()
+    write_inventory(laptop, FIRST)
+    return laptop
+
+
+def write_inventory(laptop: Laptop, hosts: Sequence[Name]) -> None:
+    store = backup.SftpStore(laptop.lab, D)
+    laptop.write_inventory({name: laptop.host(name) for name in hosts}, **store.variables())
 
 
 def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
@@ -91,7 +112,9 @@ def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
 
     report.expect(bool(laptop.play("postgresql", "--check").changed), "a check announces changes")
     session = Session(lab, A, target=postgresql.connection())
+    before = maintenance.processes(lab, FIRST)
     output = laptop.play("postgresql").output
+    report.expect(maintenance.processes(lab, FIRST) == before, "no server has restarted")
     report.expect(session.ask("show work_mem") == "7MB", "a session and a setting have stayed")
     report.expect(session.ask("show max_wal_size") == "1GB", "max_wal_size has its usual value")
     rules = session.ask("select count(*) from pg_hba_file_rules where auth_method = 'reject'")
@@ -99,6 +122,7 @@ def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
     session.close()
     is_reported = "shared_buffers, the deadlines for connections. Hint: run the playbook" in output
     report.expect(is_reported, "the run names the settings that need a restart")
+    report.expect("postgresql_update" in output, "the run names the playbook for that restart")
     lab.exec(B, ["systemctl", "restart", "haproxy"])
     page = lab.exec(B, ["curl", "-s", "http://127.0.0.1:5000"]).stdout
     report.expect(page == "mine", "the operator's own HAProxy works as before")
@@ -106,6 +130,13 @@ def take_over(lab: Lab, report: Report, laptop: Laptop) -> None:
     report.expect(answer == "1" and "local port is 5001" in output, "b has the next free port")
     lab.exec(B, ["systemctl", "stop", "haproxy"])
     laptop.play("postgresql", "--limit", B, postgresql_local_port=5000)
+
+
+def first_backup(lab: Lab, report: Report, laptop: Laptop) -> None:
+    """Archiving begins only with the restart."""
+    laptop.play("postgresql_update")
+    primary = postgresql.wait_for_primary(lab, FIRST)
+    report.note(backup.wait_for_check(lab, primary, "backup", backup.OK))
 
 
 def bridges(lab: Lab, report: Report) -> None:
@@ -199,7 +230,7 @@ def client(lab: Lab, report: Report, laptop: Laptop) -> None:
     """d is a member without the database, and without the image's server packages."""
     lab.exec(D, ["dpkg", "--purge", "patroni", "postgresql", "postgresql-17"])
     join(lab)
-    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
+    write_inventory(laptop, EVERYONE)
     inventory = json.loads(laptop.path(INVENTORY).read_text())
     inventory["postgresql"] = {"hosts": dict.fromkeys(FIRST)}
     inventory["postgresql_clients"] = {"hosts": {D: None}}
@@ -211,7 +242,7 @@ def client(lab: Lab, report: Report, laptop: Laptop) -> None:
 
 
 def fourth_host(lab: Lab, report: Report, laptop: Laptop) -> None:
-    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE})
+    write_inventory(laptop, EVERYONE)
     output = laptop.play("postgresql").output
     report.expect("host=a.keel,b.keel,c.keel,d.keel " in output, "the run names all four hosts")
     switch_over(lab, report, D)

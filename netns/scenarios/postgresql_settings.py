@@ -23,7 +23,10 @@ NAME = "postgresql_settings"
 LINK = "5ms,0ms,0%"
 HEAVY = True
 IMAGE = postgresql.INSTALLED
-JOINED = True
+MEMBERS = 4
+FAMILY = postgresql_faults.FAMILY
+NAT = postgresql_faults.NAT
+SAVED = postgresql_faults.install
 
 A, B, C = EVERYONE = names(3)
 USER = 'o\'Neil "%s"; --'
@@ -45,8 +48,8 @@ SERVICE = "printf '[own]\\ndbname=template1\\n' >~/.pg_service.conf"
 
 
 def run(lab: Lab, report: Report) -> None:
+    postgresql_faults.set_up(lab, report)
     laptop = Laptop(lab, report)
-    laptop.prepare(*EVERYONE, layers=postgresql.LAYERS)
     refusals(report, laptop)
     first_run(lab, report, laptop)
     with slow_reader(lab, report):
@@ -59,7 +62,9 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def write_inventory(laptop: Laptop, **variables: Any) -> None:
-    laptop.write_inventory({name: laptop.host(name) for name in EVERYONE}, **variables)
+    """The saved database's backups end, so that a standby has to heal without an archive."""
+    hosts = {name: laptop.host(name) for name in EVERYONE}
+    laptop.write_inventory(hosts, postgresql_backup_repository="none", **variables)
 
 
 def with_password(laptop: Laptop, password: str) -> list[str]:
@@ -95,7 +100,7 @@ def refusals(report: Report, laptop: Laptop) -> None:
 
 
 def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
-    parameters = {"log_statement": "ddl", "max_connections": 50, "jit": False}
+    parameters = {**postgresql_faults.PARAMETERS, "log_statement": "ddl", "jit": False}
     write_inventory(
         laptop,
         **OBJECTS,
@@ -110,14 +115,14 @@ def first_run(lab: Lab, report: Report, laptop: Laptop) -> None:
     options = with_password(laptop, PASSWORD)
     output = laptop.play("postgresql", *options).output
     is_quiet = "PostgreSQL needs a restart" not in output and "share a site" not in output
-    report.expect("only in etcd" not in output, "the inventory describes a new database")
+    report.expect("only in etcd" not in output, "the inventory describes the whole database")
     report.expect(postgresql.wait_for_primary(lab, EVERYONE) == C, "c is the primary, as named")
     report.expect(not can_write(lab, PASSWORD, A), "the inventory's rule refuses the user on a")
     report.expect("write `host all all a.keel scram" in output, "the run corrects the rule for a")
-    report.expect(is_quiet, "a new database needs no restart, and no site is shared")
+    report.expect(is_quiet, "these settings need no restart, and no site is shared")
     report.expect(can_write(lab, PASSWORD), "the user writes to its database")
-    *values, buffers = sql(lab, "show max_connections; show jit; show shared_buffers").split()
-    report.expect(values == ["50", "off"], "the inventory's settings are in effect")
+    jit, buffers = sql(lab, "show jit; show shared_buffers").split()
+    report.expect(jit == "off", "the inventory's settings are in effect")
     report.expect(buffers != "128MB", f"shared_buffers follows the memory: {buffers}")
     report.expect(not laptop.play("postgresql", *options).changed, "another run changes nothing")
 
@@ -130,7 +135,7 @@ def changes(lab: Lab, report: Report, laptop: Laptop) -> None:
         lab.put(name, etcdoptions.SPEC, spec, mode=0o640)
         etcdoptions.apply(lab, name)
     lab.exec(A, [*PATRONICTL, "edit-config", "--force", "--pg", "synchronous_commit=local"])
-    parameters = {"log_statement": "ddl", "max_connections": 60}
+    parameters = {**postgresql_faults.PARAMETERS, "log_statement": "ddl", "max_connections": 120}
     own = {f"keel_{name}": value for name, value in OBJECTS.items()}
     of_another_role: dict[str, Any] = {
         name: [{"name": "other", "state": "absent"}] for name in OBJECTS

@@ -1,5 +1,6 @@
-"""The first year of a database that earlier releases have set up: the new playbook, a failover,
-a dropped table, a broken standby, an update, a replaced host, and the loss of all machines.
+"""The first year of a database that the previous release has set up: the new playbook, a
+failover, a dropped table, a broken standby, an update, a replaced host, and the loss of all
+machines.
 
 An application on b commits rows throughout. It loses none, except those that were not yet archived
 when all machines were lost.
@@ -49,7 +50,7 @@ class Story:
 def run(lab: Lab, report: Report) -> None:
     laptop = Laptop(lab, report)
     store = backup.SftpStore(lab, STORE)
-    earlier_releases(laptop, store)
+    previous_release(laptop, store)
     (writer,) = postgresql.start_writers(lab, [B])
     story = Story(lab, report, laptop, store, writer)
     for step in (new_playbook, failover, dropped_table, broken_standby, update, replaced_host):
@@ -65,20 +66,14 @@ def write_inventory(laptop: Laptop, **variables: object) -> None:
     laptop.write_inventory(hosts, keel_spec={"etcd": {"election_ms": 1500}}, **variables)
 
 
-def earlier_releases(laptop: Laptop, store: backup.SftpStore) -> None:
-    lab = laptop.lab
-    laptop.install_collection(sources.RELEASE_0_4)
+def previous_release(laptop: Laptop, store: backup.SftpStore) -> None:
+    laptop.install_collection(sources.PREVIOUS)
     laptop.prepare(*HOSTS, layers=postgresql.LAYERS)
-    write_inventory(laptop)
+    write_inventory(laptop, **store.variables())
     laptop.play("mesh")
     laptop.play("postgresql")
-    mode = postgresql.sql(lab, B, "show archive_mode")
-    laptop.report.expect(mode == "off", "the database of 0.4.0 archives nothing")
-    postgresql.create_table(lab, B)
-    postgresql.sql(lab, B, "create database app")
-    laptop.install_collection(sources.PREVIOUS)
-    write_inventory(laptop, **store.variables())
-    laptop.play("postgresql")
+    postgresql.create_table(laptop.lab, B)
+    postgresql.sql(laptop.lab, B, "create database app")
 
 
 def new_playbook(story: Story) -> None:
@@ -87,11 +82,9 @@ def new_playbook(story: Story) -> None:
     laptop.install_collection()
     write_inventory(laptop, keel_packages=laptop.copy_packages(), **story.store.variables())
     before = maintenance.processes(lab, HOSTS)
-    output = laptop.play("postgresql").output
+    laptop.play("postgresql")
     story.report.expect(maintenance.processes(lab, HOSTS) == before, "no server has restarted")
-    story.report.expect("postgresql_update" in output, "the run names the playbook for the restart")
     laptop.play("upgrade")
-    laptop.play("postgresql_update")
     primary = postgresql.wait_for_primary(lab, HOSTS)
     story.report.note(backup.wait_for_check(lab, primary, "backup", backup.OK))
 

@@ -1,10 +1,16 @@
-"""The only public member of three dies, and each survivor sees only itself. One `replace` on a
-terminal leads through the other commands, and finishes. No member is removed but the dead one."""
+"""The only public member of three dies, and each survivor sees only itself.
+
+The operator starts `replace` on both survivors. One command leads through the other commands and
+finishes, and the other cancels its token. There is one signer and no reset, and no member is
+removed but the dead one.
+"""
+
+import json
 
 from netns.machines.lab import Lab
 from netns.network.topology import Family, Nat, names
 from netns.scenario import Report
-from netns.steps.lost_relay import Disaster, Terminal
+from netns.steps.lost_relay import TOKEN, Disaster, Terminal
 
 A, B, C, D = names(4)
 
@@ -13,14 +19,19 @@ LINK = "5ms,0ms,0%"
 MEMBERS = 4
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM}
-MIXED = (B, D)
 
 
 def run(lab: Lab, report: Report) -> None:
     disaster = Disaster(lab, report, (B, C))
-    replace = Terminal(lab, report, B, disaster.hinted_command(B))
-    tokens = disaster.join_successor(replace, D)
-    report.expect(list(tokens) == [C], f"the join has printed tokens for {list(tokens)}")
-    disaster.start_join(C, tokens[C]).finish()
-    report.expect("Replaced a." in replace.finish(), "the waiting command has finished")
+    on_b, on_c = (Terminal(lab, report, name, disaster.hinted_command(name)) for name in (B, C))
+    on_c.read_until(TOKEN)
+    disaster.reconnect(on_b, D, C)
+
+    outputs = {one.name: one.finish() for one in (on_b, on_c)}
+    report.expect("Replaced a." in outputs[B], "the waiting command has finished")
+    took_over = [name for name, output in outputs.items() if "now the signer" in output]
+    signer = disaster.expect_signer((B, C, D))
+    report.expect(took_over == [signer], f"one command has taken over the signing: {took_over}")
+    invites = json.loads(disaster.type(C, "keel mesh invite --list --json"))["invites"]
+    report.expect([one["state"] for one in invites] == ["cancelled"], f"c's token: {invites}")
     disaster.expect_recovered(D)

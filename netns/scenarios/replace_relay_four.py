@@ -1,17 +1,20 @@
 """The only public member of four dies. b and d still reach each other, and c is cut off. A program
 drives the replacement by the JSON documents alone, and then moves the signer as suggested.
 
-The new machine is behind a provider's 1:1 NAT, so it does not know its own public address.
+The new machine is behind a provider's 1:1 NAT, so it does not know its own public address. a and
+c run the previous release.
 """
 
 import json
 import shlex
 from typing import Any
 
+from netns.images import sources
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Family, Name, Nat, names
 from netns.scenario import Failed, Report
+from netns.steps import releases
 from netns.steps.lost_relay import TOKEN_FILE, Disaster
 
 A, B, C, D, E = names(5)
@@ -19,6 +22,7 @@ A, B, C, D, E = names(5)
 NAME = "replace_relay_four"
 LINK = "5ms,0ms,0%"
 MEMBERS = 5
+IMAGE = sources.PREVIOUS.image
 FAMILY = Family.IPV4
 NAT = {B: Nat.MASQUERADE, C: Nat.RANDOM, D: Nat.MASQUERADE, E: Nat.ONE_TO_ONE}
 
@@ -26,6 +30,7 @@ Document = dict[str, Any]
 
 
 def run(lab: Lab, report: Report) -> None:
+    releases.upgrade(lab, report, B, D, E)
     disaster = Disaster(lab, report, (B, C, D))
     status, begun = call(lab, report, B, disaster.hinted_command(B))
     report.expect((status, begun["removed"]) == (4, []), f"nothing is removed: {begun['next']}")

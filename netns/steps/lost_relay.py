@@ -108,6 +108,12 @@ class Disaster:
         self.type(replace.name, accept.replace("ADDRESS", host))
         return {Name(name): token for name, token in re.findall(TOKEN, join.finish())}
 
+    def reconnect(self, replace: Terminal, machine: Name, cut_off: Name) -> None:
+        """Let the new machine join, and then the one survivor that `replace` cannot reach."""
+        tokens = self.join_successor(replace, machine)
+        self.report.expect(list(tokens) == [cut_off], f"the join has tokens for {list(tokens)}")
+        self.start_join(cut_off, tokens[cut_off]).finish()
+
     def expect_recovered(self, machine: Name) -> None:
         """The new machine is a, and the survivors have kept their addresses, cluster and data."""
         lab, report = self.lab, self.report

@@ -1,6 +1,6 @@
 """The doctor says ok of IPv4, bridges and guests only if it has seen every step work.
 
-The scenario `doctor_guests` has real packets.
+The scenario `guest` has real packets.
 """
 
 from ipaddress import IPv4Network, ip_network

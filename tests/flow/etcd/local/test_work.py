@@ -1,4 +1,4 @@
-"""A voter counts only while it does work. The scenario hanging_etcd has a real etcd."""
+"""A voter counts only while it does work. The scenario hanging_voter has a real etcd."""
 
 import pytest
 

@@ -1,23 +1,16 @@
-"""A running member's packages are upgraded. The upgrade restarts neither etcd nor the tunnel. `keel
-spec apply` restarts etcd once the other voters agree. Then a member gets a newer etcd."""
+"""Upgrades keel and etcd in a running mesh of a, b and c, whose key `before` is `kept`."""
 
 import json
-import tempfile
 from functools import partial
-from pathlib import Path
 
 from netns.images import image
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.scenarios.packages import active, apt, pid, raised
-from netns.steps import etcdcluster
-
-NAME = "upgrade"
-LINK = "5ms,0ms,0%"
-LAYERS = ("newer",)
-JOINED = True
+from netns.steps import etcdcluster, packaging
+from netns.steps.packaging import HIGHER_DEBS, active, apt, pid, starts
+from netns.steps.repository import APT_SECONDS
 
 A, B, C = names(3)
 TUNNEL = "keel-wireguard@keel0.service"
@@ -27,25 +20,16 @@ TRIGGERS = (
     "keel-channel.socket",
     "keel-passes.socket",
 )
-DEBS = ("/srv/keel.deb", "/srv/keel-overlay-etcd.deb")
 
 
-def run(lab: Lab, report: Report) -> None:
-    put(lab, A, "before", "kept")
-    with tempfile.TemporaryDirectory() as scratch:
-        for deb in raised(Path(scratch)):
-            lab.put(A, f"/srv/{deb.name}", deb.read_bytes())
-    upgrade(lab, report)
-    newer_etcd(lab, report)
-
-
-def upgrade(lab: Lab, report: Report) -> None:
+def upgrade_keel(lab: Lab, report: Report) -> None:
+    """The upgrade restarts nothing. `keel spec apply` restarts etcd once the others agree."""
+    packaging.put_higher_version(lab, A)
     same = partial(matches_spec, lab, A)
     lab.wait(same, PATIENCE_SECONDS, "a to match its spec")
-    report.expect(True, "a matches its spec before the upgrade")
     units = [unit for unit in ("etcd", TUNNEL) if active(lab, A, unit)]
     before = {unit: pid(lab, A, unit) for unit in units}
-    apt(lab, A, "install", *DEBS)
+    apt(lab, A, "install", *HIGHER_DEBS)
     after = {unit: pid(lab, A, unit) for unit in units}
     report.expect("etcd" in units and after == before, f"nothing was restarted: {after}")
     output = lab.journal(A, "-u", "keel-*", "-o", "cat")
@@ -55,14 +39,14 @@ def upgrade(lab: Lab, report: Report) -> None:
     report.expect(etcdcluster.get(lab, A, "before") == "kept", "the upgraded member serves")
     lab.wait(partial(restarts, lab, A), PATIENCE_SECONDS, "the other voters to agree")
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
-    waits(lab, report, A, "a is a voter again")
+    etcdcluster.wait_for_voters(lab, [A])
     status, output = keel(lab, A, "spec", "apply")
     idle = (status, output) == (0, "Nothing to do.\n")
     report.expect(idle, f"a second apply has nothing to do: {output!r}")
 
 
-def newer_etcd(lab: Lab, report: Report) -> None:
-    """Upgrade etcd on b, or on c if b is the leader."""
+def upgrade_etcd(lab: Lab, report: Report) -> Name:
+    """Upgrade etcd on b, or on c if b is the leader. Returns that member."""
     packages = image.layer("newer") / "repo"
     files = [f"/srv/newer/{one.name}" for one in packages.glob("*.deb")]
     for name in (B, C):
@@ -81,35 +65,22 @@ def newer_etcd(lab: Lab, report: Report) -> None:
     report.expect(set(document["next"]) == others, "keel names the members to upgrade next")
     report.expect(starts(lab, name) == before + 1, "etcd was restarted exactly once")
     report.expect(etcdcluster.get(lab, name, "before") == "kept", "the new etcd serves")
+    return name
 
 
-def starts(lab: Lab, name: Name) -> int:
-    return lab.journal(name, "-u", "etcd", "-o", "cat").count("etcd may start")
+def downgrade_etcd(lab: Lab, name: Name) -> None:
+    """Install a's version of etcd again, without a restart."""
+    version = lab.exec(A, ["dpkg-query", "-W", "-f=${Version}", "etcd-server"]).stdout
+    argv = ["env", "SYSTEMD_OFFLINE=1", "apt-get", "install", "-q", "-y", "--allow-downgrades"]
+    lab.exec(name, [*argv, f"etcd-server={version}", f"etcd-client={version}"], timeout=APT_SECONDS)
 
 
 def restarts(lab: Lab, name: Name) -> bool:
     return "- restart etcd with the new settings\n" in keel(lab, name, "spec", "apply")[1]
 
 
-def waits(lab: Lab, report: Report, name: Name, what: str) -> None:
-    took = lab.wait(partial(is_voter, lab, name), PATIENCE_SECONDS, f"{name} to be a voter")
-    report.note(f"{what} after {took:.0f} s")
-
-
-def is_voter(lab: Lab, name: Name) -> bool:
-    found = lab.exec(name, ["sh", "-c", ETCDCTL, "sh", "endpoint", "health"], check=False)
-    return found.returncode == 0
-
-
-ETCDCTL = f'set -- --command-timeout=30s "$@"\n{etcdcluster.ETCDCTL}'
-
-
 def matches_spec(lab: Lab, name: Name) -> bool:
     return keel(lab, name, "diff") == (0, "")
-
-
-def put(lab: Lab, name: Name, key: str, value: str) -> None:
-    etcdcluster.wait_for_write(lab, name, key, value, PATIENCE_SECONDS)
 
 
 def keel(lab: Lab, name: Name, *argv: str) -> tuple[int, str]:
