@@ -12,6 +12,7 @@ permissions:
 concurrency: release
 
 jobs:
+  # For a tag, that workflow runs every shard.
   test:
     uses: ./.github/workflows/test.yml
 
@@ -20,31 +21,12 @@ jobs:
     runs-on: ubuntu-24.04
     container: debian:trixie
     timeout-minutes: 30
-    env:
-      DEBIAN_FRONTEND: noninteractive
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - name: Install the tools
-        run: |
-          apt-get update -q
-          apt-get build-dep -q -y ./
-          apt-get install -q -y --no-install-recommends lintian python3-build
-      - name: Compare the tag with the version
-        run: |
-          version=$(dpkg-parsechangelog --show-field Version)
-          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
-            echo "::error::the tag is $GITHUB_REF_NAME, but debian/changelog has $version"
-            exit 1
-          fi
-      - name: Build the packages and the wheel
-        run: |
-          dpkg-buildpackage -us -uc -b --post-clean
-          lintian --allow-root --fail-on error,warning ../*.changes
-          python3 -m build --wheel --no-isolation --outdir dist
-          cp ../*.deb dist/
-      - uses: actions/upload-artifact@v4
+      - run: release/dist "$GITHUB_REF_NAME"
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -54,11 +36,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: make docs
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: site
           path: build/site
@@ -74,10 +56,10 @@ jobs:
       id-token: write
       pages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
@@ -86,26 +68,17 @@ jobs:
         env:
           KEY: ${{ vars.SIGNING_KEY_FINGERPRINT }}
           SIGNING_KEY: ${{ secrets.SIGNING_KEY }}
-        run: |
-          GNUPGHOME=$(mktemp -d)
-          export GNUPGHOME
-          trap 'gpgconf --kill all; rm -rf "$GNUPGHOME"' EXIT
-          gpg --batch --import <<<"$SIGNING_KEY"
-          unset SIGNING_KEY
-          make repository KEY="$KEY" DEBS="dist/*.deb"
-          cd dist
-          sha256sum -- *.deb *.whl >SHA256SUMS
-          gpg --batch --local-user "$KEY" --armor --detach-sign SHA256SUMS
-      - uses: actions/download-artifact@v4
+        run: env -u SIGNING_KEY release/sign "$KEY" <<<"$SIGNING_KEY"
+      - uses: actions/download-artifact@v8
         with:
           name: site
           path: build/site
       # The repository is copied last, so that no file of the site can replace a signed file.
       - run: cp -r build/repository/. build/site
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: build/site
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
