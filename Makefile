@@ -17,9 +17,22 @@ unexport PYTHONDONTWRITEBYTECODE
 -include netns/lab.mk tests/etcdpki/pki.mk tests/monitoring/alerts.mk tests/page/page.mk release/release.mk \
 	release/site/site.mk
 
-.PHONY: help
-help: ## list the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 19
+ALL_TARGETS = grep -hE '^[a-z-]+:.*\#\# ' $(MAKEFILE_LIST) | sed -E 's/:.*\#\# /\t/' | expand -t 19
+describe = for target in $(1); do $(ALL_TARGETS) | sed -n "s/^$$target /  &/p"; done
+
+.PHONY: help help-all
+help: ## list the common targets
+	@echo 'Without root:'
+	@$(call describe,tour unit test lint format simulate)
+	@printf '\nAs root on Debian 12 or 13:\n'
+	@$(call describe,demo check packages)
+	@printf '\nThe manual:\n'
+	@$(call describe,commands docs)
+	@printf '\nMore:\n'
+	@$(call describe,help-all)
+
+help-all: ## list all targets
+	@$(ALL_TARGETS) | sort
 
 $(VENV)/done: pyproject.toml
 	@tests/venv $(VENV)
@@ -28,9 +41,14 @@ $(VENV)/done: pyproject.toml
 .PHONY: venv
 venv: $(VENV)/done ## create the pinned Python environment, cached outside the checkout
 
+# The tour has a small environment of its own, because it is a newcomer's first command.
+TOUR_PACKAGES := cryptography msgspec pynacl pytest ruamel.yaml
+TOUR_VENV := $(KEEL_CACHE)/tour-$(shell ($(VENV_FACTS); echo $(TOUR_PACKAGES)) | sha256sum 2>/dev/null | cut -c1-12)
+
 .PHONY: tour
-tour: venv ## show keel's commands on simulated machines, without root
-	@$(PY) -m tests.tour
+tour: ## show keel's commands on simulated machines
+	@tests/venv $(TOUR_VENV) dev $(TOUR_PACKAGES)
+	@$(TOUR_VENV)/bin/python -m tests.tour
 
 # These tests run whole nodes, read all sources, wait for real timeouts, or try thousands of inputs.
 NOT_UNIT := flow house entrypoints system lab page channel etcdclient database/search \

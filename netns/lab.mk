@@ -45,9 +45,20 @@ image-coverage: image-deps ## run `test` and `lives` with Debian 13's Python, an
 lint-ansible: image-deps ## check the Ansible collection with ansible-lint
 	netns/ansiblelint
 
+.PHONY: lint-workflows
+lint-workflows: image-deps ## check GitHub's workflows with actionlint (needs micromamba)
+	python3 -m netns.commands.workflow_lint
+
 .PHONY: scenarios
 scenarios: lab-deps ## run the scenarios of `make check-all` (`netns/check NAME` runs one)
 	netns/check
+
+.PHONY: scenarios-fixed scenarios-shard
+scenarios-fixed: lab-deps ## run the scenarios that `make check-rest` adds to every shard
+	netns/check --fixed
+
+scenarios-shard: lab-deps ## run the shard of this commit (select another with KEEL_SHARD=N)
+	netns/check --shard "$$(netns/plan shard)"
 
 .PHONY: scenarios-long
 scenarios-long: lab-deps ## run the scenarios that `make check-all` leaves out
@@ -63,27 +74,26 @@ scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGu
 images-quick images-rest: images-%: lab-deps
 	netns/check --$* --images
 
-# Targets that mostly wait (etcd-test, the scenarios) run in parallel with targets that only compute,
-# so that no core is idle.
 .PHONY: check
-check: lab-deps ## run lint, the quick tests, the packages, real etcd and the main scenarios
-	$(MAKE) --jobs=4 --output-sync=target test etcd-test images-quick lint packages
-	netns/check --quick
+check: lab-deps venv ## run lint, the quick tests, the packages, real etcd and the main scenarios
+	@netns/maincheck
 
 # The other checks run one after the other beside the scenarios. More of them at once would prolong
 # the scenarios, whose appliances use CPU time for as long as they run. The guests of
 # scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
-.PHONY: check-rest scenarios-rest beside-scenarios
+.PHONY: check-rest scenarios-rest beside-scenarios other-checks
 check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
-	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
+	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible lint-workflows
 	$(MAKE) --jobs=3 scenarios-rest beside-scenarios scenarios-kernel
 
 scenarios-rest:
 	netns/check --rest
 
-beside-scenarios:
-	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts sequences
+beside-scenarios: other-checks
 	nice $(MAKE) image-test-third
+
+other-checks:
+	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts sequences tour
 
 .PHONY: check-all
 check-all: ## run `make check` and then `make check-rest`, as CI does

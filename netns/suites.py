@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from collections.abc import Iterable, Mapping
 from configparser import ConfigParser
 from pathlib import Path
 
+from netns.images.sources import CHECKOUT, GIT
+
 REQUIRED = Path(__file__).parent / "scenarios" / "required.txt"
-SELECTED = Path(__file__).parents[1] / ".ci" / "shard"
+DAY_SECONDS = 86400
 QUICK, FIXED, OUTSIDE = "quick", "fixed", "outside"
 
 Suites = Mapping[str, Mapping[str, int]]
@@ -28,8 +32,28 @@ def shards(suites: Suites) -> dict[int, str]:
     return {int(suite.split()[1]): suite for suite in suites if suite.startswith("shard ")}
 
 
-def selected_shard() -> int:
-    return int(SELECTED.read_text())
+def selected_shard(suites: Suites, checkout: Path = CHECKOUT) -> int:
+    """Return the shard that KEEL_SHARD names, or else that of the commit's day.
+
+    A hash of the commit would need about three times as many runs to reach every shard. It would
+    also give the correction of a failed shard another shard.
+    """
+    count = len(shards(suites))
+    named = os.environ.get("KEEL_SHARD")
+    if not named:
+        return _commit_time(checkout) // DAY_SECONDS % count + 1
+    if named not in map(str, shards(suites)):
+        raise SystemExit(f"lab: error: KEEL_SHARD is {named}, but the shards are 1 to {count}")
+    return int(named)
+
+
+def _commit_time(checkout: Path) -> int:
+    """Sources without a commit count as the first day."""
+    if not (checkout / ".git").exists():
+        return 0
+    argv = [*GIT, "log", "--max-count=1", "--no-show-signature", "--format=%ct"]
+    done = subprocess.run(argv, cwd=checkout, capture_output=True, text=True, check=False)
+    return int(done.stdout or 0)
 
 
 def third_of(shard: int) -> int:

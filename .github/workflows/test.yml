@@ -1,29 +1,89 @@
-# The part of `make check` that needs no root. `.ci/run` runs `make check` and `make check-rest`, on a
-# Debian machine with root.
+# Runs the lab in privileged Debian 13 containers. `netns/plan` lists the jobs, and `.ci/job` runs
+# each of them. CONTRIBUTING.md shows how to run a job by hand.
 name: test
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
   workflow_call: # release.yml runs the checks before it publishes
 
 permissions:
   contents: read
 
 jobs:
-  test:
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 5
+    outputs:
+      jobs: ${{ steps.plan.outputs.jobs }}
+      week: ${{ steps.plan.outputs.week }}
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - id: plan
+        env:
+          EVENT: >-
+            ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'night'
+            || github.ref_type == 'tag' && 'tag' || 'push' }}
+        run: |
+          jobs=$(netns/plan "$EVENT")
+          printf 'jobs=%s\nweek=%s\n' "$jobs" "$(date +%G-%V)" >>"$GITHUB_OUTPUT"
+
+  lab:
+    name: ${{ matrix.job }}
+    needs: plan
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13"] # those of Debian 12 and 13
+        job: ${{ fromJSON(needs.plan.outputs.jobs) }}
+    container:
+      image: debian:trixie
+      # The tests keep their files in /dev/shm, and listen on ::1. The lab creates control groups,
+      # and its cache cannot be on the container's overlay.
+      options: >-
+        --privileged --init --cgroupns=host --shm-size=8g --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - keel-cache:/var/cache/keel
+    env:
+      KEEL_IMAGES: /var/tmp/keel-images.tar.zst
     steps:
-      - uses: actions/checkout@v4
+      # Without git, the checkout would lack the history, from which the lab builds earlier releases.
+      - run: apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates git zstd
+      - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      # Each week has new images, so that the lab meets Debian's updates.
+      - uses: actions/cache@v5
+        with:
+          path: ${{ env.KEEL_IMAGES }}
+          key: images-${{ needs.plan.outputs.week }}-${{ hashFiles('netns/images/image.py') }}
+      - run: .ci/job ${{ matrix.job }}
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: journals-${{ strategy.job-index }}-${{ github.run_attempt }}
+          path: |
+            build/journals.tar.gz
+            build/check
+          if-no-files-found: ignore
+
+  # Debian 12 has Python 3.11. These checks need no root.
+  oldest-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.11"
       - run: make lint test docs

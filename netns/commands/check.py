@@ -33,7 +33,12 @@ from netns.runner import (
 from netns.scenario import discover
 from netns.uml import limits
 
-TARGETS = {"quick": "check", "rest": "check-rest", "long": "scenarios-long"}
+TARGETS = {
+    "quick": "check",
+    "fixed": "scenarios-fixed",
+    "rest": "check-rest",
+    "long": "scenarios-long",
+}
 LINK_TEST = "lab_itself"
 HEADERS = ("SCENARIO", "SECONDS", "CPU", "RESULT", "LINK", "WIREGUARD", "SEED")
 
@@ -73,6 +78,16 @@ def table(results: Sequence[Result]) -> str:
     lines.append(f"{count}, {left_out} left out" if left_out else count)
     lines += [f"{one.name}: {one.why}" for one in results if one.why]
     return "\n".join(lines) + "\n"
+
+
+def how_to_repeat(results: Iterable[Result], asked: argparse.Namespace) -> str:
+    """Return a line with the command that runs the failed scenarios again, or "" without any."""
+    failed = [one.name for one in results if one.verdict in ("failed", "crashed", "void")]
+    if not failed:
+        return ""
+    options = ["--kernel"] if asked.kernel else []
+    options += [f"--seed {asked.seed}"] if asked.seed != DEFAULT_SEED else []
+    return f"To repeat the failed scenarios, run: netns/check {' '.join([*options, *failed])}\n"
 
 
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -134,6 +149,8 @@ def selection(asked: argparse.Namespace, listed: suites.Suites, shard: int) -> l
     chosen = [suites.QUICK, *rest]
     if asked.quick:
         chosen = [suites.QUICK]
+    elif asked.fixed:
+        chosen = [suites.FIXED]
     elif asked.rest:
         chosen = rest
     elif asked.long:
@@ -153,7 +170,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if os.geteuid() != 0:
         sys.stderr.write("netns/check: error: the lab requires root\n")
         return 77
-    wanted = selection(asked, listed, suites.selected_shard())
+    wanted = selection(asked, listed, suites.selected_shard(listed))
     chosen = [scenarios[name] for name in wanted if name in scenarios]
     in_guests = asked.kernel and limits.needs_guest(probe.observe())
     if in_guests and (refusal := limits.refusal(wanted, platform.machine())):
@@ -175,4 +192,5 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.write(
             f"Took {took:.0f} s and {cpu:.0f} s of CPU time, with up to {at_once} at a time.\n"
         )
+        sys.stdout.write(how_to_repeat(results, asked))
     return exit_status(results, os.environ)

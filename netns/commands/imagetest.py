@@ -39,10 +39,11 @@ def main() -> int:
     """Return 0 if all tests passed."""
     parser = argparse.ArgumentParser(prog="netns/imagetest", description=__doc__)
     parser.add_argument("--coverage", action="store_true", help="check the line coverage")
-    text = "run only the third of the slower tests that belongs to the shard in .ci/shard"
+    text = "run only the third of the slower tests that belongs to `netns/plan shard`"
     parser.add_argument("--third", action="store_true", help=text)
     asked = parser.parse_args()
-    options = f"--third={suites.third_of(suites.selected_shard())}" if asked.third else ""
+    third = suites.third_of(suites.selected_shard(suites.read()))
+    options = f"--third={third}" if asked.third else ""
     script = PREPARE + (COVERAGE if asked.coverage else SLOWER_TESTS.format(options=options))
     if os.geteuid() != 0:
         sys.stderr.write("netns/imagetest: error: the lab requires root\n")

@@ -38,6 +38,7 @@ from netns.scenario import discover
 FIRST = (
     *("lint", "test", "packages", "etcd-test", "lab-test", "lint-ansible"),
     *("database-test", "page-test", "docs-test", "lint-certificates", "lint-alerts"),
+    *("lint-workflows", "tour"),
 )
 """These targets are short, so a failure shows early."""
 BESIDE_SCENARIOS = ("image-coverage", "image-test", "sequences", "simulate", "compare", "search")

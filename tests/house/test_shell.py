@@ -1,4 +1,4 @@
-"""The shell scripts in the packages and in the Ansible collection pass shellcheck."""
+"""The shell scripts in the packages, in the Ansible collection and of CI pass shellcheck."""
 
 import shutil
 import subprocess
@@ -38,6 +38,11 @@ def test_a_maintainer_script_passes_shellcheck(path):
 def test_the_collection_s_scripts_pass_shellcheck():
     for path in COLLECTION_SCRIPTS:
         check(path)
+
+
+def test_the_scripts_of_ci_pass_shellcheck():
+    for name in (".ci/run", ".ci/job", ".ci/container", "release/dist", "release/sign"):
+        check(REPOSITORY / name)
 
 
 def test_the_bash_completion_passes_shellcheck(tmp_path):

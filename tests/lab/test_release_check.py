@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from netns import suites
-from netns.commands import release_check
+from netns.commands import main_check, release_check
 from netns.commands.release_check import BESIDE_SCENARIOS, FIRST, LAST, NotOneCommit, Record
 from netns.images.sources import CHECKOUT
 from netns.runner import LEFT_OUT, Result
@@ -124,7 +124,7 @@ def test_a_new_file_is_a_change(record):
 def test_the_release_check_has_everything_that_ci_runs():
     recipes = (CHECKOUT / "netns/lab.mk").read_text()
     called = " ".join(re.findall(r"\$\(MAKE\)(.*)", recipes)).split()
-    in_ci = {word for word in called if not word.startswith("-")}
+    in_ci = {word for word in called if not word.startswith("-")} | set(main_check.TARGETS)
     groups = {"check", "check-rest", "beside-scenarios"}
     as_a_whole = {"images-quick", "images-rest", "scenarios-rest", "image-test-third"}
     assert in_ci - groups - as_a_whole <= set(TARGETS)

@@ -1,7 +1,13 @@
 """Every scenario has its turn in CI."""
 
+import os
+import subprocess
+
+import pytest
+
 from netns import suites
-from netns.commands.check import arguments, selection
+from netns.commands.check import arguments, how_to_repeat, selection
+from netns.runner import Result
 from netns.scenario import discover
 from tests.cases import cases
 from tests.house.docs_kit import REPOSITORY
@@ -37,9 +43,43 @@ def test_only_a_scenario_that_downloads_other_programs_is_outside_ci():
     assert set(LISTED[suites.OUTSIDE]) == {"applications", "next_debian"}
 
 
-def test_the_shards_are_numbered_from_one_and_one_is_selected():
+def test_the_shards_are_numbered_from_one():
     assert list(SHARDS) == list(range(1, len(SHARDS) + 1))
-    assert suites.selected_shard() in SHARDS
+
+
+def shard_after_commit(checkout, seconds):
+    identity = ["-c", "user.name=test", "-c", "user.email=test@example.org"]
+    argv = ["git", *identity, "commit", "--allow-empty", "--no-gpg-sign", "--message=test"]
+    date = {"GIT_COMMITTER_DATE": f"@{20000 * suites.DAY_SECONDS + seconds} +0000"}
+    subprocess.run(argv, cwd=checkout, env=os.environ | date, check=True)
+    return suites.selected_shard(LISTED, checkout)
+
+
+def test_the_commits_of_a_day_share_a_shard_and_the_next_days_have_all_others(
+    tmp_path, monkeypatch
+):
+    monkeypatch.delenv("KEEL_SHARD", raising=False)
+    assert suites.selected_shard(LISTED, tmp_path) == 1
+    subprocess.run(["git", "init", tmp_path], check=True)
+    days = [shard_after_commit(tmp_path, day * suites.DAY_SECONDS) for day in range(len(SHARDS))]
+    assert sorted(days) == list(SHARDS)
+    assert shard_after_commit(tmp_path, suites.DAY_SECONDS - 1) == days[0]
+
+
+def test_a_variable_overrides_the_shard(monkeypatch):
+    monkeypatch.setenv("KEEL_SHARD", "2")
+    assert suites.selected_shard(LISTED) == 2
+    for wrong in ("0", "two", str(len(SHARDS) + 1)):
+        monkeypatch.setenv("KEEL_SHARD", wrong)
+        with pytest.raises(SystemExit, match=f"the shards are 1 to {len(SHARDS)}"):
+            suites.selected_shard(LISTED)
+
+
+def test_a_failure_ends_with_the_command_that_repeats_it():
+    results = [Result(name=word, seconds=1, verdict=word) for word in ("passed", "failed", "void")]
+    asked = arguments(["--kernel", "--seed", "7"], [], LISTED)
+    assert how_to_repeat(results, asked).endswith("netns/check --kernel --seed 7 failed void\n")
+    assert not how_to_repeat(results[:1], asked)
 
 
 def test_every_third_of_the_slower_tests_has_its_turn_in_any_three_shards_in_a_row():
@@ -55,6 +95,11 @@ def test_the_shards_have_recorded_times_and_are_balanced():
     assert max(divisible) <= 1.5 * min(totals.values()), totals
 
 
+def test_no_shard_installs_the_saved_database_for_a_single_scenario():
+    sharing = {one.name for one in discover() if one.saved}
+    assert [shard for shard in SHARDS.values() if len(sharing & set(LISTED[shard])) == 1] == []
+
+
 def test_no_shard_has_more_heavy_work_than_fits_into_ci():
     """With `make check`, that is about 75 minutes on two slow cores."""
     heavy = {one.name for one in discover() if one.is_heavy}
@@ -68,6 +113,7 @@ def test_no_shard_has_more_heavy_work_than_fits_into_ci():
     {
         "as in CI": ("", "storm restore sites join reset kills"),
         "quick": ("--quick", "join"),
+        "fixed": ("--fixed", "restore reset kills"),
         "rest": ("--rest", "storm restore sites reset kills"),
         "long": ("--long", "clone vault"),
         "kernel": ("--kernel", "join lab_itself"),
