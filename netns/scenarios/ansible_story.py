@@ -42,6 +42,7 @@ DATABASE = {
     "postgresql_users": [{"name": "app", "password": "lab"}],
     "postgresql_databases": [{"name": "app", "owner": "app"}],
     "postgresql_parameters": {"max_connections": 50},
+    "postgresql_access_rules": ["local all all peer", "host all app b.keel scram-sha-256"],
 }
 
 
@@ -97,6 +98,9 @@ def play_mesh_despite_apt(laptop: Laptop) -> None:
 
 def set_up_database(laptop: Laptop, store: SftpStore) -> None:
     lab, report = laptop.lab, laptop.report
+    played = laptop.play("postgresql", check=False, postgresql_parameters={"work_mem": "8 apples"})
+    is_refused = played.status != 0 and "invalid value for parameter" in played.output
+    report.expect(is_refused, "an invalid setting is refused before there is a database")
     output = laptop.play("postgresql", VERBOSE, "--diff", postgresql_primary=C).output
     report.expect("A restore can go back to 2" in output, "the playbook ends with a backup")
     key = store.variables()["postgresql_backup_ssh_key"].splitlines()[4]
@@ -110,7 +114,9 @@ def set_up_database(laptop: Laptop, store: SftpStore) -> None:
 
 def use_database(lab: Lab, report: Report) -> None:
     as_app = f"{postgresql.LOCAL_PORT} user=app dbname=app password=lab"
-    postgresql.sql(lab, A, "create table own ()", target=as_app)
+    postgresql.sql(lab, B, "create table own ()", target=as_app)
+    refusal = lab.exec(A, ["psql", "-c", "select 1", as_app], check=False).stderr
+    report.expect("pg_hba.conf" in refusal, "the inventory's rule admits the user only on b")
     postgresql.sql(lab, A, "create table story (host text)")
     for name in HOSTS:
         insert = f"insert into story values ('{name}')"

@@ -62,7 +62,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def write_inventory(laptop: Laptop, **variables: Any) -> None:
-    """The saved database's backups end, so that a standby has to heal without an archive."""
+    """Turn off the saved database's backups, so that a standby has to heal without an archive."""
     hosts = {name: laptop.host(name) for name in EVERYONE}
     laptop.write_inventory(hosts, postgresql_backup_repository="none", **variables)
 

@@ -39,7 +39,7 @@ def upgrade_keel(lab: Lab, report: Report) -> None:
     report.expect(etcdcluster.get(lab, A, "before") == "kept", "the upgraded member serves")
     lab.wait(partial(restarts, lab, A), PATIENCE_SECONDS, "the other voters to agree")
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
-    etcdcluster.wait_for_voters(lab, [A])
+    etcdcluster.wait_for_write(lab, A, "restarted", "yes", PATIENCE_SECONDS)
     status, output = keel(lab, A, "spec", "apply")
     idle = (status, output) == (0, "Nothing to do.\n")
     report.expect(idle, f"a second apply has nothing to do: {output!r}")
