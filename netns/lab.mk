@@ -58,7 +58,7 @@ scenarios-fixed: lab-deps ## run the scenarios that `make check-rest` adds to ev
 	netns/check --fixed
 
 scenarios-shard: lab-deps ## run the shard of this commit (select another with KEEL_SHARD=N)
-	netns/check --shard "$$(netns/plan shard)"
+	shard=$$(netns/plan shard); netns/check --shard "$$shard"
 
 .PHONY: scenarios-long
 scenarios-long: lab-deps ## run the scenarios that `make check-all` leaves out
@@ -83,8 +83,9 @@ check: lab-deps venv ## run lint, the quick tests, the packages, real etcd and t
 # scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
 .PHONY: check-rest scenarios-rest beside-scenarios other-checks
 check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
-	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible lint-workflows
+	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
 	$(MAKE) --jobs=3 scenarios-rest beside-scenarios scenarios-kernel
+	$(MAKE) lint-workflows
 
 scenarios-rest:
 	netns/check --rest
@@ -96,7 +97,7 @@ other-checks:
 	$(MAKE) --jobs=1 database-test page-test docs-test lint-certificates lint-alerts sequences tour
 
 .PHONY: check-all
-check-all: ## run `make check` and then `make check-rest`, as CI does
+check-all: ## run `make check` and then `make check-rest`, as .ci/run does
 	$(MAKE) check
 	$(MAKE) check-rest
 

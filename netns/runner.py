@@ -171,7 +171,10 @@ def end_like_ctrl_c() -> None:
 
 
 def scenarios_at_once(*, in_guests: bool = False) -> int:
-    wanted = max(1, int(os.environ.get("KEEL_SCENARIOS_AT_ONCE", AT_ONCE)))
+    given = os.environ.get("KEEL_SCENARIOS_AT_ONCE") or str(AT_ONCE)
+    if not given.isdecimal():
+        raise SystemExit(f"lab: error: KEEL_SCENARIOS_AT_ONCE is {given}, which is not a number")
+    wanted = max(1, int(given))
     return min(wanted, len(guest.processors())) if in_guests else wanted
 
 

@@ -48,12 +48,14 @@ def selected_shard(suites: Suites, checkout: Path = CHECKOUT) -> int:
 
 
 def _commit_time(checkout: Path) -> int:
-    """Sources without a commit count as the first day."""
+    """Sources that are no clone count as the first day."""
     if not (checkout / ".git").exists():
         return 0
     argv = [*GIT, "log", "--max-count=1", "--no-show-signature", "--format=%ct"]
-    done = subprocess.run(argv, cwd=checkout, capture_output=True, text=True, check=False)
-    return int(done.stdout or 0)
+    done = subprocess.run(argv, cwd=checkout, stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        raise SystemExit("lab: error: git cannot read the commit\nlab: hint: set KEEL_SHARD=1")
+    return int(done.stdout)
 
 
 def third_of(shard: int) -> int:

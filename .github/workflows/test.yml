@@ -52,6 +52,7 @@ jobs:
       volumes:
         - keel-cache:/var/cache/keel
     env:
+      LANG: C.UTF-8
       KEEL_IMAGES: /var/tmp/keel-images.tar.zst
     steps:
       # Without git, the checkout would lack the history, from which the lab builds earlier releases.
@@ -60,13 +61,16 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      # Each week has new images, so that the lab meets Debian's updates.
+      # Each week has new images, so that they include Debian's updates.
       - uses: actions/cache@v5
         with:
           path: ${{ env.KEEL_IMAGES }}
           key: images-${{ needs.plan.outputs.week }}-${{ hashFiles('netns/images/image.py') }}
+      # The runner's AppArmor would apply its profile for tcpdump to the appliances too.
+      - run: mount -t securityfs securityfs /mnt && printf tcpdump >/mnt/apparmor/.remove
+        continue-on-error: true
       - run: .ci/job ${{ matrix.job }}
-      - if: failure()
+      - if: failure() || cancelled()
         uses: actions/upload-artifact@v7
         with:
           name: journals-${{ strategy.job-index }}-${{ github.run_attempt }}

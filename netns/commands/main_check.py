@@ -6,6 +6,8 @@ the part fails. On a terminal, the last line names the parts that are running.
 
 from __future__ import annotations
 
+import contextlib
+import os
 import shutil
 import signal
 import subprocess
@@ -59,6 +61,8 @@ class Check:
         """Return 0 if every part has passed."""
         begun = time.monotonic()
         self.logs.mkdir(parents=True, exist_ok=True)
+        for old in self.logs.glob("*.log"):
+            old.unlink()
         for stage in stages:
             if not self.failed:
                 self._run_stage(stage)
@@ -85,17 +89,26 @@ class Check:
                 for ended in [one for one in running if one.process.poll() is not None]:
                     running.remove(ended)
                     self._report(ended)
-        except KeyboardInterrupt:  # The parts have got Ctrl-C too, and take their labs down.
-            self._print("Stopping. Waiting for the parts that are running.")
+        finally:  # After a signal or a closed pipe, the parts must take their labs down.
+            for one in running:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(one.process.pid, signal.SIGINT)
+            if running:
+                with contextlib.suppress(OSError):
+                    self._print("Stopping. Waiting for the parts that are running.")
             for one in running:
                 one.process.wait()
-            raise
 
     def _start(self, command: Command) -> Running:
         log = self.logs / f"{command[-1]}.log"
         with log.open("wb") as file:
             process = subprocess.Popen(
-                command, cwd=CHECKOUT, stdin=subprocess.DEVNULL, stdout=file, stderr=file
+                command,
+                cwd=CHECKOUT,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+                process_group=0,
             )
         return Running(command, process, log, time.monotonic())
 
@@ -107,6 +120,7 @@ class Check:
             return
         self.failed.append(ended.command)
         details = ended.log.read_text(errors="replace").splitlines()[-SHOWN_LINES:]
+        details = details or [f"The log is empty. Check the free space in {self.logs}."]
         self._print("\n".join([f"FAILED {line}", *(f"    {one}" for one in details)]))
 
     def _show(self, running: Sequence[Running]) -> None:
@@ -133,7 +147,12 @@ def main() -> int:
         Stage([("make", target) for target in TARGETS], TARGETS_AT_ONCE),
         Stage([("netns/check", name) for name in scenarios], runner.scenarios_at_once()),
     ]
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # Else the parts could ignore it.
+    runner.end_like_ctrl_c()
     try:
         return Check(LOGS, sys.stdout).run(stages)
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
+    except OSError as error:
+        sys.stderr.write(f"make check: error: {error}\n")
+        return 1

@@ -1,6 +1,9 @@
 """`make check` prints one line for each part, and details only of a failure."""
 
 import io
+import sys
+
+import pytest
 
 from netns.commands.main_check import ERASE_LINE, Check, Stage
 
@@ -46,6 +49,28 @@ def test_a_part_that_a_signal_ends_has_failed(tmp_path):
 def test_no_more_parts_run_at_once_than_the_stage_allows(tmp_path):
     alone = f"mkdir {tmp_path}/lock && sleep 0.3 && rmdir {tmp_path}/lock"
     assert run(tmp_path, Stage([part("a", alone), part("b", alone)], 1))[0] == 0
+
+
+def test_a_closed_pipe_interrupts_the_running_parts_and_waits_for_them(tmp_path):
+    class ClosedPipe(io.StringIO):
+        def write(self, text):
+            raise BrokenPipeError
+
+    program = f"""
+import pathlib, signal, time
+signal.signal(signal.SIGINT, signal.default_int_handler)
+try:
+    pathlib.Path("{tmp_path}/ready").touch()
+    time.sleep(60)
+except KeyboardInterrupt:
+    pathlib.Path("{tmp_path}/cleaned").touch()
+"""
+    first = part("first", f"until [ -e {tmp_path}/ready ]; do sleep 0.05; done")
+    with pytest.raises(BrokenPipeError):
+        run(
+            tmp_path, Stage([first, (sys.executable, "-c", program, "lab")], 2), output=ClosedPipe()
+        )
+    assert (tmp_path / "cleaned").exists()
 
 
 def test_only_a_terminal_shows_what_is_running(tmp_path):
