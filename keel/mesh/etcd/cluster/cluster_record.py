@@ -12,6 +12,8 @@ Invariants:
      expired, or if the signer or the roots have changed, because the member would reject it.
 (D4) No record is signed for a learner that lacks the trusted roots. The learner would reject each
      record, and each record changes the signer's files, which the members then fetch again.
+(D5) The record of the signer's own replacement is sent to nobody. A member that has not recorded
+     its first leader yet would take that record for its own replacement, and move its data aside.
 """
 
 from keel.mesh.etcd.ca import signing
@@ -86,7 +88,8 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
         # A member may have lost a later record, which it got as a learner. That member still knows
         # the later epoch, and would reject this record.
         stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
-        if not lacking or (record.state is RecordState.EXISTING and not stale):
+        is_for_all = record.state is RecordState.EXISTING and record.replaces is None  # (D5)
+        if not lacking or (is_for_all and not stale):
             return raw, lacking
     raw = sign(host, node, listed)
     if node.address in member_list.addresses(listed):

@@ -78,6 +78,20 @@ def test_no_further_record_is_signed_while_a_replaced_member_has_not_started(wor
     whole_again(world, "b")
 
 
+def test_the_signer_s_replacement_costs_no_other_member_its_data(world):
+    """c has not recorded its first leader yet, so it would accept a new member ID unasked."""
+    host = world.host("c")
+    before = replace(files.load_cluster(host), stage=Stage.STARTING, member_id=None)
+    host.save(host.paths.etcd_cluster, before)
+    lose(world, "a")
+    recover(world, "a")
+    world.timers("a", seconds=7.0, rounds=4)
+    after = files.load_cluster(host)
+    assert after.epoch > before.epoch
+    assert (after.attempt, after.replaced) == (before.attempt, None)
+    whole_again(world, "a")
+
+
 def test_the_old_data_is_moved_aside(world):
     node = world.net.nodes["b"]
     node.units.stop(UNIT)
