@@ -1,8 +1,8 @@
 """The only public member of three dies, and each survivor sees only itself.
 
-The operator starts `replace` on both survivors. One command leads through the other commands and
-finishes, and the other cancels its token. There is one signer and no reset, and no member is
-removed but the dead one.
+The operator starts `replace` on both survivors, and follows the steps of one command. Either
+command may then do the repair, and the unused token is cancelled. There is one signer and no reset,
+and no member is removed but the dead one.
 """
 
 import json
@@ -28,10 +28,10 @@ def run(lab: Lab, report: Report) -> None:
     disaster.reconnect(on_b, D, C)
 
     outputs = {one.name: one.finish() for one in (on_b, on_c)}
-    report.expect("Replaced a." in outputs[B], "the waiting command has finished")
     took_over = [name for name, output in outputs.items() if "now the signer" in output]
     signer = disaster.expect_signer((B, C, D))
     report.expect(took_over == [signer], f"one command has taken over the signing: {took_over}")
+    report.expect("Replaced a." in outputs[signer], "that command has finished the replacement")
     invites = json.loads(disaster.type(C, "keel mesh invite --list --json"))["invites"]
     report.expect([one["state"] for one in invites] == ["cancelled"], f"c's token: {invites}")
     disaster.expect_recovered(D)
