@@ -74,10 +74,9 @@ scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGu
 images-quick images-rest: images-%: lab-deps
 	netns/check --$* --images
 
-# venv is no prerequisite, because `make --jobs` would then install it before the host is checked.
+# The parts create venv. As a prerequisite, `make --jobs` would create it before the host is checked.
 .PHONY: check
 check: lab-deps ## run lint, the quick tests, the packages, real etcd and the main scenarios
-	@$(MAKE) --silent venv
 	@netns/maincheck
 
 # The other checks run one after the other beside the scenarios. More of them at once would prolong
