@@ -31,7 +31,8 @@ def run(lab: Lab, report: Report) -> None:
     took_over = [name for name, output in outputs.items() if "now the signer" in output]
     signer = disaster.expect_signer((B, C, D))
     report.expect(took_over == [signer], f"one command has taken over the signing: {took_over}")
-    report.expect("Replaced a." in outputs[signer], "that command has finished the replacement")
+    finished = "Replaced a." in outputs[took_over[0]]
+    report.expect(finished, "that command has finished the replacement")
     invites = json.loads(disaster.type(C, "keel mesh invite --list --json"))["invites"]
     report.expect([one["state"] for one in invites] == ["cancelled"], f"c's token: {invites}")
     disaster.expect_recovered(D)
