@@ -74,7 +74,7 @@ scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGu
 images-quick images-rest: images-%: lab-deps
 	netns/check --$* --images
 
-# The parts create venv. As a prerequisite, `make --jobs` would create it before the host is checked.
+# The parts create venv. If venv were a prerequisite, `make --jobs` would not check the host first.
 .PHONY: check
 check: lab-deps ## run lint, the quick tests, the packages, real etcd and the main scenarios
 	@netns/maincheck
