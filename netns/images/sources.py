@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.9.1", commit="35106c84867b5f0ccd6d85eee8d15fa8d519109b", image="released"
+    version="0.10.0", commit="09a70fcd286fd95de32772a4bcfb1ae87f785684", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(
