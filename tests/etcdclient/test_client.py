@@ -1,5 +1,6 @@
 """The client for etcd's gateway (J1 to J5), against answers recorded from real etcd."""
 
+import gzip
 import json
 import os
 import ssl
@@ -112,6 +113,29 @@ def test_the_quota_is_read_from_the_metrics(gateway, value, quota):
     name = b"etcd_server_quota_backend_bytes"
     gateway.says(b"# TYPE %s gauge\n%s %s\n" % (name, name, value))
     assert gateway.client.quota() == quota
+
+
+QUOTA_PACKED = gzip.compress(b"etcd_server_quota_backend_bytes 2.68435456e+08\n")
+
+
+def test_the_metrics_are_requested_with_gzip(gateway):
+    gateway.says(QUOTA_PACKED)
+    assert gateway.client.quota() == 256 << 20
+    assert asked(gateway)[1]["accept-encoding"] == "gzip"
+
+
+@pytest.mark.parametrize(
+    ("packed", "text"),
+    [
+        (gzip.compress(bytes(5 << 20)), "too large"),
+        (QUOTA_PACKED[:-12], "truncated"),
+        (QUOTA_PACKED[:-8] + bytes(8), "malformed"),
+    ],
+    ids=["large", "truncated", "damaged"],
+)
+def test_packed_metrics_must_be_small_and_whole(gateway, packed, text):
+    gateway.says(packed)
+    assert text in error_of(gateway.client.quota).message
 
 
 def test_the_slow_syncs_are_read_from_the_histogram(gateway):

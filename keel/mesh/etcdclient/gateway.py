@@ -273,7 +273,7 @@ class GatewayClient:
             return parse_transfers(self._metrics(timeout_seconds))
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._transport.connect_plain(self._ports.metrics, deadline) as sock:
-            return parse_transfers(self._transport.request(sock, deadline, "GET /metrics"))
+            return parse_transfers(self._transport.metrics(sock, deadline))
 
     def peer_port_members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
         """Read this etcd's own copy of the member list from the peer port, which also responds on a
@@ -287,7 +287,7 @@ class GatewayClient:
     def _metrics(self, timeout_seconds: float) -> bytes:
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
-            return self._transport.request(sock, deadline, "GET /metrics")
+            return self._transport.metrics(sock, deadline)
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})

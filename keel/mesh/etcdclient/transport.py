@@ -5,6 +5,7 @@ The invariants are those of keel.mesh.etcdclient.gateway.
 
 import socket
 import ssl
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from ipaddress import IPv6Address
@@ -23,6 +24,8 @@ from keel.system.http_answer import TooLarge, connect, read_answer
 Json = Mapping[str, Any]
 MAX_ANSWER_BYTES = 4 << 20
 CONNECT_SECONDS = 10.0
+GZIP_MAGIC = b"\x1f\x8b"
+GZIP_FORMAT = 16 + zlib.MAX_WBITS
 GRPC_SHARE = 0.75
 """Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
 own request timeout with keel's election timeout."""
@@ -59,6 +62,7 @@ class Transport:
         request: Json | None = None,
         *,
         max_bytes: int = MAX_ANSWER_BYTES,
+        headers: tuple[str, ...] = (),
     ) -> bytes:
         body = "" if request is None else msgspec.json.encode(request).decode()  # bytes as base64
         left = deadline.timeout(self._clock)
@@ -68,6 +72,7 @@ class Transport:
             "Content-Type: application/json",
             f"Content-Length: {len(body)}",
             f"Grpc-Timeout: {round(left * GRPC_SHARE * 1000)}m",
+            *headers,
         )
         sock.settimeout(left)
         sock.sendall("\r\n".join((*head, "", body)).encode("ascii"))
@@ -75,6 +80,11 @@ class Transport:
         if status != 200:
             raise parse_error(status, raw)
         return raw
+
+    def metrics(self, sock: socket.socket, deadline: Deadline) -> bytes:
+        """The metrics have 171 kB, which take too long on a narrow link. With gzip they have 12."""
+        raw = self.request(sock, deadline, "GET /metrics", headers=("Accept-Encoding: gzip",))
+        return _unpacked(raw) if raw.startswith(GZIP_MAGIC) else raw
 
     def _context(self, credential: Path) -> ssl.SSLContext:
         """Create a new TLS context for each call, because certificates change while keel runs."""
@@ -113,6 +123,19 @@ class Transport:
         ):
             leaf = secured.getpeercert(binary_form=True) or b""
         return leaf, authorities(messages.get(CERTIFICATE_REQUEST, b""))
+
+
+def _unpacked(packed: bytes) -> bytes:
+    unpacker = zlib.decompressobj(GZIP_FORMAT)
+    try:
+        raw = unpacker.decompress(packed, MAX_ANSWER_BYTES + 1)
+    except zlib.error as error:
+        raise EtcdError(GrpcCode.INTERNAL, f"the response is malformed: {error}") from error
+    if len(raw) > MAX_ANSWER_BYTES:
+        raise TooLarge
+    if not unpacker.eof:
+        raise ConnectionAbortedError("the response is truncated")
+    return raw
 
 
 @contextmanager
