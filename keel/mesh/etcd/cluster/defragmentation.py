@@ -10,9 +10,9 @@ Invariants:
 (E2) The tend defragments only with the consent of the other voters, as for a restart.
 (E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
 (E4) The quota alarm is disarmed only after the database of every serving member is below that
-     member's own quota. A member whose quota cannot be read is not checked.
+     member's own quota. If that member's etcd does not report the quota, the announced one counts.
 (E5) Nothing is defragmented while a member sends its database. That member would wait for the end
-     of the copy, and answer no request meanwhile.
+     of the copy, and answer no request meanwhile. A member that does not say so may be sending.
 """
 
 import contextlib
@@ -112,7 +112,15 @@ def defragment(host: Host, node: Node) -> Defragmented:
 def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> None:
     """A former leader may still be sending, so every member is asked (E5)."""
     for db in databases:
-        if names := data_copy.receivers(host, node, db.address):
+        try:
+            names = data_copy.ask_receivers(host, node, db.address)
+        except EtcdError as error:
+            raise Refused(
+                "space-unhealthy",
+                f"cannot check whether {db.name} is sending its database: {error.message}",
+                f"run this command again. If the link to {db.name} is slow, run it on {db.name}",
+            ) from error
+        if names:
             raise Refused(
                 "space-copying",
                 f"cannot defragment {db.name} while it sends its database to {join_names(names)}",
@@ -177,11 +185,9 @@ def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult
         if any(_is_fragmented(db.status) for db in others):
             return nothing("this member is the leader, and is defragmented after the others")
     _refuse_small_disk(node.name, own, host.machine.free_bytes(host.paths.etcd_data.parent))
-    waiting = restart.in_turn(
-        host,
-        node,
-        lambda: _defragment(host, LOCALHOST, LOCALHOST, node.name),
-        what="the defragmentation of this member",
+    what = "the defragmentation of this member"
+    waiting = data_copy.until_sent(host, node, what) or restart.in_turn(  # (E5)
+        host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST, node.name), what=what
     )
     if waiting is not None:
         return waits(waiting)

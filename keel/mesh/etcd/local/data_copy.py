@@ -9,7 +9,9 @@ Invariants:
      has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
 (C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
      the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
-(C3) A copy that etcd does not confirm counts as none. An unknown name or total hides no copy.
+(C3) A timeout hides no copy, and nor does an unknown name or total. A growing file counts as a copy
+     unless etcd denies the copy, or is down.
+(C4) A member rejects a database from a former leader. So such a copy delays no interruption.
 """
 
 from collections.abc import Iterable
@@ -22,8 +24,9 @@ from keel.errors import DiskTrouble, EtcdError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.ids import id_text
-from keel.mesh.etcd.local import in_use
+from keel.mesh.etcd.local import in_use, status as local_status
 from keel.mesh.etcd.local.copy_progress import (
     FOLLOW,
     CopyAnswer,
@@ -44,6 +47,7 @@ from keel.unit_names import ETCD_UNIT
 PROGRESS_SECONDS = 120.0  # The log arrives in pieces of 1 MB, which take a minute at 17 kB/s.
 LEAST_LOG_BYTES = 1 << 20  # Every start receives a few entries.
 ASK_SECONDS = 5.0
+BUSY_LINK_SECONDS = 20.0  # A sender's answer shares the link with its copy.
 READY_SECONDS = 1.0
 END_OF_COPY = "the end of a copy"
 PARTIAL_PREFIX = "tmp"  # etcd's name for a database that is arriving
@@ -52,11 +56,16 @@ PARTIAL_PREFIX = "tmp"  # etcd's name for a database that is arriving
 def incoming(host: Host, node: Node, unit: UnitState | None = None) -> DataCopy | None:
     """Return the copy that this node's etcd is receiving (C1)."""
     unit = unit or host.units.state(ETCD_UNIT)
-    with suppress(EtcdError, DiskTrouble):  # (C3)
-        if database := _growing(host, host.paths.etcd_raft_snapshots, prefix=PARTIAL_PREFIX):
-            return _of_database(host, node, database)
-        if unit.active == "activating" and _growing(host, host.paths.etcd_log, suffix=".wal"):
-            return _of_log(host, node)
+    with suppress(DiskTrouble):
+        database = _growing(host, host.paths.etcd_raft_snapshots, prefix=PARTIAL_PREFIX)
+        try:
+            if database:
+                return _of_database(host, node, database)
+            if unit.active == "activating" and _growing(host, host.paths.etcd_log, suffix=".wal"):
+                return _of_log(host, node)
+        except EtcdError as error:
+            if error.grpc_code == GrpcCode.DEADLINE:  # (C3)
+                return DataCopy(received_bytes=host.snapshots.size(database) if database else 0)
     return None
 
 
@@ -114,12 +123,23 @@ def _of_log(host: Host, node: Node) -> DataCopy | None:
 
 
 def receivers(host: Host, node: Node, sender: IPv6Address) -> tuple[str, ...]:
-    """Return the names of the members to which the etcd at `sender` is sending its database."""
-    with suppress(EtcdError):  # (C3)
-        if ids := _transfers(host, LOCALHOST if sender == node.address else sender).sends_to:
-            listed = _addresses(host, sender)
-            return tuple(sorted(_name(node, one, listed.get(one)) for one in ids))
-    return ()
+    """Like `ask_receivers`, but only for a report: an etcd that does not respond names nobody."""
+    try:
+        return ask_receivers(host, node, sender)
+    except EtcdError:
+        return ()
+
+
+def ask_receivers(host: Host, node: Node, sender: IPv6Address) -> tuple[str, ...]:
+    """Return the names of the members to which the etcd at `sender` is sending its database.
+
+    Raise EtcdError if that etcd does not respond (C3).
+    """
+    etcd = host.etcd_at(LOCALHOST if sender == node.address else sender)
+    seconds = ASK_SECONDS if sender == node.address else BUSY_LINK_SECONDS
+    ids = etcd.transfers(timeout_seconds=seconds).sends_to
+    listed = _addresses(host, sender) if ids else {}
+    return tuple(sorted(_name(node, one, listed.get(one)) for one in ids))
 
 
 def _name(node: Node, member_id: int, address: IPv6Address | None) -> str:
@@ -144,11 +164,26 @@ def until_copied(host: Host, node: Node, what: str) -> Waiting | None:
     if copy := incoming(host, node):
         why = f"etcd is {copy.describe(node.view)}"
         return Waiting(what=what, waiting_for=END_OF_COPY, why=why, remedy=FOLLOW)
-    if names := receivers(host, node, node.address):
-        why = f"etcd is sending its database to {join_names(names)}"
-        remedy = f"wait for the end of the copy. Or {how_to_end(names)}"
-        return Waiting(what=what, waiting_for=END_OF_COPY, why=why, remedy=remedy)
-    return None
+    sending = until_sent(host, node, what)
+    own = local_status.status(host) if sending else None
+    is_follower = own is not None and own.leader not in (0, own.member_id)
+    return None if is_follower else sending  # (C4)
+
+
+def until_sent(host: Host, node: Node, what: str) -> Waiting | None:
+    """Return why `what` must wait for this node's etcd to send its database."""
+    try:
+        names = ask_receivers(host, node, node.address)
+    except EtcdError as error:
+        if error.grpc_code != GrpcCode.DEADLINE or local_status.status(host) is None:
+            return None  # etcd is down, or it hangs.
+        why = "etcd has not reported in time whether it is sending its database"
+        return Waiting(what=what, waiting_for="this node's etcd", why=why, remedy="try again")
+    if not names:
+        return None
+    why = f"etcd is sending its database to {join_names(names)}"
+    remedy = f"wait for the end of the copy. Or {how_to_end(names)}"
+    return Waiting(what=what, waiting_for=END_OF_COPY, why=why, remedy=remedy)
 
 
 def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[Member, DataCopy]:

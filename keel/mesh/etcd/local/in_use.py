@@ -3,10 +3,10 @@
 Every sync imports this module, so the module must not import the PKI.
 """
 
-import contextlib
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError
+from keel.mesh.membership.members import quota_of
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.record_types import StateRecord
@@ -31,8 +31,15 @@ def loaded_settings(host: Host) -> Loaded | None:
 
 
 def quota_mb(host: Host, address: IPv6Address) -> int | None:
-    """Return the quota of the etcd at `address`, or None if that etcd reports none."""
-    with contextlib.suppress(EtcdError):
-        if quota := host.etcd_at(address).quota(timeout_seconds=ASK_SECONDS):
-            return max(1, quota >> 20)
-    return None
+    """Return the quota of the etcd at `address`, or None if that etcd has none.
+
+    If that etcd does not respond, return the quota that its member has announced. ::1 has no such
+    member.
+    """
+    try:
+        quota = host.etcd_at(address).quota(timeout_seconds=ASK_SECONDS)
+    except EtcdError:
+        node = store.load(host)
+        member = node.view.by_address(address) if node else None
+        return quota_of(member) if member else None
+    return max(1, quota >> 20) if quota else None

@@ -6,15 +6,19 @@ Invariants:
 (U1) `keel spec apply` refuses a lower quota that cannot hold the database, and a pass ignores it.
 (U2) The start guard refuses a quota that the data of a serving cluster has outgrown. A member with
      the same quota as that cluster may start, and so may a member that a lost quorum needs.
+(U3) A missing answer does not show that the data fits. A quota is lowered only if the leader has
+     reported its size. The same holds for a start beside a member with a larger quota, unless no
+     member names a leader: then the quorum may need this start.
 """
 
 import contextlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, Refused
+from keel.mesh.channel import rpc
 from keel.mesh.etcd.local import in_use, quota_policy, status as local_status
-from keel.mesh.etcdmsg import savereceived
+from keel.mesh.etcdmsg import PROBE, PROBE_SECONDS, Probe, ProbeAnswer, savereceived
 from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, quota_of, stated_quota_of
@@ -27,7 +31,9 @@ from keel.record_types import StateRecord
 
 TOO_SMALL = "quota-too-small"
 HERE = "this node"
-MOST_ASKED = 3
+MOST_ASKED = 3  # by the status, which must not wait long for dead members
+
+Statuses = Mapping[IPv6Address, EtcdStatus]
 
 
 class Outgrown(StateRecord, frozen=True, kw_only=True):
@@ -108,41 +114,38 @@ def unusable_for_recovery(state: State, voters: Iterable[IPv6Address]) -> Refuse
     stated = state.spec.etcd.stated("quota_mb")
     if stated is None or _has_data(state.host):
         return None
-    outgrown = _find_outgrown(state.host, stated, voters)
+    statuses = _ask_until_leader(state.host, list(voters)[:MOST_ASKED])
+    outgrown = _find_outgrown(state.host, stated, statuses)
     return outgrown.refusal() if outgrown else None
 
 
 def unusable_in_cluster(state: State, own: EtcdStatus | None) -> Refused | None:
-    """Like `unusable`, but the other members' databases count too."""
-    stated = state.spec.etcd.stated("quota_mb")
-    if stated is None:
-        return None
-    others = (member.address for member in _other_members(state))
-    return unusable(state, own) or unusable(state, _largest(state.host, stated, own, others))
+    """Like `unusable`, but a lower quota must also hold the other members' databases.
 
-
-def _largest(
-    host: Host, quota_mb: int, own: EtcdStatus | None, others: Iterable[IPv6Address]
-) -> EtcdStatus | None:
-    """Return the status of the largest database, or None if this node's etcd does not respond.
-
-    This member may lag. So the other members are asked too, but only if the quota is lowered.
+    This member may lag, so its own database proves nothing.
     """
-    present_mb = max(unit_quota.installed(host) or 0, space_sample.load(host, None).quota_mb or 0)
-    if own is None or quota_mb >= present_mb:
-        return own
-    found = [own]
-    for address in others:
-        with contextlib.suppress(EtcdError):
-            found.append(host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS))
-    return max(found, key=lambda status: status.db_size_bytes)
+    stated = state.spec.etcd.stated("quota_mb")
+    if stated is None or own is None:
+        return None
+    refusal = unusable(state, own)
+    if refusal or not _is_lowered(state.host, stated):
+        return refusal
+    others = _ask_all(state.host, (member.address for member in _other_members(state)))
+    statuses = [own, *others.values()]
+    refusal = unusable(state, max(statuses, key=lambda status: status.db_size_bytes))
+    if refusal is None and own.leader and not any(map(_leads, statuses)):
+        return _size_unknown(stated)  # (U3)
+    return refusal
 
 
-def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]) -> None:
+def refuse_start(host: Host, quota_mb: int | None, others: Collection[IPv6Address]) -> None:
     """For the start guard (U2). A refusal starts a pass, which may install the cluster's quota."""
     path = host.paths.etcd_outgrown
-    outgrown = _find_outgrown(host, quota_mb, others) if quota_mb else None
+    statuses = _ask_until_leader(host, others) if quota_mb else {}
+    outgrown = _find_outgrown(host, quota_mb, statuses) if quota_mb else None
     if outgrown is None:
+        if quota_mb and _must_hear_leader(host, quota_mb, others, statuses):
+            raise _size_unknown(quota_mb)
         if host.files.exists(path):
             host.files.remove(path)
         return
@@ -155,33 +158,92 @@ def refuse_start(host: Host, quota_mb: int | None, others: Iterable[IPv6Address]
 
 def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Address]) -> None:
     """Make the start guard's check before etcd is stopped. This changes nothing."""
-    if quota_mb is None:
+    if quota_mb is None or (own := local_status.status(host)) is None:
         return
-    largest = _largest(host, quota_mb, local_status.status(host), others)
-    if largest is None or quota_policy.holds(quota_mb, largest.db_size_bytes):
+    is_lowered = _is_lowered(host, quota_mb)
+    if not is_lowered and quota_policy.holds(quota_mb, own.db_size_bytes):
         return
-    if outgrown := _find_outgrown(host, quota_mb, others):
+    statuses = _ask_all(host, others)
+    if outgrown := _find_outgrown(host, quota_mb, statuses):
         raise outgrown.refusal()
+    if is_lowered and own.leader and not any(map(_leads, (own, *statuses.values()))):
+        raise _size_unknown(quota_mb)  # (U3)
 
 
-def _find_outgrown(host: Host, quota_mb: int, others: Iterable[IPv6Address]) -> Outgrown | None:
-    """Compare the quota with the databases of other members. A follower's database may lag."""
-    for address in list(others)[:MOST_ASKED]:
-        try:
-            status = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
-        except EtcdError:
-            continue
+def _is_lowered(host: Host, quota_mb: int) -> bool:
+    running_mb = space_sample.load(host, None).quota_mb
+    return quota_mb < max(unit_quota.installed(host) or 0, running_mb or 0)
+
+
+def _leads(status: EtcdStatus) -> bool:
+    return status.leader == status.member_id
+
+
+def _ask_all(host: Host, members: Iterable[IPv6Address]) -> Statuses:
+    """Return the statuses of the members whose etcd responds."""
+    statuses = {}
+    for address in members:
+        with contextlib.suppress(EtcdError):
+            statuses[address] = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
+    return statuses
+
+
+def _ask_until_leader(host: Host, members: Iterable[IPv6Address]) -> Statuses:
+    statuses: dict[IPv6Address, EtcdStatus] = {}
+    for address in members:
+        statuses.update(_ask_all(host, [address]))
+        if _is_conclusive(statuses):
+            break
+    return statuses
+
+
+def _is_conclusive(statuses: Statuses) -> bool:
+    """A follower's database may lag, so only the leader shows that the data fits."""
+    return any(_leads(status) or not status.leader for status in statuses.values())
+
+
+def _find_outgrown(host: Host, quota_mb: int, statuses: Statuses) -> Outgrown | None:
+    """Compare the quota with the databases of other members."""
+    for address, status in statuses.items():
         size = status.db_size_bytes  # A member that lags gets the whole file, with its unused part.
         if not status.leader:
             return None
         if quota_policy.holds(quota_mb, size):
-            if status.member_id == status.leader:
-                return None
             continue
-        theirs = in_use.quota_mb(host, address) or 0
+        # An announced quota may be outdated, but a member without an alarm has room for its file.
+        least_mb = 0 if status.alarms else size >> 20
+        theirs = max(in_use.quota_mb(host, address) or 0, least_mb)
         if theirs > quota_mb:
             return Outgrown(quota_mb=quota_mb, cluster_mb=theirs, size_mb=size >> 20)
     return None
+
+
+def _must_hear_leader(
+    host: Host, quota_mb: int, others: Collection[IPv6Address], statuses: Statuses
+) -> bool:
+    """Whether the start must wait until the leader reports its size (U3)."""
+    if _is_conclusive(statuses) or not others or (node := store.load(host)) is None:
+        return False
+    members = [member for member in store.others(node) if member.address in others]
+    if all((quota_of(member) or 0) <= quota_mb for member in members):
+        return False
+    if statuses:  # These are followers, so the cluster has a quorum without this member.
+        return True
+    answers = rpc.poll(
+        host, node, members, Probe(), PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS
+    )
+    return any(answer.sees_leader for answer in answers.values())
+
+
+def _size_unknown(quota_mb: int) -> Refused:
+    return Refused(
+        "quota-unchecked",
+        "cannot check whether this node's quota can hold the cluster's database: etcd's leader has"
+        " not responded",
+        "try again in a minute; systemd retries a failed start automatically. If the leader stays"
+        f" unreachable, raise this node's etcd.quota_mb from {quota_mb} to the other members' value"
+        " in /etc/keel/spec.yaml, and run `keel spec apply`",
+    )
 
 
 def wait_before_start(host: Host) -> Waiting | None:

@@ -1,0 +1,125 @@
+"""A request that times out permits no action, unless the quorum needs that action."""
+
+import pytest
+
+from keel.errors import Refused
+from keel.mesh.etcd.cluster import restart
+from keel.mesh.etcd.local import quota
+from keel.ports.etcd import Transfers
+from tests.fakes.etcd import UNIT
+from tests.flow.arranged import arranged, given
+from tests.flow.commands import document
+from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts
+from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
+from tests.flow.etcd.timeout_kit import time_out
+from tests.flow.growing import off, three_voters
+from tests.raises import raises
+
+
+@arranged
+def c_has_a_smaller_quota(scratch):
+    world = three_voters(scratch)
+    apply(world, "c", "quota_mb: 256")
+    apply(world, "ab", "quota_mb: 512")
+    world.timers(*"abc", rounds=2)
+    off(world, "c")
+    world.etcd.lead("a")
+    return world
+
+
+smaller = given(c_has_a_smaller_quota)
+large = given(with_large_quota)
+three = given(three_voters)
+
+
+@pytest.mark.parametrize("used_mb", [240, 272])
+def test_the_roster_has_the_quotas_that_etcd_does_not_report(smaller, used_mb):
+    smaller.etcd.used = used_mb * MB
+    time_out(smaller, "c", "quota", at="ab")
+    smaller.boot("c")
+    assert "c" not in smaller.etcd.processes
+    assert "512" in quota.wait_before_start(smaller.host("c")).remedy
+
+
+def test_a_file_above_the_quota_outweighs_an_outdated_roster(three):
+    three.etcd.quotas.update(a=512 * MB, b=512 * MB)
+    three.etcd.used = 272 * MB
+    time_out(three, "c", "quota", at="ab")
+    with raises(Refused, "quota-too-small"):
+        quota.refuse_start(three.host("c"), 256, [three.loaded(one).address for one in "ab"])
+
+
+@pytest.mark.parametrize("late", ["a", "ab"])
+def test_a_start_with_a_smaller_quota_waits_for_the_leader(smaller, late):
+    end = time_out(smaller, "c", "status", at=late)
+    smaller.boot("c")
+    assert "c" not in smaller.etcd.processes
+    end()
+    smaller.net.nodes["c"].units.start(UNIT)
+    assert running(smaller, "c") == 256
+
+
+def test_a_start_that_the_quorum_needs_waits_for_no_answer(smaller):
+    off(smaller, "a")
+    time_out(smaller, "c", "status", "quota", at="b")
+    smaller.boot("c")
+    assert running(smaller, "c") == 256
+
+
+def test_a_start_with_the_same_quota_waits_for_no_answer(three):
+    off(three, "c")
+    time_out(three, "c", "status", "quota", at="ab")
+    three.boot("c")
+    assert running(three, "c") == 256
+
+
+@pytest.mark.parametrize("line", ["spec apply", "mesh etcd restart"])
+def test_a_quota_is_not_lowered_without_the_size_of_the_leader(large, line):
+    large.etcd.lead("a")
+    write(large, "b", "quota_mb: 256")
+    large.timers("b")
+    end = time_out(large, "b", "status", at="a")
+    status, refusal = document(large, "b", line)
+    assert (status, refusal.get("rule"), running(large, "b")) == (3, "quota-unchecked", 512)
+    end()
+    assert (document(large, "b", line)[0], running(large, "b")) == (0, 256)
+
+
+def test_defrag_is_refused_if_a_member_may_be_sending(three):
+    time_out(three, "b", "transfers", at="a")
+    before = list(three.etcd.log)
+    status, refusal = document(three, "b", "mesh etcd defrag")
+    assert (status, refusal["rule"], three.etcd.log) == (3, "space-unhealthy", before)
+    assert refusal["remedy"].endswith("run it on a")
+    assert document(three, "a", "mesh etcd defrag")[0] == 0
+
+
+def test_the_alarm_stays_if_only_the_roster_shows_that_the_data_does_not_fit(three):
+    three.etcd.used = 272 * MB
+    three.etcd.apply_write(three.etcd.processes["a"].cluster)
+    time_out(three, "b", "quota", at="abc")
+    assert document(three, "b", "mesh etcd defrag")[1].get("rule") == "space-still-full"
+
+
+def test_a_serving_etcd_that_may_be_sending_is_not_interrupted(three):
+    time_out(three, "a", "transfers", at="a")
+    waiting = restart.in_turn(three.host("a"), three.loaded("a"), pytest.fail)
+    assert "whether it is sending" in waiting.why
+
+
+@pytest.mark.parametrize("line", ["restart", "recover"])
+def test_a_growing_file_is_a_copy_while_etcd_does_not_respond(three, line):
+    hold_start(three, "c")
+    copy_database(three, "c", idle_seconds=-60)
+    time_out(three, "c", "transfers", at="c")
+    before = starts(three, "c"), list(three.etcd.log)
+    document(three, "c", f"mesh etcd {line}")
+    assert (starts(three, "c"), three.etcd.log) == before
+
+
+def test_a_former_leader_may_end_its_copy_with_a_restart(three):
+    three.etcd.processes["a"].transfers = Transfers(sends_to=frozenset({0xB}))
+    three.etcd.lead("a")
+    assert document(three, "a", "mesh etcd restart")[1].get("rule") == "restart-not-now"
+    three.etcd.lead("b")
+    assert document(three, "a", "mesh etcd restart")[0] == 0

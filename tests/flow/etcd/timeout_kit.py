@@ -1,0 +1,28 @@
+"""Lets chosen requests to an etcd time out, while that etcd keeps serving."""
+
+from functools import partial
+
+from keel.errors import EtcdError
+from keel.mesh.etcd.errors import GrpcCode
+from keel.types import LOCALHOST
+
+
+def time_out(world, name, *methods, at):
+    """These requests of the member `name` to the members `at` time out, until the returned
+    function is called."""
+    node = world.net.nodes[name]
+    usual = node.etcd_at
+    addresses = {world.loaded(one).address for one in at} | ({LOCALHOST} if name in at else set())
+
+    def late(*_, timeout_seconds=20.0, **__):
+        world.net.clock.sleep(timeout_seconds)
+        raise EtcdError(GrpcCode.DEADLINE, "the connection timed out")
+
+    def etcd_at(address):
+        gateway = usual(address)
+        for method in methods if address in addresses else ():
+            setattr(gateway, method, late)
+        return gateway
+
+    node.etcd_at = etcd_at
+    return partial(setattr, node, "etcd_at", usual)
