@@ -17,7 +17,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, keptstate, mesh
+from netns.steps import etcdcluster, keptstate, mesh, replacing
 from netns.steps.releases import upgrade
 from netns.steps.tunnels import Tunnels
 from netns.steps.writer import Writer
@@ -28,7 +28,8 @@ IMAGE = "released"
 MEMBERS = 7
 
 A, B, C, D, RECEIVER, F, G = names(7)
-"""The first three are the saved mesh, and a is its signer. d joins without etcd. e never joins."""
+"""The first three are the saved mesh, and a is its signer. A new d, which has no etcd, takes the
+place of the saved one. e never joins."""
 EVERYONE = (A, B, C, D, F, G)
 VOTERS = (A, B, C, F, G)
 NAT = {F: Nat.RANDOM, G: Nat.RANDOM}
@@ -41,6 +42,9 @@ PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 def run(lab: Lab, report: Report) -> None:
     receive_alerts(lab)
     keptstate.PREVIOUS.restore(lab, report)
+    replacing.bring_key(lab, A, keptstate.PREVIOUS.read("elsewhere/recovery.key").decode())
+    lab.exec(A, ["keel", "mesh", "remove", D, "--key", replacing.KEY_FILE])
+    lab.wait(partial(succeeds, lab, B, PASSES[0]), PATIENCE_SECONDS, "b to have the removal")
     token = mesh.invite(lab, B)
     lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
     writer = Writer(lab, B)

@@ -126,13 +126,19 @@ OLDER = (
         members=names(4),
         has_webhook=True,
     ),
+    # a is the signer, and was killed while it removed c. c has its state behind links.
+    KeptState(
+        "35106c84",
+        datetime(2028, 1, 2, tzinfo=UTC),
+        copy="b-1487ded9-6c9fe850-20270103T061853Z.age",
+        has_webhook=True,
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "35106c84",
-    datetime(2028, 1, 2, tzinfo=UTC),
-    copy="b-1487ded9-6c9fe850-20270103T061853Z.age",
+    "09a70fcd",
+    datetime(2028, 1, 3, tzinfo=UTC),
+    copy="b-e52868fb-2f853b4a-20270104T104835Z.age",
     has_webhook=True,
 )
-"""a is the signer, and was killed while it removed c. c has its state behind links. The archive
-also has d, which was removed."""
+"""a is the signer. The archive also has a fourth voter, d, whose disk was restored."""

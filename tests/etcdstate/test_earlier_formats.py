@@ -57,6 +57,7 @@ RELEASES = (
     "4ba40e33",
     "17a2eb61",
     "35106c84",
+    "09a70fcd",
 )
 RECORDS = {
     ".spec.json": spec_file.CachedSpec,

@@ -46,6 +46,7 @@ SAVED = {
     "4ba40e33": datetime(2026, 12, 30, 4, 14, tzinfo=UTC),
     "17a2eb61": datetime(2027, 1, 1, 1, 56, tzinfo=UTC),
     "35106c84": datetime(2027, 1, 3, 6, 21, tzinfo=UTC),
+    "09a70fcd": datetime(2027, 1, 4, 10, 50, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -57,11 +58,15 @@ UNUSED = {
     "4ba40e33": r"/(pinned|roots/g1/copied|copies/lived)$",
     "17a2eb61": r"/(pinned|roots/g1/copied|copies/lived)$",
     "35106c84": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "09a70fcd": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
 VOTERS = "abc"
-MEMBERS = dict.fromkeys(SAVED, VOTERS) | dict.fromkeys(("55b13906", "4ba40e33", "17a2eb61"), "abcd")
+WITH_FOUR = ("55b13906", "4ba40e33", "17a2eb61", "09a70fcd")
+MEMBERS = dict.fromkeys(SAVED, VOTERS) | dict.fromkeys(WITH_FOUR, "abcd")
+RESTORED_VOTER = "09a70fcd"
+"""In this state, d is a fourth voter, and knows that its disk was restored."""
 SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b", "17a2eb61": "b"}
 WITHOUT_CERTIFICATES = {("4ba40e33", "d"), ("17a2eb61", "d")}
 """These members have no etcd, and have never been its clients."""
@@ -96,7 +101,7 @@ def world(tmp_path, release):
     world = World(tmp_path)
     world.net.clock.leap((SAVED[release] - START).total_seconds())
     restore(world, release, MEMBERS[release])
-    give_data(world)
+    give_data(world, MEMBERS[release] if release == RESTORED_VOTER else VOTERS)
     return world
 
 
@@ -104,7 +109,7 @@ def restore(world, release, names):
     with tarfile.open(STATE / f"keel-{release}.tar.gz") as archive:
         for name in names:
             node = world.node(name)
-            node.move(IPv4Address(f"198.51.100.{'abcd'.index(name) + 1}"))
+            node.move(IPv4Address(f"198.51.100.{'abcde'.index(name) + 1}"))
             node.files = WatchedFiles(node)
             # One spec has a directory for copies; test_copies.py writes into real ones.
             node.proc.answers["systemd-run",] = codec.dumps(DirectoryResult())
@@ -131,13 +136,13 @@ def unpack(archive, below, node):
                     node.disk.owners[path] = OWNERS[found.uid]
 
 
-def give_data(world):
+def give_data(world, voters):
     """Give the fake etcds the cluster that the saved state describes."""
     cluster_id = files.load_cluster(world.host("a")).cluster_id
     assert cluster_id is not None
     cluster = Cluster(cluster_id, 1, {}, formed=True, data={b"greeting": b"hello"})
     world.etcd.clusters.append(cluster)
-    for number, name in enumerate(VOTERS, 1):
+    for number, name in enumerate(voters, 1):
         node = world.net.nodes[name]
         lines = (node.paths.etcd_config / "etcd.env").read_text().splitlines()
         env = dict(line.split("=", 1) for line in lines if "=" in line)
@@ -160,6 +165,9 @@ def resume(world):
         apply.apply(world.host(name))
     world.find_paths(seconds=60)  # Members that were behind NAT have no endpoint for each other.
     world.timers()
+    if "d" in world.net.nodes and "restored" in warned(status_json(world.host("d"))):
+        assert typed(world, "d", "mesh etcd recover")[0] == 0
+        world.tends("abcd")
 
 
 def state(node):
@@ -172,7 +180,8 @@ def state(node):
 @pytest.mark.lives
 def test_the_saved_members_continue_as_one_cluster_without_warnings(world, release):
     resume(world)
-    assert not world.refused
+    refused = {(name, error.rule) for name, error in world.refused}
+    assert refused == ({("d", "start-restored")} if release == RESTORED_VOTER else set())
     assert world.agree(MEMBERS[release])
     assert world.formed(VOTERS)
     assert len(world.etcd.clusters) == 1
@@ -280,6 +289,16 @@ def test_a_pending_removal_is_undone_and_a_removed_member_can_leave(world, relea
     assert {one.display for one in world.loaded("a").view.members} == set(VOTERS)
     assert warned(status_json(world.host("d"))) == ["node-removed"]
     assert typed(world, "d", "mesh leave --yes")[0] == 0
+
+
+@pytest.mark.parametrize("release", [RESTORED_VOTER])
+def test_a_disk_that_was_known_to_be_restored_does_not_start_even_alone(world):
+    for name in VOTERS:
+        world.net.nodes[name].power_off()
+    world.up("d")
+    apply.apply(world.host("d"))
+    assert "d" not in world.etcd.processes
+    assert {error.rule for _, error in world.refused} == {"start-restored"}
 
 
 @pytest.mark.lives
