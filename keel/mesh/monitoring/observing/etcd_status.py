@@ -196,7 +196,7 @@ def _collect(
         data_copies=_data_copies(state, roles, unit, known),
         sends_to=_receivers(state, local.status, quotas.get(node.name)),
         obstacle=obstacle,
-        disk_restored=in_cluster and disk_age.is_restored(host, node),
+        disk_restored=_is_restored(state, voters),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
         ignored_defaults=local_etcd.ignored_defaults(host) if capable else (),
@@ -208,6 +208,20 @@ def _collect(
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
+
+
+def _is_restored(state: State, voters: Sequence[IPv6Address]) -> bool:
+    """A disk from before this node entered the cluster has no data whose age could be compared.
+
+    The cluster then lists the node as a member that has served.
+    """
+    host, node = state.host, state.node
+    if state.cluster.stage is not Stage.IDLE:
+        return disk_age.is_restored(host, node)
+    if not voters or state.leaves is None:
+        return False
+    listed = member_list.best_known(host, None, voters).members
+    return any(one.address == node.address and one.client_urls for one in listed)
 
 
 def _data_copies(
