@@ -1,8 +1,8 @@
 """Servers with a past keep keel's directories on a data disk, from the first join to the purge.
 
 a has two links, b has two mount points, and c has a link only for etcd's data. Meanwhile the disk
-is not mounted, is read-only and runs out of inodes, the user etcd gets another ID, and the share
-for the copies hangs.
+is not mounted, is read-only and runs out of inodes, and goes back to a snapshot. The user etcd
+gets another ID, and the share for the copies hangs.
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ mkdir {past.DISK}/mail
 cd {past.DISK}/mail
 ! seq 500 | xargs touch 2>/dev/null
 """
+DATA, SNAPSHOT = f"{past.DISK}/keel-etcd", f"{past.DISK}/snapshot"
 USUAL_COPY_SECONDS = 120
 SHARE = "/mnt/share"
 BACKUP = f"backup:\n  copies:\n    - {{type: directory, path: {SHARE}}}\n"
@@ -71,6 +72,8 @@ def run(lab: Lab, report: Report) -> None:
         not_mounted(lab, report, name)
         expect_well(lab, report, f"the mount on {name}")
     needrestart(lab, report)
+    restored_data(lab, report)
+    expect_well(lab, report, "the restore of c's data disk")
     recover(lab, report)
     for step in (move_by_manual, other_user_id, read_only, no_inodes, hanging_share):
         step(lab, report)
@@ -104,6 +107,40 @@ def needrestart(lab: Lab, report: Report) -> None:
     output = done.stdout + done.stderr
     report.expect(restarted != bystander, f"needrestart restarts another service:\n{output}")
     report.expect(after == before and "etcd.service" in output, "etcd and the tunnel keep running")
+
+
+def restored_data(lab: Lab, report: Report) -> None:
+    """Only a and c have a write, and c's data disk goes back to a snapshot while a is off."""
+
+    def marker(directory: str) -> str:
+        return lab.exec(C, ["cat", f"{directory}/marker.json"]).stdout
+
+    def is_counted() -> bool:
+        lab.exec(C, etcdcluster.TEND, check=False)
+        return marker(DATA) != marker(SNAPSHOT)
+
+    def is_refused() -> bool:
+        return "this disk was restored" in lab.exec(C, ["journalctl", "-b", "-u", "etcd"]).stdout
+
+    etcdcluster.restart_around(lab, C, f"cp -a --sparse=always {DATA} {SNAPSHOT}")
+    etcdcluster.wait_for_voters(lab, [C])
+    lab.wait(is_counted, PATIENCE_SECONDS, "c to count the start of its etcd")
+    lab.kill(B)
+    etcdcluster.wait_for_write(lab, A, "without-b", "kept", PATIENCE_SECONDS)
+    lab.kill(A)
+    restore = f"systemctl stop etcd; rm -r {DATA}/*; mv {SNAPSHOT}/* {DATA}"
+    lab.exec(C, etcdcluster.without_passes("sh", "-euc", restore))
+    lab.start(B)
+    lab.reboot(C)
+    lab.wait(is_refused, PATIENCE_SECONDS, "the start guard on c to refuse the old data")
+    raised = hints.expect_raised(lab, report, C, "restored")
+    lab.start(A)
+    etcdcluster.wait_for_voters(lab, [A, B])
+    raised.type("systemctl stop etcd")
+    raised.type("keel mesh etcd recover")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    values = {name: etcdcluster.get(lab, name, "without-b") for name in EVERYONE}
+    report.expect(set(values.values()) == {"kept"}, f"every member has the write: {values}")
 
 
 def recover(lab: Lab, report: Report) -> None:

@@ -65,6 +65,7 @@ class Cluster:
         given_up: The formations that this node has abandoned, and will never start.
         replaced: This node's previous etcd member ID, if the member was replaced.
         member_id: The member ID with which this node's etcd has served in this attempt.
+        data_age: The disk age that keel last wrote into this attempt's marker.
         extra: The fields that a newer version of keel wrote.
 
     Raises ValueError if the stage is not IDLE and `formation`, `nonce`, `record` or `cluster_id` is
@@ -81,6 +82,7 @@ class Cluster:
     given_up: tuple[FormationId, ...] = ()
     replaced: EtcdMemberId | None = None
     member_id: EtcdMemberId | None = None
+    data_age: int | None = None
     extra: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -95,11 +97,13 @@ class Cluster:
 class Marker:
     """The file marker.json beside etcd's data, which says to which start the data belongs.
 
-    etcd may use the data only if `formation` and `attempt` equal those of the `Cluster`.
+    etcd may use the data only if `formation` and `attempt` equal those of the `Cluster`. A lower
+    `data_age` than that of the `Cluster` shows that the data was restored from a backup.
     """
 
     formation: FormationId
     attempt: int
+    data_age: int | None = None
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
@@ -108,8 +112,9 @@ class Lived:
     """The age of this node's disk, by which keel recognizes a disk that was restored from a backup.
 
     Attributes:
-        counter: Increases after each start of etcd, and once an hour while etcd serves. The other
-            members remember the value, so a restored disk has a lower value than they do.
+        counter: Increases after each start of etcd, and once an hour while etcd serves. It jumps
+            ahead when the member abandons its data. The other members remember the value, so a
+            restored disk has a lower value than they do.
         machine: The MAC addresses of the machine at the last count; in a container, IP addresses.
         extra: The fields that a newer version of keel wrote.
     """
@@ -156,6 +161,7 @@ def start(
         cluster_id=cluster_id,
         replaced=replaced if new_id else cluster.replaced,
         member_id=None,
+        data_age=None,
     )
 
 
@@ -188,7 +194,7 @@ def marker_for(cluster: Cluster) -> Marker | None:
     """Return the marker for the data of the current attempt, or None without a formation."""
     if cluster.formation is None:
         return None
-    return Marker(formation=cluster.formation, attempt=cluster.attempt)
+    return Marker(formation=cluster.formation, attempt=cluster.attempt, data_age=cluster.data_age)
 
 
 @checked

@@ -1,8 +1,11 @@
-"""The disk age: a count of a disk's hours in use and of etcd's starts.
+"""The disk age: a count that rises while a member's etcd serves. It measures no time.
 
 A member whose disk was restored has forgotten writes that it acknowledged, and must not vote. The
 other members remember each member's count, so a restored or copied disk shows a lower count than
 they do. The state and the messages call the count `lived`.
+
+etcd's data may be on a disk of its own, which can be restored alone. So the data's marker has the
+count too, and cluster.json remembers the marker's count.
 
 Invariants:
 (A1) The count only rises: by one after a start of etcd, by one each hour, and by (A5). While this
@@ -13,15 +16,18 @@ Invariants:
 (A3) The count is on disk before it is published. Otherwise a crash could leave the other members
      with a higher count, and the disk would look restored.
 (A4) A remembered count is accepted only from a self record that this node has signed.
-(A5) A member that abandons its data, in a replacement or a reset, outruns every earlier count.
+(A5) A member that abandons its data, in a replacement or a reset, raises its count above every
+     earlier count.
 (A6) `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
      not depend on which members respond.
+(A7) The marker gets a count before cluster.json does, and is read after cluster.json. So neither a
+     crash nor a concurrent count makes current data look restored.
 """
 
 from __future__ import annotations
 
-from keel.mesh.etcd.local import in_use, machine_check, status as local_status
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcd.local import in_use, machine_check, status as local_status, work
+from keel.mesh.etcdstate import Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, clone_watch, self_record, store
 from keel.mesh.node.store import Node
@@ -29,15 +35,25 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.record_types import replace
+from keel.types import LOCALHOST
 
 COUNT_SECONDS = 3600.0
 
 
 def is_restored(host: Host, node: Node | None, remembered: int = 0) -> bool:
-    """Whether this disk is known to be an old copy. `remembered` is a count that a member has just
-    reported, and that the roster may still lack."""
+    """Whether keel's state or etcd's data is known to be an old copy. `remembered` is a count that
+    a member has just reported, and that the roster may still lack."""
     published = node.published_age if node else 0
-    return max(published, remembered) > files.load_disk_age(host).counter
+    return max(published, remembered) > files.load_disk_age(host).counter or _has_old_data(host)
+
+
+def _has_old_data(host: Host) -> bool:
+    """keel 0.10 wrote a count into neither file."""
+    cluster = files.load_cluster(host)  # (A7)
+    marker = files.load_marker(host)
+    if marker is None or not matches(marker, cluster):
+        return False  # The start guard refuses such data by other rules.
+    return (marker.data_age or 0) < (cluster.data_age or 0)
 
 
 def count_disk_age(state: State) -> StepResult:
@@ -52,8 +68,7 @@ def count_disk_age(state: State) -> StepResult:
     # A copy that takes over after this machine has stopped must show a lower count.
     outruns_copy = clone_watch.is_cloned(host, node)
     counted = _counted_lately(host, start) and not outruns_copy
-    lacks_id = state.cluster.stage is Stage.FORMED and state.cluster.member_id is None
-    if counted and _is_published(host, node) and not lacks_id:
+    if counted and _is_published(host, node) and not _lacks_notes(state):
         return nothing("the disk age was counted less than an hour ago")
     status = local_status.status(host)
     if status is None or not (status.leader or outruns_copy):
@@ -70,10 +85,10 @@ def count_disk_age(state: State) -> StepResult:
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
             store.save_hint(host, host.paths.disk_age_counted, stamp)
         node = self_record.refresh(host, state.spec, store.require(host), lived=age.counter)
+    _mark_data(host, status, age.counter)
     if not _is_published(host, node):
-        text = f"the disk age is {age.counter}, and is published after this node's next sync"
-        return done(text, is_open=True)
-    return nothing(f"the disk age is {age.counter}")
+        return done("the new disk age is published after this node's next sync", is_open=True)
+    return nothing("the disk age is up to date")
 
 
 def outrun_all(host: Host, node: Node) -> None:
@@ -87,6 +102,31 @@ def outrun_all(host: Host, node: Node) -> None:
     # A disk age without cluster.json would look as if that file had been lost.
     host.save(host.paths.etcd_cluster, files.load_cluster(host))
     files.save_disk_age(host, replace(age, counter=counter))
+
+
+def _lacks_notes(state: State) -> bool:
+    """Whether cluster.json still lacks the member ID, or the present count of the data."""
+    cluster = state.cluster
+    is_marked = cluster.data_age == files.load_disk_age(state.host).counter
+    return cluster.stage is Stage.FORMED and (cluster.member_id is None or not is_marked)
+
+
+def _mark_data(host: Host, status: EtcdStatus, count: int) -> None:
+    """Write the count into the data's marker, and then into cluster.json (A7).
+
+    A write to a disk that hangs would stop the pass before its alerts. So etcd must first complete
+    a write there, and the lock is not held meanwhile.
+    """
+    cluster, marker = files.load_cluster(host), files.load_marker(host)
+    if marker is None or not matches(marker, cluster) or cluster.data_age == count:
+        return
+    if status.learner or not work.is_working(host.etcd_at(LOCALHOST), status.applied_index):
+        return
+    host.save(host.paths.etcd_marker, replace(marker, data_age=count))
+    with store.locked(host):
+        cluster = files.load_cluster(host)
+        if matches(marker, cluster):
+            host.save(host.paths.etcd_cluster, replace(cluster, data_age=count))
 
 
 def _note_member_id(host: Host, status: EtcdStatus) -> None:

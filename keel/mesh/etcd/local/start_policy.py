@@ -8,8 +8,9 @@ Invariants:
      running cluster lists it as never started. That state joins a cluster, but cannot create one.
 (G3) etcd never starts without data once this member has served. Two wiped members of three would
      otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
-(G4) etcd does not start from a disk that is older than the other members remember. Such a member
-     has forgotten writes that it acknowledged (keel.mesh.etcd.local.disk_age).
+(G4) etcd does not start from a disk that is older than the other members remember, or with data
+     that is older than keel's state. Such a member has forgotten writes that it acknowledged
+     (keel.mesh.etcd.local.disk_age).
 (G5) etcd does not start with data on a node that knows that it was removed, or on a machine that
      may be a copy of a running member (keel.mesh.etcd.local.machine_check).
 (G6) etcd does not start with harmful changes to its unit, without its mesh address, or with an
@@ -121,8 +122,8 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
     if view.restored:
         raise Refused(
             "start-restored",
-            "cannot start etcd: this disk was restored or copied. The other members remember a"
-            " later state of the disk",
+            "cannot start etcd: this disk was restored or copied. keel knows of a later state of"
+            " the disk",
             RESTORED,
         )
     is_marked = matches(view.marker, view.cluster)

@@ -122,8 +122,8 @@ ENTRIES: Mapping[Code, Entry] = {
         explained_by={Code.SIGNER_LOST: When.ALWAYS},
     ),
     Code.RESTORED: critical(
-        "this node's disk was restored from a backup or copied. Other members remember a later"
-        " state of the disk"
+        "this node's disk was restored from a backup or copied. keel knows of a later state of"
+        " the disk"
     ),
     Code.ETCD_STILL_LISTED: warning(
         "{subject} was removed from the mesh, but is still a member of the etcd cluster"

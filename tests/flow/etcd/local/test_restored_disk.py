@@ -1,5 +1,8 @@
 """The disk age: how a member counts it, and how the start guard asks other members for it."""
 
+import json
+import shutil
+
 import pytest
 
 from keel.mesh.etcd.local import disk_age
@@ -185,3 +188,81 @@ def test_a_reset_ends_the_restore_whenever_the_proof_arrives(three, knows):
     assert "restored" not in codes(three, "a")
     three.net.nodes["a"].units.restart(UNIT)
     assert "a" in three.etcd.processes
+
+
+def snapshot_of_data(world, name):
+    """Return a function that takes only the disk with etcd's data back to its present state."""
+    disk = world.host(name).paths.etcd_data.parent
+    copy = shutil.copytree(disk, world.scratch() / "snapshot")
+
+    def restore():
+        shutil.rmtree(disk)
+        shutil.copytree(copy, disk)
+
+    return restore
+
+
+def serve_for_an_hour(world):
+    world.net.clock.leap(3600)
+    world.timers(*"abc")
+
+
+def as_release_0_10_wrote(world, name):
+    paths = world.host(name).paths
+    for path in (paths.etcd_marker, paths.etcd_cluster):
+        fields = json.loads(path.read_text())
+        fields.pop("data_age", None)
+        path.write_text(json.dumps(fields))
+
+
+@pytest.mark.parametrize("is_old_release", [False, True])
+def test_restored_data_does_not_vote_although_keels_state_is_current(three, is_old_release):
+    if is_old_release:
+        as_release_0_10_wrote(three, "c")
+    restore = snapshot_of_data(three, "c")
+    serve_for_an_hour(three)
+    die(three, "abc")
+    restore()
+    for name in "bc":
+        three.boot(name)
+    assert "c" not in three.etcd.processes
+    assert {error.rule for name, error in three.refused if name == "c"} == {"start-restored"}
+    assert "restored" in codes(three, "c")
+
+
+def test_data_of_release_0_10_starts(three):
+    as_release_0_10_wrote(three, "c")
+    start_alone(three, "c", boots=True)
+    assert "c" in three.etcd.processes
+
+
+def test_recover_replaces_restored_data(three):
+    restore = snapshot_of_data(three, "c")
+    serve_for_an_hour(three)
+    three.net.nodes["c"].units.stop(UNIT)
+    restore()
+    assert typed(three, "c", "mesh etcd recover")[0] == 0
+    three.rest(*"abc")
+    three.net.nodes["c"].units.restart(UNIT)
+    assert three.formed("abc")
+    assert "restored" not in codes(three, "c")
+
+
+@pytest.mark.parametrize("file", ["marker.json", "cluster.json"])
+def test_a_crash_during_the_count_does_not_make_the_data_look_restored(three, file):
+    node = three.net.nodes["c"]
+    three.net.clock.leap(3600)
+    node.effects.crash_on = lambda effect: effect.startswith("disk rename") and file in effect
+    assert node.dies(lambda: three.tend("c"))
+    start_alone(three, "c", boots=True)
+    assert "c" in three.etcd.processes
+
+
+def test_the_count_is_not_written_to_a_data_disk_that_has_just_begun_to_hang(three):
+    marker = three.host("c").paths.etcd_marker
+    three.net.clock.leap(3600)
+    three.sync("c")
+    three.etcd.hang("c")
+    before = marker.read_bytes()
+    three.tend("c")
+    assert marker.read_bytes() == before
