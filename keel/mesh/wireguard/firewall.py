@@ -13,6 +13,8 @@ Invariants:
      member's own relay address. So it relays no packet that another relay has forwarded.
 (F6) A packet that circles between relays grows with every round, and is dropped as soon as it needs
      fragments. Fragments would multiply.
+(F7) A forwarded packet reaches neither the channel nor etcd's peer port, whatever the spec says.
+     Another program's masquerading would give that packet this member's address.
 
 keel.mesh.wireguard.access_rules has the only exceptions: to (F1) for the bridges in the spec, and
 to (F4) for this node's address in the IPv4 range.
@@ -24,6 +26,7 @@ from keel.errors import Internal
 from keel.mesh.reach import relay_addresses
 from keel.mesh.wireguard.wgconf import RELAYED_PACKET
 from keel.ports import CHANNEL_PORT
+from keel.ports.etcd import PEER_PORT
 from keel.types import RELAY_NETWORK, parse_interface
 
 DELETE_TABLE = "table inet keel\ndelete table inet keel\n"  # This works even without a table.
@@ -44,6 +47,7 @@ table inet keel {{
     oifname != "{interface}" ip6 daddr {prefix} counter drop
     ip6 saddr {invites} counter drop
     ip6 daddr {invites} counter drop
+    ip6 daddr {prefix} tcp dport {{ {peer_port}, {port} }} counter drop
   }}
   chain output {{
     type filter hook output priority filter - 10; policy accept;
@@ -108,6 +112,7 @@ def ruleset(*, interface: str, prefix: IPv6Network, address: IPv6Address) -> str
         invites=invite_range(prefix).compressed,
         address=address.compressed,
         port=CHANNEL_PORT,
+        peer_port=PEER_PORT,
     )
 
 
