@@ -85,8 +85,8 @@ class WireGuard(Protocol):
         """Make this the interface's only overlay address, and route the prefix to the interface.
 
         With `relay_address`, do the same for that address and the relay network, and for `ipv4`
-        and its network. Any other IPv4 /32 is then removed. With `bbr`, the routes select that
-        congestion control if the kernel has it or can load it.
+        and its network. Any other IPv4 address without a route of its own is then removed. With
+        `bbr`, the routes select that congestion control if the kernel has it or can load it.
         """
 
     def bbr(self, interface: str) -> Bbr:

@@ -380,18 +380,27 @@ def _ipv4_commands(
 
     A relayed packet is larger than the interface's MTU. With the locked MTU of the route, the
     kernel passes it to WireGuard without fragments. `options` are for the route of `own`.
+
+    A MASQUERADE rule ignores the source of a route. It takes the address whose subnet contains the
+    destination, or else the first address. So each of two addresses has its network's prefix.
     """
     wanted = [IPv4Interface(relay)]
     routes = [f"{RELAY_NETWORK} dev {interface} mtu lock {RELAYED_PACKET}"]
     if own is not None:
         # With two addresses, each route must name its source. The kernel deletes such a route
         # together with that address.
-        wanted.append(IPv4Interface(own.ip))
+        wanted = [IPv4Interface((relay, RELAY_NETWORK.prefixlen)), own]
         routes[0] += f" src {relay}"
         routes.append(f"{own.network} dev {interface} src {own.ip}{options}")
+    # An old address goes first, because the kernel would delete a new address in its subnet too.
+    # An address that only gets another prefix goes last, so that its connections have no gap.
+    kept = {address.ip for address in wanted}
+    obsolete = [address for address in present if address not in wanted]
+    missing = [address for address in wanted if address not in present]
     return [
-        *(f"address add {new} dev {interface}" for new in wanted if new not in present),
-        *(f"address del {other} dev {interface}" for other in present if other not in wanted),
+        *(f"address del {old} dev {interface}" for old in obsolete if old.ip not in kept),
+        *(f"address replace {new} dev {interface} noprefixroute" for new in missing),
+        *(f"address del {old} dev {interface}" for old in obsolete if old.ip in kept),
         *(f"route replace {route}" for route in routes),
     ]
 

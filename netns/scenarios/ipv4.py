@@ -29,6 +29,11 @@ for socket in 3 4; do
     timeout 30 cat <&$socket
 done
 """
+OTHER_NUMBER = """
+ip address del $1/8 dev keel0
+ip address add 245.0.15.0/8 dev keel0 noprefixroute
+systemctl reload keel-mesh.service
+"""
 FOOTPRINT = """
 nft --stateless list table inet keel; nft --stateless list table netdev keel
 ip -4 route show dev keel0; ip -4 -o address show dev keel0; wg show keel0 allowed-ips | wc -w
@@ -45,13 +50,14 @@ def run(lab: Lab, report: Report) -> None:
     container = bridges.connect_container(lab, report, C, EVERYONE)
     open_connections(lab, report, container)
     between_members(lab, report)
+    masquerading(lab, report, container, paths)
     unlisted_bridge(lab, report)
     ipv6_bridge(lab, report)
     lan(lab, report)
     paths.expect_path(report, B, C, A)
     unwritable_drop_in(lab, report)
     bridge_without_ipv4(lab, report)
-    bridges.configure(lab, C, None)
+    removed_bridge(lab, report)
     after = lab.exec(C, ["sh", "-ec", FOOTPRINT]).stdout
     report.expect(after == before, "without the settings, the network of c is as it was before")
     bridges.expect_writes(lab, report, Place(B), "c.keel")
@@ -71,6 +77,28 @@ def between_members(lab: Lab, report: Report) -> None:
     bridges.expect_writes(lab, report, Place(B), "c.keel")
     lab.exec(B, ["ping", "-c", "1", "-w", "20", "-s", "4000", actual[C]])
     report.note("IPv4 fragments pass through the relay")
+
+
+def masquerading(lab: Lab, report: Report, container: Place, paths: tunnels.Tunnels) -> None:
+    """c masquerades on every interface. A new relay address then becomes its last address."""
+    seen_as = bridges.address(lab, C)
+    lab.exec(C, ["nft", "-f", "-"], input=bridges.MASQUERADE)
+    for source in (Place(C), container):
+        for name in (A, B):
+            bridges.expect_reaches(lab, report, source, bridges.ipv4_name(name), seen_as)
+    relay_address = paths.own_address(C)
+    lab.exec(C, ["sh", "-ec", OTHER_NUMBER, "renumber", str(relay_address)])
+    report.expect(paths.own_address(C) == relay_address, "c has replaced another relay address")
+    arrivals = tunnels.Counter(lab, B, "relayed", "udp dport 9")
+    send = ["bash", "-c", f"echo > /dev/udp/{paths.through(A, B)}/9"]
+
+    def arrives() -> bool:
+        lab.exec(C, send)
+        return arrivals.packets() > 0
+
+    lab.wait(arrives, PATIENCE_SECONDS, "a new flow from c to b through the relay")
+    report.note("the masquerading keeps the source of a relayed packet")
+    lab.exec(C, ["nft", "delete", "table", "ip", "everything"])
 
 
 def unlisted_bridge(lab: Lab, report: Report) -> None:
@@ -114,6 +142,19 @@ def bridge_without_ipv4(lab: Lab, report: Report) -> None:
     bridges.configure(lab, C, None, [other.bridge])
     for name in (B, C):
         bridges.expect_writes(lab, report, other, f"{name}.keel")
+
+
+def removed_bridge(lab: Lab, report: Report) -> None:
+    """The container keeps running, and the rules of its engine masquerade its IPv6 packets."""
+    other = Place(C, "other0")
+    bridges.configure(lab, C, None)
+    for name in (A, B):
+        bridges.expect_reaches(lab, report, other, f"{name}.keel", etcdcluster.address(lab, C))
+    ports = (CHANNEL_PORT, PEER_PORT)
+    private = [(etcdcluster.address(lab, name), port) for name in EVERYONE for port in ports]
+    for target in private:
+        bridges.wait_until_open(lab, Place(C), *target)
+    expect_closed(lab, report, other, private)
 
 
 def lan(lab: Lab, report: Report) -> None:

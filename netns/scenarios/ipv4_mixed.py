@@ -1,4 +1,5 @@
 """A container on c reaches b through a relay of the previous release, which has no IPv4 range.
+b and c get their range before their upgrade, and c masquerades on every interface.
 
 b keeps its address through a reboot, a new key and its replacement. Then c gets ufw, and leaves."""
 
@@ -23,6 +24,7 @@ FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM, D: Nat.RANDOM}
 
 CONTAINER = Place(C, "docker0")
+OWN_PORT = 8001
 UFW_FOR_KEEL = """
 ufw allow 51820/udp
 ufw allow in on keel0 proto tcp to any port 2379,2380,4780
@@ -33,13 +35,20 @@ ufw allow in on docker0 to {RANGE}
 ufw route allow in on docker0 out on keel0
 ufw route allow in on keel0 out on docker0
 """
+OPEN_CONNECTION = rf"""
+exec 3<> /dev/tcp/$1/{OWN_PORT}
+echo open
+read
+printf 'POST / HTTP/1.0\r\nContent-Length: 0\r\n\r\n' >&3
+timeout 30 cat <&3
+"""
 REMAINS = "ip -4 route; nft list tables; cat /etc/hosts; ss -Hltn"
 
 
 def run(lab: Lab, report: Report) -> None:
     paths = tunnels.join_through_first(lab, (A, B, C))
     etcdcluster.wait_for_voters(lab, (A, B, C))
-    upgrade(lab, report, B, C)
+    upgrade_with_range(lab, report)
     bridges.connect_container(lab, report, C, (B, C))
     paths.expect_path(report, B, C, A)
     bridges.expect_writes(lab, report, Place(A), "b.keel")
@@ -60,6 +69,27 @@ def run(lab: Lab, report: Report) -> None:
     remains = lab.exec(C, ["sh", "-ec", REMAINS]).stdout
     is_clean = "10.77." not in remains and "inet keel" not in remains
     report.expect(is_clean, "c has left, and keeps no route, rule, name or socket in the range")
+
+
+def upgrade_with_range(lab: Lab, report: Report) -> None:
+    """The addresses get their prefixes while an IPv4 connection from b to c is open."""
+    for name in (B, C):
+        bridges.configure(lab, name, RANGE)
+        bridges.serve(lab, Place(name), OWN_PORT)
+    b, c = (bridges.address(lab, name) for name in (B, C))
+    bridges.wait_until_open(lab, Place(C), b, OWN_PORT)
+    lab.exec(C, ["nft", "-f", "-"], input=bridges.MASQUERADE)
+    is_cut_off = not bridges.connects(lab, Place(C), b, OWN_PORT)
+    report.expect(is_cut_off, "with the previous release, the masquerading cuts c off from IPv4")
+    with lab.popen(B, ["bash", "-ec", OPEN_CONNECTION, "client", c]) as client:
+        assert client.stdout
+        report.expect(client.stdout.readline() == "open\n", "b has a connection to c")
+        upgrade(lab, report, B, C)
+        bridges.expect_reaches(lab, report, Place(C), b, c, OWN_PORT)
+        lab.exec(B, ["systemctl", "start", "keel-mesh-sync.service"])
+        answer, _ = client.communicate("\n")
+    report.expect("200 OK" in answer, "the connection has outlasted the upgrade of both ends")
+    lab.exec(C, ["nft", "delete", "table", "ip", "everything"])
 
 
 def expect_b(lab: Lab, report: Report, appliance: Name, address: str) -> None:

@@ -52,6 +52,12 @@ table inet $name {
 }
 END
 """
+MASQUERADE = """
+table ip everything {
+  chain outgoing { type nat hook postrouting priority srcnat; masquerade; }
+}
+"""
+"""The rule of `iptables -t nat -A POSTROUTING -j MASQUERADE`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +92,7 @@ def configure(lab: Lab, name: Name, ipv4_range: str | None, bridges: Sequence[st
 def address(lab: Lab, name: Name) -> str:
     """Return the IPv4 address that the member's interface has in the range, or ""."""
     shown = lab.exec(name, ["ip", "-o", "address", "show", "dev", "keel0", "to", RANGE]).stdout
-    return shown.split()[3].removesuffix("/32") if shown else ""
+    return shown.split()[3].partition("/")[0] if shown else ""
 
 
 def ipv4_name(name: Name) -> str:
@@ -101,9 +107,9 @@ def attach(lab: Lab, name: Name, bridge: str, number: int = 0, *, ipv6: bool = F
     return Place(name, bridge)
 
 
-def serve(lab: Lab, place: Place) -> None:
+def serve(lab: Lab, place: Place, port: int = PORT) -> None:
     lab.put(place.appliance, f"/srv/{SERVER.name}", SERVER.read_text())
-    server = place.command("python3", f"/srv/{SERVER.name}", str(PORT))
+    server = place.command("python3", f"/srv/{SERVER.name}", str(port))
     lab.exec(place.appliance, ["systemd-run", "--quiet", *server])
 
 

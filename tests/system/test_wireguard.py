@@ -40,7 +40,8 @@ ABSENT = _failed('Device "keel0" does not exist.\n')
 
 
 def _link(*, kind="wireguard", mtu=1280, up=True, addresses=(), batch=1):
-    pairs = [each.split("/") for each in addresses]
+    """An address has the form `HOST/LENGTH`, and its flags follow after blanks."""
+    words = [each.replace("/", " ").split() for each in addresses]
     link = {
         "flags": ["UP"] if up else [],
         "mtu": mtu,
@@ -52,8 +53,9 @@ def _link(*, kind="wireguard", mtu=1280, up=True, addresses=(), batch=1):
                 "local": host,
                 "prefixlen": int(length),
                 "scope": "global",
+                **dict.fromkeys(flags, True),
             }
-            for host, length in pairs
+            for host, length, *flags in words
         ],
     }
     return json.dumps([link]).encode()
@@ -274,11 +276,18 @@ RELAY_ROUTE = "route replace 245.0.0.0/8 dev keel0 mtu lock 1480\n"
 @cases(
     "there, commands",
     {
-        "none": ((), "address add 245.0.0.3/32 dev keel0\n"),
+        "none": ((), "address replace 245.0.0.3/32 dev keel0 noprefixroute\n"),
         "the right one": (("245.0.0.3/32",), ""),
         "the number has changed": (
             ("245.0.0.4/32", "10.0.0.1/24"),
-            "address add 245.0.0.3/32 dev keel0\naddress del 245.0.0.4/32 dev keel0\n",
+            "address del 245.0.0.4/32 dev keel0\n"
+            "address replace 245.0.0.3/32 dev keel0 noprefixroute\n",
+        ),
+        "the range was removed": (
+            ("245.0.0.3/8 noprefixroute", "10.77.0.5/16 noprefixroute"),
+            "address del 10.77.0.5/16 dev keel0\n"
+            "address replace 245.0.0.3/32 dev keel0 noprefixroute\n"
+            "address del 245.0.0.3/8 dev keel0\n",
         ),
     },
 )
@@ -289,14 +298,41 @@ def test_exactly_one_relay_address_stays(played, there, commands):
     assert batch.stdin.decode() == PREFIX_ROUTE + commands + RELAY_ROUTE
 
 
-def test_a_new_ipv4_address_replaces_the_old_one_and_each_route_names_its_source(played):
-    there = (f"{ADDRESS}/128", "10.78.0.9/32", "245.0.0.3/32")
-    played.proc.answers[SHOW_LINK] = _link(addresses=there)
+@cases(
+    "there, commands",
+    {
+        "the right ones": (("245.0.0.3/8 noprefixroute", "10.77.0.5/16 noprefixroute"), []),
+        "the range has changed": (
+            ("245.0.0.3/8 noprefixroute", "10.78.0.9/16 noprefixroute"),
+            [
+                "address del 10.78.0.9/16 dev keel0",
+                "address replace 10.77.0.5/16 dev keel0 noprefixroute",
+            ],
+        ),
+        "the number has changed": (
+            ("245.0.0.4/8 noprefixroute", "10.77.0.5/16 noprefixroute"),
+            [
+                "address del 245.0.0.4/8 dev keel0",
+                "address replace 245.0.0.3/8 dev keel0 noprefixroute",
+            ],
+        ),
+        "an earlier release has set them": (
+            ("245.0.0.3/32", "10.77.0.5/32"),
+            [
+                "address replace 245.0.0.3/8 dev keel0 noprefixroute",
+                "address replace 10.77.0.5/16 dev keel0 noprefixroute",
+                "address del 245.0.0.3/32 dev keel0",
+                "address del 10.77.0.5/32 dev keel0",
+            ],
+        ),
+    },
+)
+def test_two_ipv4_addresses_have_prefixes_and_each_route_names_its_source(played, there, commands):
+    played.proc.answers[SHOW_LINK] = _link(addresses=(f"{ADDRESS}/128", *there))
     own = IPv4Interface("10.77.0.5/16")
     played.tools.set_address("keel0", ADDRESS, PREFIX, IPv4Address("245.0.0.3"), own)
     assert played.proc.calls[-1].stdin.decode().splitlines()[1:] == [
-        "address add 10.77.0.5/32 dev keel0",
-        "address del 10.78.0.9/32 dev keel0",
+        *commands,
         f"{RELAY_ROUTE.strip()} src 245.0.0.3",
         "route replace 10.77.0.0/16 dev keel0 src 10.77.0.5",
     ]

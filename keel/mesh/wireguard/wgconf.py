@@ -10,9 +10,9 @@ Invariants:
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
-from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_network
+from ipaddress import IPV4LENGTH, IPv4Address, IPv4Interface, IPv6Address, IPv6Interface, ip_network
 
 from msgspec import Struct
 
@@ -33,7 +33,7 @@ class LinkFacts(Struct, frozen=True, kw_only=True):
     up: bool
     kind: str  # This is `wireguard` for the kernel's interface, and `tun` for wireguard-go.
     addresses: tuple[IPv6Interface, ...]  # Only the global addresses are listed.
-    ipv4_addresses: tuple[IPv4Interface, ...] = ()  # Only relay addresses and /32s are listed.
+    ipv4_addresses: tuple[IPv4Interface, ...] = ()  # Only those that keel may have set.
     batch_packets: int = 1  # The most packets that the kernel passes to the interface at once.
 
 
@@ -58,7 +58,7 @@ def parse_link(text: str) -> LinkFacts:
         ipv4_addresses = (
             IPv4Interface((address["local"], address["prefixlen"]))
             for address in link.get("addr_info", ())
-            if address.get("family") == "inet"
+            if address.get("family") == "inet" and _may_be_keels(address)
         )
         return LinkFacts(
             mtu=int(link["mtu"]),
@@ -69,7 +69,7 @@ def parse_link(text: str) -> LinkFacts:
                 for address in link.get("addr_info", ())
                 if address.get("family") == "inet6" and address.get("scope") == "global"
             ),
-            ipv4_addresses=tuple(filter(_may_be_keels, ipv4_addresses)),
+            ipv4_addresses=tuple(ipv4_addresses),
             batch_packets=int(link.get("gso_max_segs", 1)),
         )
     except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -86,8 +86,10 @@ def parse_fragmented(snmp: str, snmp6: str) -> int:
         raise BadValue("/proc/net", "cannot parse the counters in snmp and snmp6") from error
 
 
-def _may_be_keels(address: IPv4Interface) -> bool:
-    return address.ip in RELAY_NETWORK or address.network.num_addresses == 1
+def _may_be_keels(address: Mapping[str, object]) -> bool:
+    """No address of keel creates a route. An ordinary address of the operator does."""
+    creates_route = address["prefixlen"] != IPV4LENGTH and not address.get("noprefixroute")
+    return IPv4Address(address["local"]) in RELAY_NETWORK or not creates_route
 
 
 def find_peer(device: WgDevice | None, key: WgKey | None) -> WgPeerState | None:
