@@ -1,5 +1,6 @@
 """c has the limits of a container. Without /dev/net/tun, keel names the device and changes nothing.
-In a network that belongs to a user namespace, c votes, and reaches b through a relay."""
+In a network that belongs to a user namespace, c votes, and reaches b through a relay.
+b boots once without wireguard-go."""
 
 from __future__ import annotations
 
@@ -21,6 +22,7 @@ NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 TUN = "/dev/net/tun"
 REMOVE_TUN = ["sh", "-c", f"umount --lazy {TUN}; rm {TUN}"]
 UNIT = "keel-wireguard@keel0.service"
+WIREGUARD_GO = "/usr/bin/wireguard-go"
 SPEC = "/etc/keel/spec.yaml"
 REWRITE = "table inet trial { chain rewrite { udp dport set 1; }; }"
 
@@ -34,6 +36,7 @@ def run(lab: Lab, report: Report) -> None:
     unprivileged(lab, report, token)
     if needs_tun:
         member_without_tun(lab, report)
+        boot_without_wireguard_go(lab, report)
     else:
         report.note(f"this kernel has WireGuard, so no appliance can miss {TUN}")
 
@@ -74,6 +77,20 @@ def member_without_tun(lab: Lab, report: Report) -> None:
     expect_diagnosis(lab, report)
     lab.exec(C, ["mknod", TUN, "c", "10", "200"])
     lab.exec(C, ["keel", "mesh", "sync"], check=False)  # The path to b needs more time.
+    mesh.wait_until_whole(lab, EVERYONE)
+
+
+def boot_without_wireguard_go(lab: Lab, report: Report) -> None:
+    """The channel starts before wireguard-go, and must still see its socket."""
+    found = Tunnels(lab, EVERYONE)
+    lab.exec(B, ["mv", WIREGUARD_GO, "/srv"])
+    lab.reboot(B)
+    done = lab.exec(B, ["keel", "mesh", "sync"], check=False)
+    report.expect("`apt-get install wireguard-go`" in done.stderr, f"sync: {done.stderr}")
+    lab.exec(B, ["systemctl", "is-active", "keel-channel.service"])
+    lab.exec(B, ["mv", "/srv/wireguard-go", WIREGUARD_GO])
+    lab.exec(B, ["keel", "mesh", "sync"], check=False)  # The path to c needs more time.
+    found.expect_status(report, B, C, A)
     mesh.wait_until_whole(lab, EVERYONE)
 
 
