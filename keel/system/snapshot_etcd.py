@@ -1,7 +1,7 @@
 """Runs a private etcd on a copy of a member's data (keel.ports.snapshots.OpenMember).
 
-That etcd runs in a transient unit that can reach only localhost. It uses the member's certificate
-and trusted roots.
+That etcd runs in a transient unit that can reach only localhost. It uses the member's certificate,
+trusted roots and revocation list.
 """
 
 from collections.abc import Callable, Iterator
@@ -39,7 +39,7 @@ class SnapshotEtcd(Struct, frozen=True):
     def _start(self, data: Path, *options: str) -> EtcdApi:
         client, credential = self.client_at(PORT)
         url = f"https://[{LOCALHOST}]:{PORT}"
-        trust = self.paths.etcd_trust
+        trust, crl = self.paths.etcd_trust, self.paths.etcd_crl
         tls = (f"cert-file={credential}", f"key-file={credential}", f"trusted-ca-file={trust}")
         self.proc.run(
             (
@@ -53,6 +53,7 @@ class SnapshotEtcd(Struct, frozen=True):
                 *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
                 f"--listen-peer-urls=https://[{LOCALHOST}]:0",
                 *("--client-cert-auth", "--peer-client-cert-auth"),
+                *(f"--client-crl-file={crl}", f"--peer-crl-file={crl}"),
                 *(f"--{option}" for option in tls),
                 *(f"--peer-{option}" for option in tls),
             )

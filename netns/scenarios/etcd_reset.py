@@ -1,8 +1,8 @@
 """Two of three machines are destroyed while a client writes, and the third resets the cluster.
 
-The new cluster must have every acknowledged write. Two new machines join. The old machines are then
-switched on together, and must not form a second cluster. Finally, a snapshot of the new cluster is
-restored.
+The new cluster must have every acknowledged write, and none of a revoked program. Two new machines
+join. The old machines are then switched on together, and must not form a second cluster. Finally, a
+snapshot of the new cluster is restored.
 """
 
 import json
@@ -41,6 +41,25 @@ until [ -e {STOP} ]; do
     echo "$1-$number" >>{ACKED}
 done
 """
+REVOKED = "/root/revoked"
+PAUSED_RESET = f"""\
+keel mesh etcd reset --dead {B} --dead {C} &
+until [ -e /run/systemd/transient/keel-snapshot-etcd.service ]; do
+  kill -0 $! || exit
+  sleep 0.01
+done
+kill -STOP $!
+(
+  {etcdcluster.ENV}\
+  export ETCDCTL_ENDPOINTS='https://[::1]:2399'
+  etcdctl --dial-timeout=60s --command-timeout=60s get any && echo "keel's certificate reads"
+  export ETCDCTL_CERT={REVOKED}/cert.pem ETCDCTL_KEY={REVOKED}/key.pem
+  etcdctl put revoked write
+)
+kill -CONT $!
+wait $!
+"""
+"""Pauses the reset while its temporary etcd runs, and tries both certificates on that etcd."""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -49,13 +68,13 @@ def run(lab: Lab, report: Report) -> None:
         mesh.join(lab, name, mesh.invite(lab, A))
     etcdcluster.wait_for_voters(lab, (A, B, C))
     old = etcdcluster.cluster(lab, A)
+    revoke_a_program(lab)
     acked = destroyed_under_a_writer(lab, report)
     result = lab.exec(A, ["keel", "mesh", "etcd", "reset", "--dry-run"], check=False)
     report.expect(
         "--dead b --dead c" in result.stderr, f"the dry run: {result.stdout}{result.stderr}"
     )
-    done = lab.exec(A, ["keel", "mesh", "etcd", "reset", "--dead", B, "--dead", C])
-    report.note(done.stdout.strip())
+    reset_beside_a_revoked_program(lab, report)
     judge(lab, report, A, acked)
     for name in (D, E):
         mesh.join(lab, name, mesh.invite(lab, A))
@@ -70,6 +89,21 @@ def run(lab: Lab, report: Report) -> None:
     judge(lab, report, E, acked)
     restored_after_the_reset(lab, report, E)
     judge(lab, report, A, acked)
+
+
+def revoke_a_program(lab: Lab) -> None:
+    credentials = ["keel", "mesh", "etcd", "credentials", "program"]
+    lab.exec(A, [*credentials, "--out", "/root/program"])
+    lab.exec(A, ["cp", "--recursive", "--dereference", "/root/program", REVOKED])
+    lab.exec(A, [*credentials, "--revoke"])
+
+
+def reset_beside_a_revoked_program(lab: Lab, report: Report) -> None:
+    output = lab.exec(A, ["sh", "-c", PAUSED_RESET]).stdout
+    report.expect("keel's certificate reads" in output, output.strip())
+    report.expect(etcdcluster.get(lab, A, "revoked") is None, "the revoked program wrote nothing")
+    logged = lab.journal(A, "-u", "keel-snapshot-etcd", "-o", "cat")
+    report.expect("revoked" in logged, "the temporary etcd has refused that program as revoked")
 
 
 def restored_after_the_reset(lab: Lab, report: Report, name: Name) -> None:

@@ -22,6 +22,7 @@ from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import raft_log, snapshots
 from keel.mesh.etcd.ids import member_name, peer_url
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdstate import files
 from keel.ports import Host
 from keel.remedy import Remedy, run
 from keel.types import EtcdClusterId
@@ -67,12 +68,19 @@ def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
             log, last = _read_log(host, work / _LOG)
             keys = None
             if log.member in log.voters:  # V2
+                _require_crl(host)
                 host.files.replace_end(work / _LOG / last, log.end, raft_log.commit_record(log))
                 host.console.waiting("Applying etcd's log to the copy of the data")
                 # With user authentication, etcd applies the log but refuses to count the keys.
                 with host.open_member(work) as etcd, suppress(EtcdError):
                     keys = etcd.count_keys().count
             return snapshots.adopt(host, work / _DATABASE, EtcdClusterId(log.cluster), keys)
+
+
+def _require_crl(host: Host) -> None:
+    """Without a readable revocation list, the private etcd would refuse every client."""
+    if files.load_crl(host) is None:
+        raise StateCorrupt(host.paths.etcd_crl, "the file is missing")
 
 
 def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> None:

@@ -228,6 +228,16 @@ def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
     assert str(snapshots.path(node.host, newest.taken)) == saved.text
 
 
+def test_no_temporary_etcd_starts_without_the_revocation_list(world):
+    die(world, *"ac")
+    host = world.host("b")
+    host.paths.etcd_crl.unlink()
+    with pytest.raises(StateCorrupt, match=r"crl\.der: the file is missing"):
+        reset_flow.save_only(host)
+    world.tend("b")  # as the hint says
+    assert reset_flow.save_only(host)[1].keys == 1
+
+
 def test_the_snapshot_of_a_learner_has_no_key_count(world):
     world.etcd.catch_up_seconds = 1e9
     world.join("d", world.invite("a"))
