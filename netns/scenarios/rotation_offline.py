@@ -37,6 +37,7 @@ def run(lab: Lab, report: Report) -> None:
     found = etcdcluster.rotate(lab, A, "--follow")
     report.expect(found["phase"] == "switched", f"the new root signs: {found}")
     old_client_is_listed(lab, report)
+    log_level_hides_clients(lab, report)
     owner = lab.exec(B, ["stat", "-c", "%u", f"{CONTAINER}/key.pem"]).stdout.strip()
     report.expect(owner == UID and reads(lab, CONTAINER), f"the files of user {owner} work")
     voter_returns(lab, report)
@@ -69,6 +70,15 @@ def old_client_is_listed(lab: Lab, report: Report) -> None:
     report.expect(f"{B} refused a client on {B}" in printed, f"the client is listed:\n{printed}")
     shown = lab.exec(C, ["keel", "mesh", "status"]).stdout
     report.expect("root rotation: switch" in shown, f"status on {C} shows the rotation")
+
+
+def log_level_hides_clients(lab: Lab, report: Report) -> None:
+    for level, unchecked in (("error", [C]), ("warn", [])):
+        setting = f"[Service]\nEnvironment=ETCD_LOG_LEVEL={level}\n"
+        lab.exec(C, ["systemctl", "edit", "etcd", "--stdin"], input=setting)
+        lab.exec(C, [*ETCD, "restart"], timeout=PATIENCE_SECONDS)
+        found = etcdcluster.rotate(lab, A)["not_checked"]
+        report.expect(found == unchecked, f"with the log level {level}, not checked: {found}")
 
 
 def voter_returns(lab: Lab, report: Report) -> None:

@@ -85,6 +85,8 @@ class FakeUnit:
     failure: UnitFailure | None = None
     output: tuple[str, ...] = ()
     """What the failed run has logged."""
+    logged: tuple[str, ...] = ('{"level":"info","msg":"ready to serve client requests"}',)
+    """What the running program has logged."""
     starting: bool = False
     """ExecStartPre is running."""
     comes_up: bool = False
@@ -148,7 +150,8 @@ class FakeUnits:
         for unit in self.units.values():
             if unit.failure and unit.failure.invocation_id == invocation_id:
                 return unit.output
-        return ()
+        etcd = self.unit("etcd.service")
+        return etcd.logged if invocation_id == f"{etcd.starts:032x}" else ()
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
         return tuple(map(self.state, units))

@@ -203,8 +203,19 @@ def _refused_clients(host: Host) -> tuple[str, dict[str, Any]]:
             )
             rows.append({"member": member, "from": source, **fields_of(client)})
     unknown = [member for member, clients in lists.items() if clients is None]
-    heading = "refused clients since the switch:" + ("" if lines else " none found")
-    lines += [f"  {member} sent no list. Check `journalctl -u etcd` there" for member in unknown]
+    none_found = " none found, but the list is incomplete" if unknown else " none found"
+    heading = "refused clients since the switch:" + ("" if lines else none_found)
+    lines += [
+        f"  {member} sent only its newest entries. `journalctl -u etcd` there has the others"
+        for member, clients in lists.items()
+        if refused_clients.is_cut_short(clients or ())
+    ]
+    lines += [
+        f"  {member} sent no list: it did not respond, or its journal lacks etcd's warnings\n"
+        f"    hint: check `journalctl -u etcd` on {member}. If `systemctl cat etcd` there shows a"
+        " log level or a log file, remove that setting, and run `keel mesh etcd restart`"
+        for member in unknown
+    ]
     can_close = kept_connections.gather(host, node)
     kept = [member for member, can in can_close.items() if can is False]
     lines += [

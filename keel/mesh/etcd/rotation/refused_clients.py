@@ -1,9 +1,11 @@
 """Lists the clients whose TLS handshake with etcd has failed since the switch to the new root.
 
-etcd logs each failed handshake as one line of JSON. Each member reads its own journal.
+etcd logs each failed handshake as one line of JSON. Each member reads its own journal. A member
+whose journal cannot have those lines sends no list, because an empty list would be misleading.
 """
 
 import json
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from ipaddress import IPv6Address
@@ -22,13 +24,16 @@ from keel.record_types import replace
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
 
-MAX_LINES = 2000  # the newest lines about rejected connections
+MAX_LINES = 2000  # the newest lines about failed handshakes
 MAX_CLIENTS = 20  # for each member
 MAX_ERROR_LENGTH = 200
 JOURNAL_SECONDS = 5.0
 REJECTED = "rejected connection"
 """Newer versions of etcd append "on client endpoint" or "on peer endpoint"."""
 OF_PEER = f"{REJECTED} on peer endpoint"
+FAILED_HANDSHAKE = f"{REJECTED}(?! on peer).*(tls:|certificate)"
+"""The pattern for journalctl, so that other lines do not count towards MAX_LINES."""
+UP_TO_WARNINGS = tuple(f'{{"level":"{level}"' for level in ("debug", "info", "warn"))
 
 
 class RefusedClient(Struct, frozen=True, kw_only=True):
@@ -45,7 +50,7 @@ class RefusedClient(Struct, frozen=True, kw_only=True):
 
 
 class RefusedAnswer(Struct, frozen=True, kw_only=True):
-    """`clients` is None if the journal could not be read."""
+    """`clients` is None if the journal could not be read, or if it lacks etcd's warnings."""
 
     clients: tuple[RefusedClient, ...] | None = None
 
@@ -65,11 +70,11 @@ def gather(host: Host, node: Node) -> dict[str, tuple[RefusedClient, ...] | None
 def read(host: Host) -> RefusedAnswer:
     """Return the clients that this node's etcd has refused since the newest signing record."""
     record = files.load_signing_record(host)
-    if record is None:
+    if record is None or not _has_warnings(host):
         return RefusedAnswer()
     argv = (
         *("journalctl", "--quiet", f"--unit={ETCD_UNIT}", "--reverse", f"--lines={MAX_LINES}"),
-        *(f"--since=@{int(record.time.timestamp())}", f"--grep={REJECTED}"),
+        *(f"--since=@{int(record.time.timestamp())}", f"--grep={FAILED_HANDSHAKE}"),
         *("--output=json", "--output-fields=MESSAGE"),
     )
     try:
@@ -83,6 +88,23 @@ def read(host: Host) -> RefusedAnswer:
         newer = clients.get(client.address)
         clients[client.address] = replace(newer, count=newer.count + 1) if newer else client
     return RefusedAnswer(clients=tuple(clients.values())[:MAX_CLIENTS])
+
+
+def is_cut_short(clients: Sequence[RefusedClient]) -> bool:
+    """Whether a member's list has reached one of its limits."""
+    return len(clients) >= MAX_CLIENTS or sum(client.count for client in clients) >= MAX_LINES
+
+
+def _has_warnings(host: Host) -> bool:
+    """Whether the journal would have a refusal of the running etcd, which is a warning.
+
+    Every start of etcd logs warnings. None is found with a higher log level, with another format or
+    destination, or if the journal has dropped all lines since that start.
+    """
+    unit = host.units.state(ETCD_UNIT)
+    if not unit.main_pid:
+        return True
+    return any(line.startswith(UP_TO_WARNINGS) for line in host.units.output_of(unit.invocation_id))
 
 
 def _parse(line: bytes) -> RefusedClient | None:

@@ -161,6 +161,28 @@ def test_members_without_a_list_are_named(world):
     assert "c sent no list" in typed(world, "a", ROTATE)[1]
 
 
+@pytest.mark.parametrize(
+    "lines",
+    [(), ('{"level":"error","msg":"failed"}',), ("2026-01-01T00:00:00Z\twarn\tanother format",)],
+    ids=["nothing", "only errors", "no JSON"],
+)
+def test_the_list_is_incomplete_if_a_journal_lacks_etcds_warnings(world, lines):
+    for name in "ab":
+        world.net.nodes[name].units.unit("etcd.service").logged = lines
+    assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b"]
+    out = typed(world, "a", ROTATE)[1]
+    assert "none found, but the list is incomplete" in out
+    assert "b sent no list: it did not respond, or its journal lacks etcd's warnings" in out
+
+
+def test_a_list_that_has_reached_a_limit_says_so(world):
+    journal(world, "a", *[logged("fd00::1")] * refused_clients.MAX_LINES)
+    journal(world, "b", *(logged(f"fd00::{n}") for n in range(1, 99)))
+    journal(world, "c", logged("fd00::1"))
+    out = typed(world, "a", ROTATE)[1]
+    assert [name for name in "abc" if f"{name} sent only its newest entries" in out] == ["a", "b"]
+
+
 def test_members_that_cannot_close_connections_are_not_counted_as_checked(world):
     assert "close connections" not in typed(world, "a", ROTATE)[1]
     for name in "ab":
