@@ -16,6 +16,7 @@ class UnitRuns(Struct, frozen=True, kw_only=True):
     user: str = ""
     environment: str = ""  # without the content of EnvironmentFile=
     environment_files: tuple[tuple[str, bool], ...] = ()  # each path, and whether it is optional
+    unset_environment: str = ""
 
 
 class UnitState(Struct, frozen=True, kw_only=True):

@@ -1,0 +1,125 @@
+"""Finds the environment with which systemd will start a service.
+
+`systemctl show` prints only the paths of EnvironmentFile=, so keel has to read those files. The
+order is systemd's: Environment=, then each file, and then UnsetEnvironment=. The variables that
+systemd gives to all services, as with DefaultEnvironment=, are left out.
+
+A pass's sandbox hides some directories, such as /root. So a file in an empty or unreadable
+directory is neither read nor counted as missing.
+"""
+
+import fnmatch
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec import Struct
+
+from keel.errors import KeelError
+from keel.ports import Files, UnitRuns
+from keel.spec import unit_syntax
+
+MAX_FILE_BYTES = 1 << 20
+DROP_IN_PARENTS = (
+    "etc/systemd/system",
+    "run/systemd/system",
+    "usr/local/lib/systemd/system",
+    "usr/lib/systemd/system",
+)
+"""Of two drop-ins with the same name, systemd reads only the one that comes first here."""
+
+
+class Environment(Struct, frozen=True, kw_only=True):
+    variables: Mapping[str, str]
+    loaded: tuple[Path, ...]  # the files that EnvironmentFile= names
+    missing: tuple[str, ...]  # systemd does not start the service without these files
+
+    def __repr__(self) -> str:
+        return f"Environment({', '.join(self.variables)})"  # The values may be secrets.
+
+
+def of_unit(files: Files, root: Path, runs: UnitRuns) -> Environment:
+    """Return the environment of a unit that systemd has loaded."""
+    entries = unit_syntax.entries_shown(runs.environment)
+    unset = unit_syntax.entries_shown(runs.unset_environment)
+    return _combine(files, root, entries, runs.environment_files, unset)
+
+
+def of_drop_ins(files: Files, root: Path, unit: str, paths: Iterable[Path]) -> Environment:
+    """Return the environment that these drop-ins of the unit would make by themselves."""
+    lists: dict[str, list[str]] = {"Environment": [], "EnvironmentFile": [], "UnsetEnvironment": []}
+    for path in paths:
+        for key, value in unit_syntax.service_settings(_read(files, path)):
+            if key in lists:
+                added = [value] if key == "EnvironmentFile" else unit_syntax.entries_in(value)
+                resolved = (unit_syntax.with_specifiers(one, unit) for one in added)
+                lists[key] = [*lists[key], *resolved] if value else []
+    named = [(path.removeprefix("-"), path.startswith("-")) for path in lists["EnvironmentFile"]]
+    absolute = [(path, is_optional) for path, is_optional in named if path.startswith("/")]
+    return _combine(files, root, lists["Environment"], absolute, lists["UnsetEnvironment"])
+
+
+def drop_ins(files: Files, root: Path, unit: str) -> list[Path]:
+    """Return the unit's drop-ins in the order in which systemd reads them."""
+    by_name: dict[str, Path] = {}
+    for parent in DROP_IN_PARENTS:
+        for path in _matching(files, root, f"{parent}/{unit}.d/*.conf"):
+            by_name.setdefault(path.name, path)
+    return [by_name[name] for name in sorted(by_name)]
+
+
+def _combine(
+    files: Files,
+    root: Path,
+    entries: Iterable[str],
+    patterns: Iterable[tuple[str, bool]],
+    unset: list[str],
+) -> Environment:
+    variables = unit_syntax.assigned(entries)
+    loaded, missing = [], []
+    for pattern, is_optional in patterns:
+        found = _matching(files, root, pattern)
+        if not found and not is_optional and _names(files, (root / pattern.lstrip("/")).parent):
+            missing.append(pattern)
+        for path in found:
+            variables |= variables_of(files, path)
+        loaded += found
+    kept = {
+        name: value
+        for name, value in variables.items()
+        if name not in unset and f"{name}={value}" not in unset
+    }
+    return Environment(variables=kept, loaded=tuple(loaded), missing=tuple(missing))
+
+
+def variables_of(files: Files, path: Path) -> dict[str, str]:
+    """Return the variables that this file sets as an EnvironmentFile=."""
+    return unit_syntax.variables_in(_read(files, path))
+
+
+def _matching(files: Files, root: Path, pattern: str) -> list[Path]:
+    """Expand the wildcards as glob(3) does: in each part of the path, and without hidden names."""
+    paths = [root]
+    for part in filter(None, pattern.split("/")):
+        if not set(part) & set("*?["):
+            paths = [path / part for path in paths if files.exists(path / part)]
+            continue
+        paths = [
+            path / name
+            for path in paths
+            for name in fnmatch.filter(_names(files, path), part.replace("[^", "[!"))
+            if part.startswith(".") or not name.startswith(".")
+        ]
+    return sorted(paths, key=str)
+
+
+def _names(files: Files, directory: Path) -> tuple[str, ...]:
+    with suppress(KeelError):
+        return files.names(directory)
+    return ()
+
+
+def _read(files: Files, path: Path) -> bytes:
+    with suppress(KeelError):  # For example, a link to /dev/null masks a drop-in.
+        return files.read_shared(path, max_bytes=MAX_FILE_BYTES) or b""
+    return b""
