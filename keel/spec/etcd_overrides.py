@@ -1,12 +1,12 @@
 """Finds harmful local changes to etcd.service: to its settings, program, user or start guard.
 
-The operator may add most settings, such as a log level. The `find_` functions describe a change as
-a noun phrase that continues "etcd.service would start etcd with ...".
+The operator may add most settings, such as a limit for requests. The `find_` functions describe a
+change as a noun phrase that continues "etcd.service would start etcd with ...".
 
 Invariants:
 (O1) A setting in HARM is reported, as a variable or as a flag, unless its value has no effect.
-(O2) `find_override` reports a setting of etcd.env that is missing, or that is also given as a flag.
-     It reports a changed value, too, unless the setting is in FREE.
+(O2) `find_override` reports a variable that is also given as a flag, and a setting of etcd.env that
+     is missing. It reports a changed value, too, unless the setting is in FREE.
 (O3) `find_unit_override` reports a unit that runs another program, runs as another user, or would
      start etcd although the start guard has refused.
 (O4) Every setting of etcd 3.5 and 3.6 is classified. tests/spec/harmless-etcd-settings.txt lists
@@ -17,9 +17,10 @@ from __future__ import annotations
 
 import itertools
 import re
-import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
+
+from keel.spec import unit_syntax
 
 if TYPE_CHECKING:
     from keel.ports import UnitRuns
@@ -66,6 +67,10 @@ HARMLESS_VALUES: Mapping[str, tuple[str, ...]] = {
 }
 """The values with which a setting in HARM has no effect. etcd also ignores an empty value."""
 QUOTA = "ETCD_QUOTA_BACKEND_BYTES"
+SLOW_REQUEST = "ETCD_WARNING_APPLY_DURATION"
+OLD_SLOW_REQUEST = "ETCD_EXPERIMENTAL_WARNING_APPLY_DURATION"
+"""The time after which etcd logs a request. 3.5 knows only the old name, and 3.7 only the new name.
+3.6 does not start with both."""
 GATES = "ETCD_FEATURE_GATES"
 OWN_GATES = ("InitialCorruptCheck", "CompactHashCheck")
 """The checks for corruption. Up to etcd 3.6, keel enables them by their older variables, and 3.6
@@ -79,6 +84,7 @@ FREE = frozenset(
     {
         "ETCD_INITIAL_CLUSTER_STATE",  # the start guard may write another value
         QUOTA,  # keel 0.1 wrote this setting into etcd.env
+        SLOW_REQUEST,
         # Another path for a certificate is harmless, and is reported as `renewal-not-served`.
         *(f"ETCD_{side}{what}_FILE" for side in ("", "PEER_") for what in ("CERT", "KEY")),
     }
@@ -95,13 +101,18 @@ LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
 USER = "etcd"
 
 _RUN = re.compile(r"path=(?P<path>\S+) ; argv\[\]=(?P<argv>.*?) ;")
-_BYTES = re.compile(r"[-+]?[\d_]*|0[xX][\da-fA-F_]+|\$.*")  # systemd expands a variable in a flag
-_ASSIGNMENT = re.compile(r"^[ \t]*([A-Za-z_]\w{0,99})[ \t]*=(.*)", re.MULTILINE)
+_BYTES = re.compile(r"[-+]?[\d_]*|0[xX][\da-fA-F_]+")
+_DEBIANS_ARGUMENTS = (f"${ARGUMENTS}",)
 
 
-def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
+def find_change(runs: UnitRuns, environment: Mapping[str, str], etcd_env: bytes) -> str | None:
+    """Describe the first harmful change to the unit, which has this environment (O1, O2, O3)."""
+    return find_unit_override(runs) or find_override(environment, etcd_env, _arguments(runs))
+
+
+def find_harmful_setting(settings: Mapping[str, str]) -> str | None:
     """Describe the first harmful setting and its effect (O1)."""
-    for name, value in (*_flags(environment).items(), *environment.items()):
+    for name, value in settings.items():
         if name in HARM and value and value not in HARMLESS_VALUES.get(name, ()):
             return f"{name}, which {HARM[name]}"
         if name == QUOTA and not _BYTES.fullmatch(value):
@@ -111,21 +122,24 @@ def find_harmful_setting(environment: Mapping[str, str]) -> str | None:
     return None
 
 
-def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None:
+def find_override(
+    environment: Mapping[str, str], etcd_env: bytes, arguments: Sequence[str] = _DEBIANS_ARGUMENTS
+) -> str | None:
     """Describe the first harmful, missing or overridden setting (O1, O2).
 
     An environment that has no setting of etcd.env does not belong to etcd, and is not compared.
     """
-    own = _settings(etcd_env)
+    own = unit_syntax.variables_in(etcd_env)
+    flags = _flags(arguments, environment)
     has_own_gates = environment.get(GATES) == own.get(GATES)
-    harm = find_harmful_setting({**environment, GATES: ""} if has_own_gates else environment)
+    variables = {**environment, GATES: ""} if has_own_gates else environment
+    harm = find_harmful_setting(flags) or find_harmful_setting(variables)
     if harm is not None or not own.keys() & environment.keys():
         return harm
-    flags = _flags(environment)
+    if twice := next((name for name in flags if name in environment), None):
+        return f"a flag for {twice}, which conflicts with the variable of that name"
     for name, value in own.items():
         given = environment.get(name, "")
-        if name in flags:
-            return f"a flag for {name}, which conflicts with the variable that keel sets"
         if not given:
             return f"no value for {name}, which keel needs"
         if given != value and name not in FREE:
@@ -135,9 +149,9 @@ def find_override(environment: Mapping[str, str], etcd_env: bytes) -> str | None
 
 def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
     """Return the Environment= entries that etcd.env overrides, because systemd reads it last."""
-    own = _settings(etcd_env)
+    own = unit_syntax.variables_in(etcd_env)
     overridden = []
-    for entry in _words(runs.environment):
+    for entry in unit_syntax.entries_shown(runs.environment):
         name, _, value = entry.partition("=")
         is_debians = name in DEBIAN or entry in DEBIAN
         if name in own and own[name] != value and not is_debians:
@@ -145,24 +159,23 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
     return tuple(overridden)
 
 
-def variables_in(environment_file: bytes) -> dict[str, str]:
-    """Return the variables that such a file sets. The values may be secrets."""
-    assignments = _ASSIGNMENT.findall(environment_file.decode(errors="replace"))
-    return {name: value.strip().strip("\"'") for name, value in assignments}
+def limits_slow_requests(runs: UnitRuns, environment: Mapping[str, str], etcd_env: bytes) -> bool:
+    """Whether the operator has set that threshold in a form that conflicts with keel's variable."""
+    flags = _flags(_arguments(runs), environment)
+    added = environment.keys() - unit_syntax.variables_in(etcd_env).keys()
+    return SLOW_REQUEST in added or SLOW_REQUEST in flags or OLD_SLOW_REQUEST in flags
+
+
+variables_in = unit_syntax.variables_in
 
 
 def find_unit_override(runs: UnitRuns) -> str | None:
-    """Describe the first harmful change to the unit's program, settings, user or guard (O1, O3)."""
+    """Describe the first harmful change to the unit's program, user or guard (O3)."""
     if not runs.start:
         return None
     start = _RUN.search(runs.start)
     if start is None or start["path"] != PROGRAM:
         return f"the program {start['path'] if start else runs.start} instead of {PROGRAM}"
-    pairs = (word.partition("=") for word in _words(runs.environment))
-    variables = {name: value for name, _, value in pairs if name not in UNSET}
-    harm = find_harmful_setting({ARGUMENTS: start["argv"]}) or find_harmful_setting(variables)
-    if harm is not None:
-        return harm
     if runs.user != USER:
         return f"the user {runs.user or 'root'}, whose files the user {USER} cannot read later"
     guarded = any(
@@ -173,15 +186,15 @@ def find_unit_override(runs: UnitRuns) -> str | None:
     return None if guarded else "keel's start guard (ExecStartPre=) removed or ignored"
 
 
-def _settings(etcd_env: bytes) -> Mapping[str, str]:
-    lines = etcd_env.decode(errors="replace").splitlines()
-    pairs = (line.partition("=") for line in lines if not line.startswith("#"))
-    return {name: value for name, equals, value in pairs if equals}
+def _arguments(runs: UnitRuns) -> Sequence[str]:
+    """`systemctl show` prints the arguments without their quotes."""
+    start = _RUN.search(runs.start)
+    return start["argv"].split() if start else _DEBIANS_ARGUMENTS
 
 
-def _flags(environment: Mapping[str, str]) -> Mapping[str, str]:
+def _flags(arguments: Sequence[str], environment: Mapping[str, str]) -> Mapping[str, str]:
     """Convert etcd's flags to the equivalent variables. A flag without a value is true."""
-    words = _words(environment.get(ARGUMENTS, ""))
+    words = unit_syntax.expand(arguments, environment)
     variables = {}
     for word, following in itertools.pairwise((*words, "-")):
         if word.startswith("-"):
@@ -192,10 +205,3 @@ def _flags(environment: Mapping[str, str]) -> Mapping[str, str]:
                 value = "true" if is_alone else following
             variables[name] = value
     return variables
-
-
-def _words(text: str) -> list[str]:
-    try:
-        return shlex.split(text)
-    except ValueError:  # a value contains an unbalanced quote
-        return text.split()

@@ -24,7 +24,8 @@ from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
 from keel.ports.local_etcd import DataIdentity, DataState, StrayMember
-from keel.spec.etcd_overrides import ENV_FILE, find_unit_override
+from keel.spec import unit_environment
+from keel.spec.etcd_overrides import ENV_FILE, find_change
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 
@@ -111,7 +112,7 @@ class EtcdUnit:
         # The unit is stale if keel was killed between writing the drop-in and reloading systemd.
         if state.enabled != "enabled" or state.stale:
             self._units.reload_configuration()
-            changed = find_unit_override(self._units.state(ETCD_UNIT).runs)
+            changed = self._find_change()
             if changed is not None:  # systemd shows an override only after the reload
                 raise Refused(
                     "etcd-unit-changed",
@@ -122,6 +123,12 @@ class EtcdUnit:
         if self._before_bootstrap is not None and self.data_state() is not DataState.PRESENT:
             self._before_bootstrap()
         self._units.start(ETCD_UNIT, block=False)
+
+    def _find_change(self) -> str | None:
+        runs = self._units.state(ETCD_UNIT).runs
+        environment = unit_environment.of_unit(self._files, self._paths.root, runs)
+        env = self.laid(ENV_FILE)
+        return find_change(runs, environment.variables, env.reveal() if env else b"")
 
     def stop(self) -> None:
         """Stop and mask the unit, so that neither a boot nor an upgrade starts etcd again."""

@@ -36,6 +36,7 @@ from netns.benches import (
     footprint,
     idle,
     ipv4,
+    journal,
     keys,
     paths,
     reboot,
@@ -79,6 +80,7 @@ class Part(StrEnum):
     BBR_COSTS = "bbr-costs"
     BATCH_INTERVAL = "batch-interval"
     TRAFFIC = "traffic"
+    JOURNAL = "journal"
     MEMORY = "memory"
     WRITES = "writes"
     REJOIN = "rejoin"
@@ -116,6 +118,7 @@ parts:
   batch-interval
              latency and memory with keel's interval between etcd's commits, and with etcd's
   traffic    traffic of an idle voter
+  journal    growth of a member's journal at ten requests a second
   memory     etcd's memory with large values
   writes     latency of writes in a healthy cluster
   rejoin     recovery after a follower or the leader was disconnected
@@ -180,7 +183,7 @@ def wanted(argv: Sequence[str]) -> Wanted:
         type=float,
         default=STABLE_SECONDS,
         metavar="SECONDS",
-        help=f"run `writes` and `traffic` for this long (default: {STABLE_SECONDS:g})",
+        help=f"run `writes`, `traffic` and `journal` this long (default: {STABLE_SECONDS:g})",
     )
     top.add_argument(
         "--idle",
@@ -262,6 +265,8 @@ def measure(asked: Wanted) -> Iterator[Row]:
         yield from failed_over(asked)
     yield from databases(asked)
     yield from footprints(asked)
+    if Part.JOURNAL in asked.parts:
+        yield from logged(asked)
     if Part.ALERT in asked.parts:
         yield from alerted(asked)
     if Part.REPLACE in asked.parts:
@@ -489,6 +494,14 @@ def footprints(asked: Wanted) -> Iterator[Row]:
                 yield from footprint.traffic(lab, THREE, asked.stable)
             else:
                 yield footprint.memory(lab, THREE)
+
+
+def logged(asked: Wanted) -> list[Row]:
+    with BenchLab(f"{_instance()}-journal") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        out(lab.describe())
+        return journal.measure(lab, THREE, round(asked.stable), out)
 
 
 def make_ready(side: Side) -> None:

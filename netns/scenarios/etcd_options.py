@@ -1,5 +1,6 @@
 """The members change `etcd.election_ms` and `etcd.ipv4_loopback` under a writer. The values survive
-a reboot, a leader hands over before `rotate-key`, and a taken port does not stop etcd."""
+a reboot, a leader hands over before `rotate-key`, and a taken port does not stop etcd. keel reads
+custom settings as systemd does."""
 
 import json
 import re
@@ -10,7 +11,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
-from netns.steps import etcdcluster, etcdoptions, hints, rekeying
+from netns.steps import etcdcluster, etcdoptions, hints, rekeying, unit_settings
 from netns.steps.packaging import pid
 from netns.steps.writer import Writer
 
@@ -41,7 +42,9 @@ def run(lab: Lab, report: Report) -> None:
     taken_before_start(lab, report)
     rotate_leader(lab, report)
     in_debians_file(lab, report)
+    debians_file_loaded(lab, report)
     writer.judge(report, ALL)
+    unit_settings.compare_with_systemd(lab, report, C)
     slow_link(lab, report)
 
 
@@ -71,6 +74,20 @@ def in_debians_file(lab: Lab, report: Report) -> None:
     warning.expect_cleared()
     variables = lab.exec(C, ["cat", f"/proc/{pid(lab, C, 'etcd')}/environ"]).stdout
     report.expect(setting in variables, "etcd runs with the setting")
+
+
+def debians_file_loaded(lab: Lab, report: Report) -> None:
+    """The file has a flag, which etcd refuses together with keel's variable for that setting."""
+    flag = "--experimental-warning-apply-duration=7s"
+    lab.put(C, "/etc/default/etcd", f"DAEMON_ARGS={flag}\n")
+    warning = hints.expect_raised(lab, report, C, "etcd-setting-ignored")
+    edit = ["systemctl", "edit", "etcd", "--stdin"]
+    lab.exec(C, edit, input="[Service]\nEnvironmentFile=-/etc/default/%p\n")
+    warning.expect_cleared()
+    lab.exec(C, etcdcluster.TEND)
+    warning.type("keel mesh etcd restart")
+    arguments = lab.exec(C, ["cat", f"/proc/{pid(lab, C, 'etcd')}/cmdline"]).stdout
+    report.expect(flag in arguments, "etcd runs with the flag of that file")
 
 
 def short_timeout(lab: Lab, report: Report) -> None:

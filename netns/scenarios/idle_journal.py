@@ -1,14 +1,19 @@
 """Three idle members write nothing to the journal, and neither does systemd about their passes.
-A pass that changes something, waits or fails is logged."""
+A pass that changes something, waits or fails is logged.
+
+On a slow link, etcd logs no ordinary request. It still logs an election, a slow disk and a refused
+client."""
 
 from collections.abc import Callable
 from functools import partial
 
+from netns.benches import journal
+from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
-from netns.scenario import Report
-from netns.steps import batches, etcdcluster
+from netns.scenario import SHORT, STANDARD, Report
+from netns.steps import batches, etcdcluster, slow_disk
 
 NAME = "idle_journal"
 LINK = "5ms,0ms,0%"
@@ -26,6 +31,8 @@ with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as worker:
 """
 STAMPS = {"sync": "/run/keel/clocks.json", "tend": "/run/keel/tended.json"}
 """For each request to the worker, a file that its pass rewrites."""
+SLOW_SECONDS = 3.0
+"""etcd still logs a read that takes longer, which may happen on a busy machine."""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -34,6 +41,8 @@ def run(lab: Lab, report: Report) -> None:
     batches.wait_until_allowed(lab, *EVERYONE)
     lab.wait(partial(has_settled, lab), PATIENCE_SECONDS, "the work after the bootstrap to end")
     idle_passes(lab, report)
+    requests_on_a_slow_link(lab, report)
+    faults_of_etcd(lab, report)
     tend_starts_etcd(lab, report)
     sync_misses_a_member(lab, report)
     unit_fails(lab, report)
@@ -93,6 +102,42 @@ def idle_passes(lab: Lab, report: Report) -> None:
         report.expect(not logged, f"the idle passes on {name} log nothing: {logged!r}")
     steps = lab.exec(A, ["keel", "mesh", "etcd", "tend", "-v"]).stdout
     report.expect("\nBootstrap: " in steps, "-v shows the idle steps")
+
+
+def requests_on_a_slow_link(lab: Lab, report: Report) -> None:
+    leader = leader_of(lab, EVERYONE)
+    follower = next(name for name in EVERYONE if name != leader)
+    lab.set_link(follower, STANDARD)
+    logged, took = journal.logged_under_load(lab, follower, 15)
+    lab.set_link(follower, SHORT)
+    report.expect(min(took) > 0.1, f"each of {len(took)} requests has taken over 100 ms")
+    words = ("paced/", "trace", "ReadIndex", "read index")
+    about_requests = [line for line in logged.splitlines() if any(word in line for word in words)]
+    slow = sum(seconds > SLOW_SECONDS for seconds in took)
+    report.expect(
+        len(about_requests) <= slow,
+        f"etcd logs at most the {slow} requests that took over 3 s: {about_requests[:3]}",
+    )
+
+
+def faults_of_etcd(lab: Lab, report: Report) -> None:
+    leader = leader_of(lab, EVERYONE)
+    other = next(name for name in EVERYONE if name != leader)
+    since = lab.exec(leader, ["date", "+@%s.%6N"]).stdout.strip()
+
+    def expect_logged(text: str, what: str) -> None:
+        read = partial(lab.journal, leader, "-u", "etcd", "-o", "cat", "--since", since)
+        lab.wait(lambda: text in read(), PATIENCE_SECONDS, f"etcd to log {what}")
+        report.note(f"etcd logs {what}")
+
+    lab.exec(leader, ["curl", "--silent", "--insecure", "https://[::1]:2379/"], check=False)
+    expect_logged("client didn't provide a certificate", "a refused client")
+    with slow_disk.slow_syncs(lab, leader):
+        etcdcluster.etcdctl(lab, leader, "put", "key", "slow")
+        expect_logged("slow fdatasync", "a slow disk")
+        expect_logged("failed to send out heartbeat on time", "the late heartbeats of that disk")
+    lab.exec(other, ["keel", "mesh", "etcd", "leader", other])
+    expect_logged("elected leader", "an election")
 
 
 def tend_starts_etcd(lab: Lab, report: Report) -> None:

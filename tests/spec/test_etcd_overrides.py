@@ -7,11 +7,13 @@ import pytest
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.ports import UnitRuns
+from keel.spec import unit_syntax
 from keel.spec.etcd_overrides import (
     HARM,
+    find_change,
     find_harmful_setting,
     find_override,
-    find_unit_override,
+    limits_slow_requests,
     without_effect,
 )
 from tests.etcdstate import make
@@ -147,7 +149,7 @@ def test_disabling_the_gateway_that_keel_uses_is_refused():
             'GOGC=50 "ETCD_HEARTBEAT_INTERVAL=1 000" ETCD_DATA_DIR=/big',
             ("ETCD_HEARTBEAT_INTERVAL=1 000", "ETCD_DATA_DIR=/big"),
         ),
-        ("A=it's ETCD_SNAPSHOT_COUNT=5", ("ETCD_SNAPSHOT_COUNT=5",)),
+        ('"A=it\'s" ETCD_SNAPSHOT_COUNT=5', ("ETCD_SNAPSHOT_COUNT=5",)),
     ],
     ids=["Debian's", "not keel's", "the same", "two", "a quote"],
 )
@@ -163,6 +165,11 @@ GUARDED = (
 BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
 
 
+def change_in(runs):
+    added = unit_syntax.assigned(unit_syntax.entries_shown(runs.environment))
+    return find_change(runs, {**OWN, **added}, ENV)
+
+
 @pytest.mark.parametrize(
     "runs",
     [
@@ -171,7 +178,11 @@ BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
         replace(BY_KEEL, before="{ path=/bin/true ; argv[]=/bin/true }\n" + GUARDED),
         replace(BY_KEEL, before="{ path=/usr/bin/env ; argv[]=env A=b " + GUARDED),
         replace(BY_KEEL, start=PROGRAM.replace("$DAEMON_ARGS", "--log-level=debug")),
-        replace(BY_KEEL, environment="GOGC=50 HTTPS_PROXY=http://proxy.example"),
+        replace(
+            BY_KEEL,
+            start=PROGRAM.replace(" $DAEMON_ARGS", ""),
+            environment="DAEMON_ARGS=--enable-v2",
+        ),
     ],
     ids=[
         "keel's",
@@ -179,11 +190,11 @@ BY_KEEL = UnitRuns(start=PROGRAM, before=GUARDED, user="etcd")
         "one more before it",
         "a guard by way of env",
         "a harmless flag",
-        "a variable that keel's drop-in unsets",
+        "arguments that are not passed",
     ],
 )
 def test_harmless_changes_to_the_unit_are_allowed(runs):
-    assert find_unit_override(runs) is None
+    assert change_in(runs) is None
 
 
 @pytest.mark.parametrize(
@@ -200,6 +211,18 @@ def test_harmless_changes_to_the_unit_are_allowed(runs):
         ),
         (replace(BY_KEEL, environment="GOGC=50 ETCD_ENABLE_V2=true"), "ETCD_ENABLE_V2, which"),
         (replace(BY_KEEL, environment='"DAEMON_ARGS=-x --enable-v2"'), "ETCD_ENABLE_V2, which"),
+        (
+            replace(
+                BY_KEEL,
+                start=PROGRAM.replace("DAEMON_ARGS", "MORE"),
+                environment="MORE=--enable-v2",
+            ),
+            "ETCD_ENABLE_V2, which",
+        ),
+        (
+            replace(BY_KEEL, environment="ETCD_MAX_WALS=1 DAEMON_ARGS=--max-wals=1"),
+            "a flag for ETCD_MAX_WALS",
+        ),
         (replace(BY_KEEL, user="root"), "the user root"),
         (replace(BY_KEEL, user=""), "the user root"),
         (replace(BY_KEEL, before=""), "start guard (ExecStartPre=) removed or ignored"),
@@ -218,6 +241,8 @@ def test_harmless_changes_to_the_unit_are_allowed(runs):
         "a flag",
         "a variable",
         "a flag in a variable",
+        "a flag in another variable",
+        "a flag and its variable",
         "a user",
         "no user",
         "no guard",
@@ -226,9 +251,23 @@ def test_harmless_changes_to_the_unit_are_allowed(runs):
     ],
 )
 def test_another_program_another_user_or_a_missing_guard_is_named(runs, words):
-    found = find_unit_override(runs)
+    found = change_in(runs)
     assert found is not None
     assert words in found
+
+
+@pytest.mark.parametrize(
+    ("added", "conflicts"),
+    [
+        ({}, False),
+        ({"ETCD_EXPERIMENTAL_WARNING_APPLY_DURATION": "1s"}, False),
+        ({"ETCD_WARNING_APPLY_DURATION": "1s"}, True),
+        ({"DAEMON_ARGS": "--warning-apply-duration 1s"}, True),
+        ({"DAEMON_ARGS": "--experimental-warning-apply-duration=1s"}, True),
+    ],
+)
+def test_an_own_threshold_for_slow_requests_is_recognized(added, conflicts):
+    assert limits_slow_requests(BY_KEEL, {**OWN, **added}, ENV) is conflicts
 
 
 def test_only_the_feature_gates_of_etcd_env_may_name_the_checks_for_corruption():

@@ -27,7 +27,7 @@ from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, client_url, member_nam
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
 from keel.record_types import public_record
-from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE
+from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE, SLOW_REQUEST
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
 from keel.types import LOCALHOST, parse_version
 
@@ -39,6 +39,10 @@ CATCH_UP_ENTRIES = 3000
 the whole database. The number covers a cut of two minutes at 20 writes a second."""
 SNAPSHOT_ENTRIES = 500
 """etcd drops the older writes from its memory after this many new ones."""
+
+SLOW_REQUEST_TIME = "3s"
+"""etcd logs a request that takes longer. Its default of 100 ms is below a slow link's round trip,
+and a read that meets lost packets on such a link takes up to 2 s."""
 
 HEARTBEAT_MS = 300
 FIRST_WITH_GATES_ONLY = (3, 7)
@@ -116,6 +120,8 @@ def render_env(settings: EtcdSettings) -> bytes:
         **_log_in_memory(settings),
         "ETCD_ENABLE_GRPC_GATEWAY": "true",  # keel's client uses the JSON gateway
     }
+    if settings.feature_gates:  # The drop-in has this setting under its name in earlier series.
+        variables[SLOW_REQUEST] = SLOW_REQUEST_TIME
     # The default quota is set in the drop-in, where `systemctl edit etcd` can override it.
     if settings.quota_bytes != QUOTA_DEFAULT_BYTES:
         variables["ETCD_QUOTA_BACKEND_BYTES"] = str(settings.quota_bytes)

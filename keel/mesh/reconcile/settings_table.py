@@ -131,7 +131,7 @@ def _quota(state: State, own: EtcdStatus | None, unit: UnitState, running: int |
     if overriding := unit_quota.of_operator(state.host):
         wanted, source = overriding, Source.UNIT
     elif running and running != wanted and not local_etcd.needs_restart(state, own, unit):
-        wanted, source = running, Source.UNIT  # keel does not read an EnvironmentFile=.
+        wanted, source = running, Source.UNIT  # The sandbox may hide an EnvironmentFile=.
     elif wanted != (stated or quota.inherited(state)):
         source = Source.DATA
     else:

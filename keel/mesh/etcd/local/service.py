@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 
 from cryptography import x509
 
-from keel.errors import KeelError, Refused
+from keel.errors import Refused
 from keel.mesh import etcdconf, etcdpki, etcdstate
 from keel.mesh.etcd.local import (
     corruption,
@@ -16,6 +16,7 @@ from keel.mesh.etcd.local import (
     quota,
     start_guard,
     status as local_status,
+    unit_settings,
 )
 from keel.mesh.etcd.local.plan import Action, MemberView
 from keel.mesh.etcd.local.status import LocalStatus
@@ -69,7 +70,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
     has_served = data is DataState.PRESENT or cluster.replaced is not None
     is_first_start = cluster.stage is Stage.STARTING and not has_served
     is_formed = cluster.stage is Stage.FORMED
-    drop_in = _drop_in(state, own.status)
+    drop_in = _drop_in(state, own.status, unit)
     copy = data_copy.incoming(host, node, unit)
     view = MemberView(
         address=node.address,
@@ -98,7 +99,7 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
             checking=unit.sub == "start-pre",
             masked=unit.enabled in ("masked", "masked-runtime"),
             guarded=start_guard.was_guarded(host, unit),
-            foreign=None if unit.stale else etcd_overrides.find_unit_override(unit.runs),
+            foreign=None if unit.stale else unit_settings.harmful_change(host, unit.runs),
         ),
         running=own.status,
         requires_auth=own.requires_auth,
@@ -161,7 +162,8 @@ def _execute(host: Host, spec: Spec, node: Node, action: Action) -> None:
             marker = etcdstate.marker_for(files.load_cluster(host))
             host.save(host.paths.etcd_marker, marker)
         case Action.WRITE_DROP_IN:
-            host.overlay.write_drop_in(_drop_in(State(host, node, spec), local_status.status(host)))
+            own, unit = local_status.status(host), host.units.state(ETCD_UNIT)
+            host.overlay.write_drop_in(_drop_in(State(host, node, spec), own, unit))
         case Action.INSTALL_FILES:
             host.overlay.lay(_wanted_files(State(host, node, spec)))
         case Action.START_ETCD:
@@ -238,38 +240,25 @@ def wanted_options(state: State) -> Etcd:
 def needs_restart(state: State, own: EtcdStatus | None, unit: UnitState) -> bool:
     """Whether etcd runs with other settings than the wanted ones, installed or not."""
     env = _wanted_files(state).get(etcdconf.ENV_FILE)
-    wanted = start_guard.settings_hash(state.host, _drop_in(state, own), env)
+    wanted = start_guard.settings_hash(state.host, _drop_in(state, own, unit), env)
     return start_guard.runs_without(state.host, unit, wanted)
 
 
-def _drop_in(state: State, own: EtcdStatus | None) -> bytes:
+def _drop_in(state: State, own: EtcdStatus | None, unit: UnitState) -> bytes:
     host, node, spec = state.host, state.node, state.spec
     local = host.files.exists(host.paths.local_guard)
     guard = etcd_overrides.LOCAL_GUARD if local else etcd_overrides.GUARD
     limit = quota.for_next_start(state, own) << 20
     ipv4 = spec.etcd.ipv4_loopback is Switch.ON
-    return etcdconf.render_drop_in(node.prefix, guard=guard, quota_bytes=limit, ipv4_loopback=ipv4)
+    return etcdconf.render_drop_in(
+        node.prefix,
+        guard=guard,
+        quota_bytes=limit,
+        ipv4_loopback=ipv4,
+        log_threshold=not unit_settings.limits_slow_requests(host, unit.runs),
+    )
 
 
 def is_installed(host: Host) -> bool:
     """Whether etcd runs, or would run, with keel's files."""
     return host.overlay.laid(etcdconf.MEMBER_FILE) is not None
-
-
-def settings_without_effect(host: Host, unit: UnitState) -> tuple[str, ...]:
-    """Return the operator's settings for etcd's unit that etcd.env overrides."""
-    env = host.overlay.laid(etcdconf.ENV_FILE)
-    return () if env is None else etcd_overrides.without_effect(unit.runs, env.reveal())
-
-
-def ignored_defaults(host: Host) -> tuple[str, ...]:
-    """Return the variables in /etc/default/etcd, if etcd runs without that file."""
-    if not is_installed(host):
-        return ()
-    try:
-        content = host.files.read_shared(
-            host.paths.etcd_defaults, max_bytes=etcd_overrides.MAX_FILE_BYTES
-        )
-    except KeelError:
-        return ()  # etcd does not need the file, so the status must not fail because of it.
-    return tuple(etcd_overrides.variables_in(content or b""))

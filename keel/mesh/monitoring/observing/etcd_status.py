@@ -22,6 +22,7 @@ from keel.mesh.etcd.local import (
     quota,
     service as local_etcd,
     status as local_status,
+    unit_settings,
 )
 from keel.mesh.etcd.local.copy_progress import DataCopy
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, percent
@@ -198,8 +199,8 @@ def _collect(
         obstacle=obstacle,
         disk_restored=_is_restored(state, voters),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
-        ignored_settings=local_etcd.settings_without_effect(host, unit) if capable else (),
-        ignored_defaults=local_etcd.ignored_defaults(host) if capable else (),
+        ignored_settings=unit_settings.without_effect(host, unit.runs) if capable else (),
+        ignored_defaults=unit_settings.ignored_defaults(host, unit.runs) if capable else (),
         quotas=quotas,
         unusable_quota=(unusable.summary(), unusable.remedy()) if unusable else None,
         recent_elections=_elections_in_last_hour(host) if local.status else 0,

@@ -21,6 +21,7 @@ from tests.flow.held import status_json, warned
 from tests.raises import raises
 
 world = given(three_voters)
+KEELS_FILE = ("/etc/etcd/keel/etcd.env", False)
 
 
 def warning_texts(world, name, code):
@@ -244,7 +245,8 @@ def test_a_changed_unit_is_reported_and_not_started(world):
 
 def test_a_setting_that_has_no_effect_is_reported(world):
     unit = world.net.nodes["c"].units.unit(UNIT)
-    unit.runs = UnitRuns(environment="ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000")
+    environment = "ETCD_NAME=c ETCD_HEARTBEAT_INTERVAL=1000"
+    unit.runs = UnitRuns(environment=environment, environment_files=(KEELS_FILE,))
     (text,) = warning_texts(world, "c", "etcd-setting-ignored")
     assert text.startswith("the setting ETCD_HEARTBEAT_INTERVAL=1000 in etcd.service has no effect")
     assert len(as_rows(status_json(world.host("c"))["warnings"])) == 1
@@ -259,6 +261,37 @@ def test_a_setting_in_debians_file_is_reported_without_its_value(world):
     (text,) = warning_texts(world, "c", "etcd-setting-ignored")
     assert text.startswith("/etc/default/etcd sets ETCD_AUTH_TOKEN and 1 more, but")
     assert "secret" not in text
+
+
+def load_debians_file(world, content, pattern="/etc/default/etcd"):
+    file = world.host("c").paths.etcd_defaults
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(content)
+    unit = world.net.nodes["c"].units.unit(UNIT)
+    unit.runs = UnitRuns(environment_files=(KEELS_FILE, (pattern, True)))
+
+
+@pytest.mark.parametrize(
+    "pattern", ["/etc/default/etcd", "/etc/*/etc?", "/etc/keel/../default/etcd"]
+)
+def test_debians_file_is_not_reported_if_a_drop_in_loads_it(world, pattern):
+    load_debians_file(world, "GOGC=50\n", pattern)
+    assert warned(world, "c") == []
+
+
+def test_a_harmful_setting_in_a_loaded_file_is_reported_before_the_next_start(world):
+    load_debians_file(world, "ETCD_ENABLE_V2=true\n")
+    (text,) = warning_texts(world, "c", "etcd-unit-changed")
+    assert "ETCD_ENABLE_V2" in text
+
+
+def test_keels_threshold_for_slow_requests_gives_way_to_a_flag(world):
+    drop_in = world.host("c").paths.etcd_drop_in
+    assert "Environment=ETCD_EXPERIMENTAL_WARNING_APPLY_DURATION=3s\n" in drop_in.read_text()
+    load_debians_file(world, "DAEMON_ARGS=--experimental-warning-apply-duration=1s\n")
+    world.tend("c")
+    assert "WARNING_APPLY_DURATION" not in drop_in.read_text()
+    assert "LogFilterPatterns=" in drop_in.read_text()
 
 
 def as_rows(value):

@@ -19,13 +19,16 @@ VARIABLES = [
 GATES = [
     "ETCD_FEATURE_GATES=InitialCorruptCheck=true,CompactHashCheck=true",
     "ETCD_SNAPSHOT_CATCHUP_ENTRIES=3000",
+    "ETCD_WARNING_APPLY_DURATION=3s",
 ]
 
 
 def checks(world):
     lines = (world.host("b").paths.etcd_config / "etcd.env").read_text().splitlines()
     return [
-        line for line in lines if any(part in line for part in ("EXPERIMENTAL", "GATES", "CATCHUP"))
+        line
+        for line in lines
+        if any(part in line for part in ("EXPERIMENTAL", "GATES", "CATCHUP", "WARNING"))
     ]
 
 

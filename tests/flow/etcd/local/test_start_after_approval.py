@@ -68,7 +68,9 @@ def with_environment_file(world, content, *, path="/etc/etcd.local", is_optional
     if content is not None:
         (node.paths.root / "etc/etcd.local").write_text(content)
     unit = node.units.unit(ETCD_UNIT)
-    unit.runs = UnitRuns(environment_files=(KEELS_FILE, (path, is_optional)))
+    unit.runs = UnitRuns(
+        environment_files=(KEELS_FILE, (path, is_optional)), unset_environment="HTTPS_PROXY"
+    )
     return unit
 
 

@@ -1,0 +1,41 @@
+"""Finds out what the operator's changes to etcd.service mean for the next start of etcd."""
+
+from os.path import realpath
+
+from keel.ports import Host, UnitRuns
+from keel.spec import etcd_overrides, unit_environment
+from keel.spec.unit_environment import Environment
+
+
+def environment_of(host: Host, runs: UnitRuns) -> Environment:
+    return unit_environment.of_unit(host.files, host.paths.root, runs)
+
+
+def harmful_change(host: Host, runs: UnitRuns) -> str | None:
+    """Describe the change for which the start guard would refuse the next start."""
+    return etcd_overrides.find_change(runs, environment_of(host, runs).variables, _etcd_env(host))
+
+
+def limits_slow_requests(host: Host, runs: UnitRuns) -> bool:
+    """Whether keel's drop-in must leave the threshold for slow requests to the operator."""
+    variables = environment_of(host, runs).variables
+    return etcd_overrides.limits_slow_requests(runs, variables, _etcd_env(host))
+
+
+def without_effect(host: Host, runs: UnitRuns) -> tuple[str, ...]:
+    """Return the operator's settings that etcd.env overrides."""
+    return etcd_overrides.without_effect(runs, _etcd_env(host))
+
+
+def ignored_defaults(host: Host, runs: UnitRuns) -> tuple[str, ...]:
+    """Return the variables in /etc/default/etcd, if keel's etcd runs without that file."""
+    if not _etcd_env(host):
+        return ()
+    variables = unit_environment.variables_of(host.files, host.paths.etcd_defaults)
+    loaded = {realpath(path) for path in environment_of(host, runs).loaded}
+    return () if realpath(host.paths.etcd_defaults) in loaded else tuple(variables)
+
+
+def _etcd_env(host: Host) -> bytes:
+    env = host.overlay.laid(etcd_overrides.ENV_FILE)
+    return env.reveal() if env else b""
