@@ -33,6 +33,8 @@ class Paths:
         self.textfile = root / "var/lib/prometheus/node-exporter/keel.prom"
         """Metrics for the Prometheus node exporter, if the exporter is installed."""
         self.boot_id = root / "proc/sys/kernel/random/boot_id"
+        self.conntrack_count = root / "proc/sys/net/netfilter/nf_conntrack_count"
+        self.conntrack_max = root / "proc/sys/net/netfilter/nf_conntrack_max"
         self.network_devices = root / "sys/class/net"
 
         # The mesh's state, with mode 0700.

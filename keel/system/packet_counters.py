@@ -53,15 +53,24 @@ def table(flows: Sequence[Flow], places: Mapping[str, int] = PRIORITIES) -> str:
     """nft lists `seen` first. So a packet that passes during the listing never looks dropped."""
     lines = [f"table {TABLE} {{"]
     for place, priority in places.items():
-        for hook in ("input", "output"):
+        for hook in ("input", "output", "postrouting"):
             lines.append(f"chain {place}_{hook} {{ type filter hook {hook} priority {priority};")
             lines += (
                 f'{_match(flow)} counter comment "{_name(place, flow)}"'
                 for flow in flows
-                if flow.hook == hook
+                if _hook(place, flow) == hook
             )
             lines.append("}")
     return "\n".join((*lines, "}", ""))
+
+
+def _hook(place: str, flow: Flow) -> str:
+    """An outgoing packet has passed only after the hook `postrouting`.
+
+    UDP is counted before that hook, because a NAT rule there may change WireGuard's source port.
+    """
+    is_last = place == "passed" and flow.hook == "output" and flow.protocol == "tcp"
+    return "postrouting" if is_last else flow.hook
 
 
 def _match(flow: Flow) -> str:

@@ -56,6 +56,11 @@ table inet other {
   chain output { type filter hook output priority filter; tcp dport 25 drop; }
 }
 """
+OUTSIDE_THE_FILTER = """\
+table inet other {{
+  chain outside {{ type filter hook {hook} priority filter; tcp sport 2379 drop; }}
+}}
+"""
 JAILS = "/etc/fail2ban/jail.local"
 
 
@@ -73,7 +78,7 @@ def run(lab: Lab, report: Report) -> None:
         lab,
         report,
         *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, blocked_loopback),
-        *(sshguard, fail2ban, redirected, iptables, ufw),
+        *(sshguard, fail2ban, redirected, other_hooks, iptables, ufw),
         *(udp_is_blocked, narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock),
         *(old_copy, unconfirmed_clock),
     )
@@ -221,6 +226,15 @@ def redirected(lab: Lab, report: Report) -> None:
     is_right = check["result"] == "unknown" and "found no rule" in check["detail"]
     report.expect(is_right, f"the firewall is not blamed: {check}")
     shell(lab, "nft delete table inet other")
+
+
+def other_hooks(lab: Lab, report: Report) -> None:
+    """The replies of etcd's client port are lost before the hook input, or after output."""
+    for hook in ("prerouting", "postrouting"):
+        lab.exec(C, ["nft", "-f", "-"], input=OUTSIDE_THE_FILTER.format(hook=hook))
+        expect_results(lab, report, C, firewall="unknown")
+        shell(lab, "nft delete table inet other")
+        expect_results(lab, report, C, firewall="ok")
 
 
 def install_ufw(lab: Lab) -> None:

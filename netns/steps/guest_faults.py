@@ -39,6 +39,7 @@ def cause_and_cure(lab: Lab, report: Report) -> None:
     tailscale(lab, report)
     for name in (A, B):
         lab.exec(name, ["sh", "-ec", RESET_FILTER])
+    diagnosis.expect_results(lab, report, A, firewall="ok")
 
 
 def unlisted(lab: Lab, report: Report) -> None:
@@ -82,7 +83,8 @@ def tailscale(lab: Lab, report: Report) -> None:
     found = diagnosis.expect_first(lab, report, A, "firewall-ipv4")
     report.expect(RANGE in found.hint, "the hint names another range")
     configure(lab, RANGE)
-    diagnosis.expect_results(lab, report, A, firewall="ok")
+    expect_reaches(lab, report)
+    diagnosis.expect_results(lab, report, A, firewall="unknown")  # The filter is still there.
 
 
 def configure(lab: Lab, network: str) -> None:

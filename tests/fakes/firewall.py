@@ -26,7 +26,9 @@ def udp(hook: str, device: Device, endpoint: Endpoint | None) -> Flow:
     return flow(is_source_port=hook == "output", remote=endpoint.host)
 
 
-def on_loopback(node: FakeNode, address: IPv6Address, port: int) -> Iterator[Crossing]:
+def on_loopback(
+    node: FakeNode, address: IPv4Address | IPv6Address, port: int
+) -> Iterator[Crossing]:
     for reply in (False, True):
         for hook in ("output", "input"):
             yield node, tcp(hook, port, "lo", address, reply=reply)

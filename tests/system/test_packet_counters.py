@@ -31,6 +31,15 @@ def test_the_table_counts_each_flow_twice_and_has_no_verdict():
     assert not re.search("accept|drop", text)
 
 
+def test_an_outgoing_connection_has_passed_only_after_the_hook_postrouting():
+    chains = dict(re.findall(r"(?s)chain (\w+) \{(.*?)\}", packet_counters.table(FLOWS)))
+    assert [name for name in chains if "tcp" in chains[name]] == [
+        "seen_output",
+        "passed_postrouting",
+    ]
+    assert [name for name in chains if "sport" in chains[name]] == ["seen_output", "passed_output"]
+
+
 def test_the_counts_are_read_from_the_listing():
     listing = packet_counters.table([UDP])
     for packets in (7, 0):

@@ -24,6 +24,7 @@ from keel.mesh.doctor import (
     etcd_option_checks,
     findings,
     firewall_check,
+    firewall_facts,
     firewall_remedies,
     firewall_tables,
     firewall_traffic,
@@ -77,6 +78,7 @@ from keel.unit_names import ETCD_UNIT
 
 TUNNEL_KINDS = ("wireguard", "tun")
 MAX_SETTINGS_BYTES = 1 << 16
+IPV4_LOCALHOST = IPv4Address("127.0.0.1")
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
@@ -111,7 +113,7 @@ class _Examination:
         etcd = self._collect_status() if self.node else None
         self._run(Topic.ROUTES, self._routes)
         if self.is_set_up:  # Otherwise keel's port and interface may be unknown.
-            self._run(Topic.FIREWALL, self._firewall)
+            self._run(Topic.FIREWALL, lambda: self._firewall(etcd))
         self._run(Topic.BRIDGES, self._bridges)
         self._run(Topic.BBR, self._bbr)
         self._run(Topic.DISK, self._disk)
@@ -280,31 +282,36 @@ class _Examination:
         own = {endpoint.host for endpoint in self_record.own_endpoints(self.host, self.spec)}
         return own.isdisjoint(address.ip for address in link.addresses)
 
-    def _firewall(self) -> Check:
+    def _firewall(self, etcd: EtcdReport | None) -> Check:
         wanted = self.spec.network.wireguard
         peers = [peer.endpoint for peer in self.device.peers] if self.device else []
         direct = [endpoint for endpoint in peers if endpoint and not is_relayed(endpoint)]
         endpoints = direct or self_record.own_endpoints(self.host, self.spec)
         reports = self.mesh.members if self.mesh else ()
-        needs = firewall_check.Needs(
+        in_etcd = {member.key for member in etcd.members} if etcd else set()
+        has_ipv4_loopback = self.spec.etcd.ipv4_loopback is Switch.ON
+        loopbacks = (LOCALHOST, IPV4_LOCALHOST) if has_ipv4_loopback else (LOCALHOST,)
+        needs = firewall_facts.Needs(
             interface=wanted.interface,
             udp_port=wanted.port,
             versions={endpoint.host.version for endpoint in endpoints},
             peer_ports={endpoint.port for endpoint in endpoints},
             tcp_ports=(CLIENT_PORT, PEER_PORT, CHANNEL_PORT) if self.runs_etcd else (CHANNEL_PORT,),
-            loopback_ports=(CLIENT_PORT,) if self.runs_etcd else (),
-            has_ipv4_loopback=self.spec.etcd.ipv4_loopback is Switch.ON,
+            loopbacks=loopbacks if self.runs_etcd else (),
             members={report.member.display: report.member.address for report in reports},
             ipv4_members=self._ipv4_members(),
+            etcd_members={one.member.address for one in reports if one.member.key in in_etcd},
+            is_etcd_member=bool(etcd and etcd.in_cluster),
         )
         host = self.host
         can_test = self.device and reports and not (self.mesh and self.mesh.removed)
         ufw = host.files.read_shared(host.paths.ufw_settings, max_bytes=MAX_SETTINGS_BYTES) or b""
         tables = firewall_tables.observe(host)
-        firewall = firewall_check.Firewall(
+        firewall = firewall_facts.Firewall(
             tables=tables,
             has_legacy=host.machine.has_legacy_firewall(),
             ufw_drops_ipv6=firewall_remedies.ufw_lacks_ipv6(tables, ufw.decode("utf-8", "replace")),
+            tracked=firewall_tables.tracked_connections(host),
         )
         if self.mesh and can_test:
             counts = firewall_traffic.measure(host, self.mesh, needs, firewall.priorities)

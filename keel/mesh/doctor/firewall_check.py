@@ -2,85 +2,45 @@
 
 The evidence is the count of real packets before and after the firewall's chains. The rules are read
 only to name the chain for the remedy, and to find a certain drop of packets that cannot be sent, as
-before a join. A drop outside the hooks `input` and `output` looks like a drop in a router.
+before a join. A drop before the hook `input` looks like a drop in a router.
 
 Invariants:
-(W1) The result is "ok" only if packets of every needed kind have passed, and a new connection from
-     every member to every port. A member's replies do not count, because they pass by another rule.
-     Over IPv4, where the services are the operator's, a reply from every member must have passed.
+(W1) The result is "ok" only if keel.mesh.doctor.firewall_gaps finds no path without a packet.
 (W2) A finding rests on counted packets that were all lost in a chain of the firewall, or on a rule
-     that certainly drops them. The kernel loses packets for other reasons too, such as a full table
-     of connections. The result is then "unknown".
+     that certainly drops them. The kernel loses packets for other reasons too, such as a NAT
+     rule. The result is then "unknown", unless the table for connection tracking is full.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from ipaddress import IPv4Address, IPv4Network, IPv6Address
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv4Network
 
 from msgspec import Struct
 
-from keel.mesh.doctor import firewall_remedies, nft_rules
+from keel.mesh.doctor import firewall_gaps, firewall_remedies, nft_rules
 from keel.mesh.doctor.findings import SEE_BELOW, Check
+from keel.mesh.doctor.firewall_facts import (
+    DIRECTIONS,
+    Firewall,
+    Needs,
+    TrackedConnections,
+    ipv4_flows,
+    loopback_flow,
+    tcp_kind,
+    udp_kind,
+)
 from keel.mesh.doctor.firewall_remedies import Match
-from keel.mesh.doctor.nft_rules import Drop, Packet, Table
+from keel.mesh.doctor.nft_rules import Drop, Packet
 from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.problems.catalog import finding
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem, Topic
-from keel.ports import CHANNEL_PORT
+from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
 from keel.record_types import replace
 
-LEGACY_PRIORITIES = (-300, -150, 0, 50)  # the tables raw, mangle, filter and security
-DIRECTIONS = {"input": "incoming", "output": "outgoing"}
 WAYS = {"input": "in", "output": "out"}
 TAILSCALE = IPv4Network("100.64.0.0/10")
-OTHER_CAUSES = "look for a NAT rule, or for a full conntrack table in `journalctl -k`"
-
-
-class Needs(Struct, frozen=True, kw_only=True):
-    """The traffic that must pass. `versions` are the IP versions that WireGuard uses."""
-
-    interface: str
-    udp_port: int
-    versions: Collection[int]
-    peer_ports: Collection[int]
-    tcp_ports: Sequence[int]
-    loopback_ports: Sequence[int]
-    has_ipv4_loopback: bool = False  # keel sends nothing there, so only the rules are read.
-    members: Mapping[str, IPv6Address]  # the other members' addresses, by name
-    ipv4_members: Mapping[str, IPv4Address] = {}  # those that share this node's IPv4 range
-
-
-class Firewall(Struct, frozen=True, kw_only=True):
-    """The tables of other programs, and the packets that were counted."""
-
-    tables: Sequence[Table]
-    has_legacy: bool  # iptables-legacy, whose rules keel does not read
-    ufw_drops_ipv6: bool
-    counts: Mapping[Flow, Count] = {}
-
-    @property
-    def priorities(self) -> set[int]:
-        own = (nft_rules.priorities(self.tables, hook) for hook in DIRECTIONS)
-        return set(LEGACY_PRIORITIES if self.has_legacy else ()).union(*own)
-
-    def drops_of(self, flow: Flow) -> list[Drop]:
-        """Return the chains in which the packets were lost. Only relayed ones have no address."""
-        version = flow.remote.version if flow.remote else 4
-        return nft_rules.drops_at(self.tables, flow.hook, version, self.counts[flow].lost_at)
-
-    def has_dropped(self, flow: Flow) -> bool:
-        count = self.counts[flow]
-        by_legacy = self.has_legacy and count.lost_at in LEGACY_PRIORITIES
-        return count.is_dropped and (by_legacy or bool(self.drops_of(flow)))
-
-    def counts_of(self, kind: Flow) -> dict[Flow, Count]:
-        """A `kind` without a remote address includes the flows of all remote addresses."""
-        counts = self.counts.items()
-        return {flow: n for flow, n in counts if kind in (flow, replace(flow, remote=None))}
-
-    def has_passed(self, kind: Flow) -> bool:
-        return any(count.passed for count in self.counts_of(kind).values())
+OTHER_CAUSES = "look for a NAT rule, or for a rule in the hook postrouting"
 
 
 class _Loss(Struct, frozen=True):
@@ -95,10 +55,11 @@ class _Loss(Struct, frozen=True):
 
 def check(whole: Firewall, needs: Needs) -> Check:
     # The mesh's IPv4 must neither prove nor disprove anything about keel's own connections.
-    ipv4_flows = _ipv4_flows(needs, "input") + _ipv4_flows(needs, "output")
-    own = {flow: count for flow, count in whole.counts.items() if flow not in ipv4_flows}
+    over_ipv4 = ipv4_flows(needs, "input") + ipv4_flows(needs, "output")
+    own = {flow: count for flow, count in whole.counts.items() if flow not in over_ipv4}
     firewall = replace(whole, counts=own)
-    findings = [
+    findings = [_full_table(whole.tracked)] if whole.tracked.is_full else []
+    findings += [
         finding
         for judge in (_udp_findings, _tcp_findings, _loopback_findings)
         for hook in DIRECTIONS
@@ -113,59 +74,17 @@ def check(whole: Firewall, needs: Needs) -> Check:
         counted = next(_describe_counts(lost))
         detail = f"{counted}, but keel found no rule that drops them; {OTHER_CAUSES}"
         return Check(Topic.FIREWALL, detail, is_known=False)
-    if untested := _untested(firewall, needs) or _untested_ipv4(whole, needs):
-        return Check(Topic.FIREWALL, f"found nothing blocked, but {untested}", is_known=False)
+    if gap := next(firewall_gaps.gaps(whole, needs), None):
+        return Check(Topic.FIREWALL, f"found nothing blocked, but {gap}", is_known=False)
     return Check(Topic.FIREWALL, "packets to and from the other members have passed")
 
 
-def _untested(firewall: Firewall, needs: Needs) -> str:
-    """Describe the first traffic that has not passed, or return "" (W1)."""
-    if not any(count.seen for count in firewall.counts.values()):
-        return "had no packets to test with"
-    heard = {
-        flow.remote for flow, n in firewall.counts.items() if flow.hook == "input" and n.passed
-    }
-    if silent := [name for name, address in needs.members.items() if address not in heard]:
-        return f"saw no packet from {join_names(silent)}"
-    needed = {"relayed packets": _udp_kind(needs, "input", needs.interface)}
-    for hook, word in DIRECTIONS.items():
-        needed[f"{word} UDP packets"] = _udp_kind(needs, hook, None)
-        needed[f"{word} replies"] = _tcp_kind(hook, CHANNEL_PORT, needs.interface, is_reply=True)
-        for port in needs.tcp_ports:
-            needed[f"{word} connections to port {port}"] = _tcp_kind(hook, port, needs.interface)
-    for name, address in needs.members.items():
-        for port in needs.tcp_ports:
-            kind = _tcp_kind("input", port, needs.interface)
-            needed[f"connection from {name} to port {port}"] = replace(kind, remote=address)
-    missing = (text for text, kind in needed.items() if not firewall.has_passed(kind))
-    return next((f"saw no {text}" for text in missing), "")
-
-
-def _untested_ipv4(firewall: Firewall, needs: Needs) -> str:
-    replies = zip(needs.ipv4_members, _ipv4_flows(needs, "input"), strict=True)
-    silent = [name for name, flow in replies if not firewall.has_passed(flow)]
-    return f"saw no IPv4 packet from {join_names(silent)}" if silent else ""
-
-
-def ipv4_flow(hook: str, interface: str, member: IPv4Address) -> Flow:
-    """Every firewall admits the channel's port. That port has no IPv4, so the reply is a reset."""
-    return replace(
-        _tcp_kind(hook, CHANNEL_PORT, interface, is_reply=hook == "input"), remote=member
+def _full_table(tracked: TrackedConnections) -> Problem:
+    return finding(
+        Code.CONNTRACK_FULL,
+        f"net.netfilter.nf_conntrack_count is {tracked.count}, and the limit is {tracked.limit}",
+        detail=f"net.netfilter.nf_conntrack_max={2 * tracked.limit}",
     )
-
-
-def _ipv4_flows(needs: Needs, hook: str) -> list[Flow]:
-    return [ipv4_flow(hook, needs.interface, address) for address in needs.ipv4_members.values()]
-
-
-def _udp_kind(needs: Needs, hook: str, interface: str | None) -> Flow:
-    port = needs.udp_port
-    is_output = hook == "output"
-    return Flow(hook=hook, protocol="udp", port=port, is_source_port=is_output, interface=interface)
-
-
-def _tcp_kind(hook: str, port: int, interface: str, *, is_reply: bool = False) -> Flow:
-    return Flow(hook=hook, protocol="tcp", port=port, is_source_port=is_reply, interface=interface)
 
 
 def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Problem]:
@@ -182,7 +101,7 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
     ]
     side, end = ("dport", "to") if is_input else ("sport", "from")
     traffic = f"packets {end} UDP port {port}"
-    if loss := _loss(firewall, [_udp_kind(needs, hook, None)], direct):
+    if loss := _loss(firewall, [udp_kind(needs, hook, None)], direct):
         match = Match(
             nft=f"udp {side} {port}",
             iptables=f"-p udp --{side} {port}",
@@ -192,7 +111,7 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
         yield _finding(firewall, Code.FIREWALL_UDP, f"{DIRECTIONS[hook]} {traffic}", loss, match)
         return  # The remedy accepts relayed packets too.
     relayed = [replace(first, interface=interface)]
-    if loss := _loss(firewall, [_udp_kind(needs, hook, interface)], relayed):
+    if loss := _loss(firewall, [udp_kind(needs, hook, interface)], relayed):
         match = Match(
             nft=f"{way[0]}ifname {interface} udp {side} {port}",
             iptables=f"-{way[0]} {interface} -p udp --{side} {port}",
@@ -224,7 +143,7 @@ def _tcp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
             _tcp_loss(firewall, hook, blocked, interface),
             match,
         )
-    replies = [_tcp_kind(hook, port, interface, is_reply=True) for port in needs.tcp_ports]
+    replies = [tcp_kind(hook, port, interface, is_reply=True) for port in needs.tcp_ports]
     if loss := _loss(firewall, replies, ()):
         traffic = f"{DIRECTIONS[hook]} replies to TCP connections on {interface}"
         yield _finding(firewall, Code.FIREWALL_MESH, traffic, loss, _replies(interface, hook))
@@ -243,7 +162,7 @@ def _replies(interface: str, hook: str) -> Match:
 def _ipv4_findings(firewall: Firewall, needs: Needs) -> Iterator[Problem]:
     """The rules are read too, because no reply comes from a member that has the same filter."""
     interface = needs.interface
-    if loss := _loss(firewall, _ipv4_flows(needs, "output"), ()):
+    if loss := _loss(firewall, ipv4_flows(needs, "output"), ()):
         match = Match(
             nft=f"oifname {interface} meta nfproto ipv4",
             iptables=f"-o {interface}",
@@ -255,7 +174,7 @@ def _ipv4_findings(firewall: Firewall, needs: Needs) -> Iterator[Problem]:
     first = Packet(hook="input", version=4, protocol="tcp", port=None, interface=interface)
     requests = [replace(first, source=source) for source in sources]
     replies = [replace(packet, state="established") for packet in requests]
-    loss = _loss(firewall, _ipv4_flows(needs, "input"), replies)
+    loss = _loss(firewall, ipv4_flows(needs, "input"), replies)
     # The operator may close every IPv4 port on purpose, but hardly by the members' addresses.
     drops = (*loss.drops, *_loss(firewall, (), requests).drops)
     by_source = [drop for drop in drops if "ip saddr" in drop.rule]
@@ -280,13 +199,16 @@ def _loopback_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[
         ufw=f"{way} on lo",
         firewalld=_trust("lo", hook),
     )
-    for port in needs.loopback_ports:
-        reply = _tcp_kind(hook, port, "lo", is_reply=True)
-        ipv4 = Packet(hook=hook, version=4, protocol="tcp", port=port, interface="lo")
-        loss = _tcp_loss(firewall, hook, [port], "lo") or _loss(firewall, [reply], ())
-        if loss := loss or _loss(firewall, (), [ipv4] if needs.has_ipv4_loopback else ()):
-            traffic = f"{DIRECTIONS[hook]} packets for TCP port {port} on the loopback interface"
-            yield _finding(firewall, Code.FIREWALL_LOOPBACK, traffic, loss, match)
+    requests = [loopback_flow(hook, address) for address in needs.loopbacks]
+    replies = [replace(flow, is_source_port=True) for flow in requests]
+    packets = [
+        Packet(hook=hook, version=address.version, protocol="tcp", port=CLIENT_PORT, interface="lo")
+        for address, request in zip(needs.loopbacks, requests, strict=True)
+        if not firewall.has_passed(request)
+    ]
+    if loss := _loss(firewall, requests, packets) or _loss(firewall, replies, ()):
+        traffic = f"{DIRECTIONS[hook]} packets for TCP port {CLIENT_PORT} on the loopback interface"
+        yield _finding(firewall, Code.FIREWALL_LOOPBACK, traffic, loss, match)
 
 
 def _trust(interface: str, hook: str) -> str:
@@ -295,7 +217,7 @@ def _trust(interface: str, hook: str) -> str:
 
 def _tcp_loss(firewall: Firewall, hook: str, ports: Sequence[int], interface: str) -> _Loss:
     """The rules are not read for a port on which a new connection has passed."""
-    kinds = [_tcp_kind(hook, port, interface) for port in ports]
+    kinds = [tcp_kind(hook, port, interface) for port in ports]
     packets = [
         Packet(hook=hook, version=6, protocol="tcp", port=kind.port, interface=interface)
         for kind in kinds

@@ -1,4 +1,4 @@
-"""Observes the nftables tables of other programs, and finds the files that define them."""
+"""Observes the nftables tables of other programs with their files, and the connection tracking."""
 
 import re
 from contextlib import suppress
@@ -7,12 +7,14 @@ from os.path import join, normpath
 
 from keel.errors import KeelError
 from keel.mesh.doctor import nft_rules
+from keel.mesh.doctor.firewall_facts import TrackedConnections
 from keel.mesh.doctor.nft_rules import Table
 from keel.mesh.monitoring.observing.local_status import MAX_FIREWALL_BYTES
 from keel.ports import Host
 from keel.record_types import replace
 
 OWN_TABLES = ("keel", "keel-counters")
+MAX_NUMBER_BYTES = 32
 
 _TABLE = re.compile(r"(?m)^[ \t]*(?:add |create )?table[ \t]+(?:(\w+)[ \t]+)?([\w./-]+)")
 _INCLUDE = re.compile(r'(?m)^[ \t]*include[ \t]+"(.+?)"')
@@ -25,6 +27,15 @@ def observe(host: Host) -> list[Table]:
         for table in nft_rules.parse(host.machine.firewall_rules())
         if table.name not in OWN_TABLES
     ]
+
+
+def tracked_connections(host: Host) -> TrackedConnections:
+    """The files exist only while the kernel has the module nf_conntrack."""
+    count, limit = (
+        int(host.files.read_shared(path, max_bytes=MAX_NUMBER_BYTES) or 0)
+        for path in (host.paths.conntrack_count, host.paths.conntrack_max)
+    )
+    return TrackedConnections(count=count, limit=limit)
 
 
 def _defining_files(host: Host) -> dict[tuple[str, str], str]:

@@ -5,7 +5,7 @@ from functools import partial
 from ipaddress import IPv4Address, IPv6Address
 
 from keel.mesh.channel import rpc
-from keel.mesh.doctor.firewall_check import Needs, ipv4_flow
+from keel.mesh.doctor.firewall_facts import Needs, ipv4_flow
 from keel.mesh.handlers import call_back
 from keel.mesh.handlers.call_back import CallBack
 from keel.mesh.membership.records import CALL_BACK
@@ -14,8 +14,9 @@ from keel.mesh.monitoring.deciding.mesh_report import MemberReport, MeshReport
 from keel.mesh.reach import relay_addresses
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.ports import CHANNEL_PORT, Host
+from keel.ports.etcd import CLIENT_PORT
 from keel.ports.packets import Count, Flow
-from keel.types import LOCALHOST, Endpoint
+from keel.types import Endpoint
 
 REPLY_SECONDS = 1.0
 HANDSHAKE_SECONDS = 6.0
@@ -45,8 +46,8 @@ def _flows(host: Host, mesh: MeshReport, needs: Needs) -> Iterator[Flow]:
         yield from _udp_flows(needs.udp_port, interface=needs.interface, remote=address)
     for address in needs.ipv4_members.values():
         yield from (ipv4_flow(hook, needs.interface, address) for hook in ("input", "output"))
-    for port in needs.loopback_ports:
-        yield from _tcp_flows(port, "lo", LOCALHOST)
+    for loopback in needs.loopbacks:
+        yield from _tcp_flows(CLIENT_PORT, "lo", loopback)
 
 
 def _udp_flows(
@@ -57,7 +58,7 @@ def _udp_flows(
     yield flow(hook="output", is_source_port=True)
 
 
-def _tcp_flows(port: int, interface: str, remote: IPv6Address) -> Iterator[Flow]:
+def _tcp_flows(port: int, interface: str, remote: IPv4Address | IPv6Address) -> Iterator[Flow]:
     """Yield the requests and the replies of both directions."""
     flow = partial(Flow, protocol="tcp", port=port, interface=interface, remote=remote)
     for hook in ("input", "output"):
@@ -72,8 +73,8 @@ def _cause_traffic(host: Host, mesh: MeshReport, needs: Needs) -> None:
         host.wireguard.send_datagram(Endpoint(host=address, port=needs.udp_port))
     for address in list(needs.ipv4_members.values()) * call_back.COPIES:
         host.wireguard.send_ping(address, CHANNEL_PORT)
-    for port in needs.loopback_ports:
-        host.wireguard.send_ping(LOCALHOST, port)
+    for loopback in needs.loopbacks:
+        host.wireguard.send_ping(loopback, CLIENT_PORT)
     up = [report.member for report in mesh.members if report.state is Liveness.UP]
     rpc.poll(host, mesh.node, up, CallBack(), CALL_BACK, CallBack)
     host.clock.sleep(REPLY_SECONDS if len(up) == len(mesh.members) else HANDSHAKE_SECONDS)

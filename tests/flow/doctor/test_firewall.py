@@ -7,6 +7,7 @@ from keel.mesh.reach import relay_addresses
 from tests.flow.arranged import given
 from tests.flow.doctor.doctor_kit import codes, detail, diagnosis, first, healthy
 from tests.flow.held import codes as warning_codes
+from tests.flow.network.test_ipv4 import configure
 
 world = given(healthy)
 
@@ -51,6 +52,72 @@ def test_the_result_is_unknown_while_a_member_does_not_call_back(world, silent):
     for name in silent:
         world.net.unanswered.add((name, CALL_BACK))
     assert result(world) == "unknown"
+
+
+def lose_before_the_counters(world, **fields):
+    """The packets never reach the hook `input`, as after a drop in the hook `prerouting`."""
+    machine = world.net.nodes["a"].machine
+    counted = machine.passes
+
+    def passes(flow):
+        is_lost = all(getattr(flow, name) == value for name, value in fields.items())
+        return not (is_lost and flow.hook == "input") and counted(flow)
+
+    machine.passes = passes
+
+
+@pytest.mark.parametrize("port", [2379, 2380, 4780])
+def test_the_result_is_unknown_without_a_reply_from_one_port_of_one_member(world, port):
+    address = world.loaded("c").address
+    lose_before_the_counters(world, remote=address, port=port, is_source_port=True)
+    assert result(world) == "unknown"
+    assert detail(world, "firewall").endswith(f"saw no reply from port {port} of c")
+
+
+@pytest.mark.parametrize(("is_reply", "word"), [(False, "connection to"), (True, "reply from")])
+def test_the_result_is_unknown_without_packets_on_the_loopback(world, is_reply, word):
+    lose_before_the_counters(world, interface="lo", is_source_port=is_reply)
+    assert result(world) == "unknown"
+    assert detail(world, "firewall").endswith(f"saw no {word} port 2379 of ::1")
+
+
+def test_a_member_without_etcd_need_not_reply_on_the_ports_of_etcd(world):
+    world.admit("d", mode="cloud")
+    world.timers()
+    world.net.nodes["d"].machine.dropped.append({"hook": "input", "port": 2380})
+    assert result(world) == "ok"
+
+
+def test_the_result_is_unknown_with_rules_that_keel_cannot_read(world):
+    """The UDP packets that have passed belong to open connections."""
+    world.net.nodes["a"].machine.legacy_firewall = True
+    assert (result(world), codes(world)) == ("unknown", [])
+    assert "iptables-legacy" in detail(world, "firewall")
+
+
+def track(world, count, limit):
+    paths = world.net.nodes["a"].paths
+    paths.conntrack_count.parent.mkdir(parents=True)
+    paths.conntrack_count.write_text(f"{count}\n")
+    paths.conntrack_max.write_text(f"{limit}\n")
+
+
+@pytest.mark.parametrize(("count", "limit"), [(0, 8192), (7700, 8192), (8192, 0)])
+def test_a_table_of_connections_with_room_is_no_finding(world, count, limit):
+    track(world, count, limit)
+    assert (result(world), codes(world)) == ("ok", [])
+
+
+@pytest.mark.parametrize("silent", ["", "c", "bc"])
+@pytest.mark.parametrize("count", [8100, 8192])
+def test_a_full_table_of_connections_comes_first_and_explains_silent_members(world, count, silent):
+    track(world, count, 8192)
+    for name in silent:
+        world.net.cut("a", name)
+    cause, *others = diagnosis(world)["findings"]
+    assert cause["code"] == "conntrack-full"
+    assert "`sysctl net.netfilter.nf_conntrack_max=16384`" in cause["remedy"]
+    assert {other["caused_by"] for other in others} == ({"conntrack-full"} if silent else set())
 
 
 @pytest.mark.parametrize(
@@ -175,15 +242,26 @@ def test_a_file_is_advised_only_for_a_table_that_it_defines(world, text, file):
     assert ("add it to" in remedy) == bool(file)
 
 
+def own_address_through_b(world):
+    node = world.loaded("a")
+    numbers = relay_addresses.numbers(node.roster)
+    return relay_addresses.through(numbers[world.loaded("b").key], numbers[node.key])
+
+
 def test_a_new_relayed_packet_is_tested_although_a_relayed_member_passes(world):
     world.net.cut("a", "c")
     world.find_paths(seconds=40)
-    node = world.loaded("a")
-    numbers = relay_addresses.numbers(node.roster)
-    own = relay_addresses.through(numbers[world.loaded("b").key], numbers[node.key])
     world.net.nodes["a"].machine.firewall += ruleset(OPAQUE)
-    world.net.nodes["a"].machine.dropped.append({"remote": own})
+    world.net.nodes["a"].machine.dropped.append({"remote": own_address_through_b(world)})
     assert first(world)["code"] == "firewall-udp"
+
+
+def test_the_packets_of_a_relayed_member_do_not_prove_a_new_relayed_packet(world):
+    world.net.cut("a", "c")
+    world.find_paths(seconds=40)
+    assert result(world) == "ok"
+    lose_before_the_counters(world, remote=own_address_through_b(world))
+    assert detail(world, "firewall").endswith("saw no relayed packets")
 
 
 def test_a_port_that_is_open_on_one_interface_only_is_found_before_a_join(fresh):
@@ -205,6 +283,17 @@ def test_the_setting_that_makes_ufw_drop_ipv6_is_named_once(world, value, is_nam
     node.machine.dropped.append({"protocol": "tcp", "interface": "keel0"})
     remedies = [finding["remedy"] for finding in diagnosis(world)["findings"]]
     assert ["IPV6=yes" in remedy for remedy in remedies] == ([True] if is_named else [False] * 2)
+
+
+def test_ipv4_connections_to_etcd_are_unknown_behind_a_filter(world):
+    """No member can open such a connection for the doctor."""
+    configure(world, "abc")
+    assert result(world) == "ok"
+    world.net.nodes["a"].machine.firewall += ruleset(OPAQUE, table="ip6 filter")
+    assert result(world) == "ok"
+    world.net.nodes["a"].machine.firewall += ruleset(OPAQUE, table="ip filter")
+    assert (result(world), codes(world)) == ("unknown", [])
+    assert "IPv4 connections to port 2379" in detail(world, "firewall")
 
 
 def test_the_status_notices_a_missing_table(world):

@@ -113,6 +113,7 @@ class Code(StrEnum):
     BRIDGE_LAN = "bridge-lan"
     CLOCK_UNCONFIRMED = "clock-unconfirmed"
     CLOCK_WRONG = "clock-wrong"
+    CONNTRACK_FULL = "conntrack-full"
     COPY_MISSING = "copy-missing"
     COPY_OLD = "copy-old"
     DISK_SLOW = "disk-slow"
@@ -144,6 +145,7 @@ SILENT_SITE = (Code.SITE_CUT_OFF, Code.SITE_OFFLINE)
 BLOCKED_TRAFFIC = (
     Code.ROUTE_DIVERTED,
     Code.ROUTE_TO_ENDPOINT,
+    Code.CONNTRACK_FULL,
     Code.FIREWALL_UDP,
     Code.FIREWALL_MESH,
 )

@@ -15,6 +15,13 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.ROUTE_TO_ENDPOINT: warning(
         "this node has no direct path to {subject}, and {detail}", topic=Topic.ROUTES
     ),
+    Code.CONNTRACK_FULL: warning(
+        "this node's table for connection tracking is full, so the kernel may drop new connections",
+        "run `sysctl {detail}`, or stop the program that opens so many connections. To keep the"
+        " limit after a reboot, add it to a file in /etc/sysctl.d, and add nf_conntrack to"
+        " /etc/modules. In a container, set the limit on the host",
+        topic=Topic.FIREWALL,
+    ),
     Code.FIREWALL_UDP: _DROPS,
     Code.FIREWALL_MESH: _DROPS,
     Code.FIREWALL_LOOPBACK: _DROPS,

@@ -1,0 +1,84 @@
+"""Finds the paths on which the doctor has seen no packet pass this host's firewall.
+
+The result of the firewall check is "ok" only without such a gap.
+
+Invariants:
+(P1) Each member, port and direction needs a packet of its own. A reply does not prove a new
+     connection, because it passes by another rule.
+(P2) A path on which keel cannot send is a gap if a firewall may filter that path. Only WireGuard's
+     port is judged by the rules of nftables, because no member can open a new flow through NAT.
+"""
+
+from collections.abc import Iterator
+
+from keel.mesh.doctor import nft_rules
+from keel.mesh.doctor.firewall_facts import (
+    DIRECTIONS,
+    Firewall,
+    Needs,
+    ipv4_flows,
+    loopback_flow,
+    tcp_kind,
+    udp_kind,
+)
+from keel.mesh.membership.members import join_names
+from keel.ports import CHANNEL_PORT
+from keel.ports.etcd import CLIENT_PORT
+from keel.ports.packets import Flow
+from keel.record_types import replace
+
+
+def gaps(firewall: Firewall, needs: Needs) -> Iterator[str]:
+    """Describe each gap, the widest first."""
+    if not any(count.seen for count in firewall.counts.values()):
+        yield "had no packets to test with"
+    arrived = [flow for flow, n in firewall.counts.items() if flow.hook == "input" and n.passed]
+    heard = {flow.remote for flow in arrived}
+    if silent := [name for name, address in needs.members.items() if address not in heard]:
+        yield f"saw no packet from {join_names(silent)}"
+    # Only the packets that this node has sent to itself are new. They have a remote address.
+    relayed = firewall.counts_of(udp_kind(needs, "input", needs.interface))
+    if not any(flow.remote and count.passed for flow, count in relayed.items()):
+        yield "saw no relayed packets"
+    for text, kind in (*_between_members(needs), *_on_loopback(needs)):
+        if not firewall.has_passed(kind):
+            yield f"saw no {text}"
+    replies = zip(needs.ipv4_members, ipv4_flows(needs, "input"), strict=True)
+    if silent := [name for name, flow in replies if not firewall.has_passed(flow)]:
+        yield f"saw no IPv4 packet from {join_names(silent)}"
+    yield from _untestable(firewall, needs)
+
+
+def _between_members(needs: Needs) -> Iterator[tuple[str, Flow]]:
+    """Yield the packets of (P1). A port gives a reply only if a service listens there."""
+    for hook, word in DIRECTIONS.items():
+        yield f"{word} UDP packets", udp_kind(needs, hook, None)
+    for name, address in needs.members.items():
+        for port in needs.tcp_ports:
+            incoming = replace(tcp_kind("input", port, needs.interface), remote=address)
+            outgoing = replace(incoming, hook="output")
+            yield f"connection from {name} to port {port}", incoming
+            yield f"connection to port {port} of {name}", outgoing
+            if port == CHANNEL_PORT or address in needs.etcd_members:
+                yield f"reply from port {port} of {name}", replace(incoming, is_source_port=True)
+            if port == CHANNEL_PORT or needs.is_etcd_member:
+                yield f"reply from port {port} to {name}", replace(outgoing, is_source_port=True)
+
+
+def _on_loopback(needs: Needs) -> Iterator[tuple[str, Flow]]:
+    for address in needs.loopbacks:
+        place = f"port {CLIENT_PORT} of {address}"
+        yield f"connection to {place}", loopback_flow("input", address)
+        if needs.is_etcd_member:
+            yield f"reply from {place}", loopback_flow("input", address, is_reply=True)
+
+
+def _untestable(firewall: Firewall, needs: Needs) -> Iterator[str]:
+    """Yield the gaps of (P2). The channel's sandbox keeps the members from calling over IPv4."""
+    if firewall.has_legacy:
+        yield f"cannot read whether iptables-legacy admits new peers to UDP port {needs.udp_port}"
+    has_ipv4_filter = any(
+        nft_rules.possible_drops(firewall.tables, hook, 4) for hook in ("prerouting", "input")
+    )
+    if needs.is_etcd_member and needs.ipv4_members and has_ipv4_filter:
+        yield f"cannot test the members' IPv4 connections to port {CLIENT_PORT} of this node"
