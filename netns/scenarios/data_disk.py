@@ -68,12 +68,12 @@ def run(lab: Lab, report: Report) -> None:
     key = replacing.create_key(lab, A, report.note)
     etcdcluster.query(lab, A, "put", "first", "kept")
     expect_well(lab, report, "the join")
+    restored_data(lab, report)
+    expect_well(lab, report, "the restore of c's data disk")
     for name in (A, C):
         not_mounted(lab, report, name)
         expect_well(lab, report, f"the mount on {name}")
     needrestart(lab, report)
-    restored_data(lab, report)
-    expect_well(lab, report, "the restore of c's data disk")
     recover(lab, report)
     for step in (move_by_manual, other_user_id, read_only, no_inodes, hanging_share):
         step(lab, report)
