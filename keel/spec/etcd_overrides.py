@@ -77,8 +77,6 @@ OWN_GATES = ("InitialCorruptCheck", "CompactHashCheck")
 does not start with both forms."""
 OWN_GATES_VALUE = ",".join(f"{gate}=true" for gate in OWN_GATES)
 """The value of GATES in etcd.env from etcd 3.7 on."""
-UNSET = ("HTTPS_PROXY", "https_proxy")
-"""These variables reach etcd only if the operator overrides keel's UnsetEnvironment=."""
 ARGUMENTS = "DAEMON_ARGS"  # the variable that Debian's unit passes as etcd's arguments
 FREE = frozenset(
     {
@@ -93,7 +91,6 @@ FREE = frozenset(
 DEBIAN = frozenset({"ETCD_NAME", "ETCD_DATA_DIR=/var/lib/etcd/default"})
 """The Environment= entries of Debian's unit, as NAME or NAME=VALUE. They cause no warning."""
 ENV_FILE = "etcd.env"
-MAX_FILE_BYTES = 1 << 20  # of an operator's EnvironmentFile=
 PROGRAM = "/usr/bin/etcd"
 GUARD = "/usr/libexec/keel/etcd-guard"
 LOCAL_GUARD = "/usr/local/libexec/keel/etcd-guard"
@@ -164,9 +161,6 @@ def limits_slow_requests(runs: UnitRuns, environment: Mapping[str, str], etcd_en
     flags = _flags(_arguments(runs), environment)
     added = environment.keys() - unit_syntax.variables_in(etcd_env).keys()
     return SLOW_REQUEST in added or SLOW_REQUEST in flags or OLD_SLOW_REQUEST in flags
-
-
-variables_in = unit_syntax.variables_in
 
 
 def find_unit_override(runs: UnitRuns) -> str | None:

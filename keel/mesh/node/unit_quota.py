@@ -40,9 +40,3 @@ def in_environment(variables: Mapping[str, str]) -> int | None:
         if 0 < size < 1 << 63:
             return max(1, size >> 20)
     return None
-
-
-def in_assignments(text: str) -> int | None:
-    """Return the quota in MB that a list of variables sets."""
-    found = re.findall(rf"\b{VARIABLE}=([1-9][0-9]{{0,17}})\b", text)
-    return max(1, int(found[-1]) >> 20) if found else None

@@ -22,7 +22,6 @@ Invariants:
      stop an etcd that the guard would keep down.
 """
 
-import fnmatch
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -34,7 +33,13 @@ from keel import codec
 from keel.errors import DeadlinePassed, DiskTrouble, EtcdError, PkiRejected, Refused, StateCorrupt
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
-from keel.mesh.etcd.local import disk_age, machine_check, quota, status as local_status
+from keel.mesh.etcd.local import (
+    disk_age,
+    machine_check,
+    quota,
+    status as local_status,
+    unit_settings,
+)
 from keel.mesh.etcd.local.in_use import Loaded, loaded_settings
 from keel.mesh.etcd.local.start_policy import Allowed, StartView, judge_start
 from keel.mesh.etcdconf import ENV_FILE, EtcdSettings, address_of_env
@@ -45,7 +50,7 @@ from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store, unit_quota
-from keel.ports import Host, UnitRuns, UnitState, attempts
+from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
 from keel.record_types import replace
@@ -88,11 +93,8 @@ def guard(
     """
     view = _observe(host)
     env = host.overlay.laid(ENV_FILE)
-    foreign = etcd_overrides.find_override(environment or {}, env.reveal() if env else b"")
-    unit = None
-    if foreign is None:
-        unit = host.units.state(ETCD_UNIT)
-        foreign = etcd_overrides.find_unit_override(unit.runs)
+    unit = host.units.state(ETCD_UNIT)
+    foreign = etcd_overrides.find_change(unit.runs, environment or {}, env.reveal() if env else b"")
     view = replace(view, foreign=foreign)
     refused_anyway = view.cluster.stage is Stage.IDLE or foreign is not None
     if not refused_anyway:
@@ -102,13 +104,12 @@ def guard(
                 break
     view = _ask_peers(host, view, peers)
     allowed = judge_start(view, host.clock.now())
-    given = f"{unit_quota.VARIABLE}={(environment or {}).get(unit_quota.VARIABLE)}"
-    quota.refuse_start(host, _next_quota(host, given), view.may_serve)  # (S7)
+    quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)  # (S7)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
     is_empty = view.data is not DataState.PRESENT  # with data, etcd ignores the initial state
-    is_running = unit is not None and bool(unit.main_pid)
+    is_running = bool(unit.main_pid)
     options = installed_options(host) if is_running else _options_for_start(host)
     initial = allowed.state if is_empty else None
     version = None if is_running else _installed_version(host)  # (S6)
@@ -151,9 +152,9 @@ def _record_start(host: Host, invocation: str, *, has_data: bool) -> None:
             host.files.remove(host.paths.etcd_loaded)
 
 
-def _next_quota(host: Host, variables: str) -> int | None:
+def _next_quota(host: Host, variables: Mapping[str, str]) -> int | None:
     """The unit's variables include a quota that the operator has set with `systemctl edit etcd`."""
-    return unit_quota.in_assignments(variables) or unit_quota.installed(host)
+    return unit_quota.in_environment(variables) or unit_quota.installed(host)
 
 
 def _other_members(view: StartView) -> list[IPv6Address]:
@@ -192,40 +193,13 @@ def refuse_next_start(host: Host) -> None:
     No other member is queried, unless the quota is lowered, or the data has outgrown the quota.
     """
     runs = host.units.state(ETCD_UNIT).runs
-    variables, missing = _read_environment_files(host, runs)
-    env = host.overlay.laid(ENV_FILE)
-    foreign = (
-        etcd_overrides.find_unit_override(runs)
-        or etcd_overrides.find_override(variables, env.reveal() if env else b"")
-        or (f"the missing file {missing[0]} (EnvironmentFile=)" if missing else None)
-    )
+    environment = unit_settings.environment_of(host, runs)
+    foreign = unit_settings.harmful_change(host, runs)
+    if foreign is None and environment.missing:
+        foreign = f"the missing file {environment.missing[0]} (EnvironmentFile=)"
     view = _with_roster(host, replace(_observe(host), foreign=foreign), None)
     judge_start(view, host.clock.now())
-    given = f"{runs.environment} {unit_quota.VARIABLE}={variables.get(unit_quota.VARIABLE)}"
-    quota.refuse_restart(host, _next_quota(host, given), _other_members(view))
-
-
-def _read_environment_files(host: Host, runs: UnitRuns) -> tuple[dict[str, str], list[str]]:
-    """Return the variables in the unit's files, and the required files that are missing.
-
-    The guard gets these variables from systemd, but `systemctl show` prints only the paths. A
-    pass's sandbox hides some directories, so a file in an empty or unreadable one is not judged.
-    """
-    variables: dict[str, str] = {}
-    missing = []
-    for path, is_optional in runs.environment_files:
-        pattern = host.paths.root / path.lstrip("/")
-        with suppress(DiskTrouble):
-            names = host.files.names(pattern.parent)
-            matching = fnmatch.filter(names, pattern.name)
-            if names and not matching and not is_optional:
-                missing.append(path)
-            for file in map(pattern.with_name, matching):
-                content = host.files.read_shared(file, max_bytes=etcd_overrides.MAX_FILE_BYTES)
-                variables |= etcd_overrides.variables_in(content or b"")
-    for name in etcd_overrides.UNSET:
-        variables.pop(name, None)
-    return variables, missing
+    quota.refuse_restart(host, _next_quota(host, environment.variables), _other_members(view))
 
 
 def is_awaited(

@@ -13,6 +13,7 @@ from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.faults.full_disk import CHANGES, GROWS
 from tests.flow.growing import three_in_a_cluster
+from tests.records import replace
 
 world = given(three_in_a_cluster)
 
@@ -103,6 +104,15 @@ def test_a_harmless_environment_file_does_not_prevent_a_restart(world, content):
 def test_a_wildcard_in_the_name_of_an_environment_file_is_expanded(world):
     with_environment_file(world, "ETCD_FORCE_NEW_CLUSTER=true\n", path="/etc/*.local")
     with pytest.raises(Refused, match="ETCD_FORCE_NEW_CLUSTER"):
+        start_guard.refuse_next_start(world.host("c"))
+
+
+def test_a_restart_is_judged_by_the_variables_that_systemd_would_pass(world):
+    unit = with_environment_file(world, "ETCD_ENABLE_V2=false\nA='\nETCD_WAL_DIR=/inside'\n")
+    unit.runs = replace(unit.runs, environment="ETCD_ENABLE_V2=true")
+    start_guard.refuse_next_start(world.host("c"))
+    unit.runs = replace(unit.runs, unset_environment="ETCD_PRE_VOTE")
+    with pytest.raises(Refused, match="no value for ETCD_PRE_VOTE"):
         start_guard.refuse_next_start(world.host("c"))
 
 
