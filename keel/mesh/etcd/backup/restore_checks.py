@@ -9,9 +9,11 @@ Invariants:
 (K1) No check changes a key, and no value from the snapshot reaches etcd's log.
 (K2) The quotas are checked before any transaction is sent. A request that exceeds a quota raises
      etcd's alarm, even if the request is not executed.
+(K3) A member that may be running is always checked. Only a member whose etcd and keel both do not
+     respond is left out, because it must not block the restore. Its start guard checks its quota.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Mapping
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
@@ -23,6 +25,7 @@ from keel.mesh.etcd.backup.restore_writes import OPERATION_BYTES, Batch
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
+from keel.mesh.membership.members import Member, quota_of
 from keel.mesh.node.store import Node
 from keel.parallel import in_parallel
 from keel.ports import Host
@@ -95,14 +98,21 @@ def require(host: Host, node: Node, demand: Demand) -> None:
     """Raise Refused if a member lacks space, or if etcd would reject one of the transactions."""
     host.console.waiting("Checking that every member has enough space for the restore")
     members = [member.address for member in host.etcd_at(LOCALHOST).members() if member.address]
-    databases = in_parallel(lambda address: _database(host, address), members)
+    databases = in_parallel(lambda address: _database(host, node, address), members)
+    reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
+    online = {node.address, *(member.address for member in reports)}
     for address, database in databases.items():  # before the transactions (K2)
         name = _name(node, address)
-        if database is None:
-            host.console.say(f"Cannot query etcd on {name}, so the quota of {name} is not checked.")
-        else:
+        if database is not None:
             _require_quota(name, database, demand.growth_bytes)
-    _require_disks(host, node, databases, demand.growth_bytes)
+        elif address in online:  # (K3) All members have the same data.
+            own = host.etcd_at(LOCALHOST).status()
+            estimate = Database(status=own, quota_bytes=_announced_quota(node, address))
+            _require_quota(name, estimate, demand.growth_bytes)
+        else:
+            host.console.say(f"Cannot query etcd on {name}, so the quota of {name} is not checked.")
+    _require_reports(node, [one for one in databases if databases[one] and one not in online])
+    _require_disks(host, node, reports, databases, demand.growth_bytes)
     _rehearse(host, demand.largest)
     if demand.longest is not demand.largest:
         _rehearse(host, demand.longest)
@@ -113,12 +123,22 @@ def _name(node: Node, address: IPv6Address) -> str:
     return member.display if member else str(address)
 
 
-def _database(host: Host, address: IPv6Address) -> Database | None:
+def _database(host: Host, node: Node, address: IPv6Address) -> Database | None:
     etcd = host.etcd_at(address)
     try:
-        return Database(status=etcd.status(timeout_seconds=ASK_SECONDS), quota_bytes=etcd.quota())
+        status = etcd.status(timeout_seconds=ASK_SECONDS)
     except EtcdError:
         return None
+    try:
+        return Database(status=status, quota_bytes=etcd.quota())
+    except EtcdError:
+        return Database(status=status, quota_bytes=_announced_quota(node, address))
+
+
+def _announced_quota(node: Node, address: IPv6Address) -> int | None:
+    member = node.view.by_address(address)
+    quota_mb = quota_of(member) if member else None
+    return quota_mb * MB if quota_mb else None
 
 
 def _require_quota(name: str, database: Database, growth: int) -> None:
@@ -145,10 +165,27 @@ def _require_quota(name: str, database: Database, growth: int) -> None:
     )
 
 
-def _require_disks(host: Host, node: Node, members: Iterable[IPv6Address], growth: int) -> None:
-    """Each write goes to etcd's log and to its database. The disk of a member that does not
-    respond is not checked."""
-    reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
+def _require_reports(node: Node, unreported: Collection[IPv6Address]) -> None:
+    """These members' etcd would apply the writes, but the room on their disks is unknown (K3)."""
+    for member in capable_others(node):
+        if member.address in unreported:
+            raise Refused(
+                "restore-no-room",
+                f"the restore needs disk space on {member.display}, which has not reported how much"
+                " is free",
+                f"retry the restore. If the error remains, run `keel mesh status` on"
+                f" {member.display} and follow its hints",
+            )
+
+
+def _require_disks(
+    host: Host,
+    node: Node,
+    reports: Mapping[Member, Measured],
+    members: Collection[IPv6Address],
+    growth: int,
+) -> None:
+    """Each write goes to etcd's log and to its database."""
     free = {member.address: report.free_bytes for member, report in reports.items()}
     free[node.address] = host.machine.free_bytes(host.paths.etcd_data.parent)
     for address in members:

@@ -13,7 +13,6 @@ Invariants:
      promotions, additions and restarts, so the replacement would otherwise wait for itself.
 """
 
-import contextlib
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
@@ -43,6 +42,7 @@ from keel.mesh.etcd.cluster.learner_plan import (
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember, removal_of, unhealthy_voters
 from keel.mesh.etcd.errors import NAMELESS
 from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcd.local import data_copy
 from keel.mesh.etcd.local.plan import until_change_confirmed, until_clock
 from keel.mesh.etcdmsg import PlaceAnswer, ReplaceAnswer, savereceived
 from keel.mesh.etcdpki.ledger import live_grant
@@ -249,8 +249,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     replacement_checks.refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
     old = replacement_checks.check(host, snapshot.view.members, asker)  # (G5)
-    with contextlib.suppress(PeerError, EtcdError):  # An unknown version must not block a repair.
-        newcomer.refuse_unfit(host, node, asker, snapshot.etcd)
+    newcomer.refuse_unfit_again(host, node, asker, snapshot.etcd)
     name = asker.display
     plan = Plan.of(
         (True, "remove-member", name, f"remove the old member ID of {name} from etcd"),
@@ -318,6 +317,7 @@ def replace_learner(host: Host, node: Node, name: str) -> str:
             f"cannot replace the learner {name}: its etcd responds",
             f"wait for the etcd timer, which promotes {name} once {name} has caught up",
         )
+    _refuse_copying(host, node, learner, snapshot.etcd)
     if not snapshot.view.line:
         raise Refused(
             "replace-learner-nobody-waits",
@@ -333,6 +333,20 @@ def replace_learner(host: Host, node: Node, name: str) -> str:
     if isinstance(result, Waiting):
         return result.text
     return f"Removed the learner {name} from etcd. The etcd timer adds the next node in the queue."
+
+
+def _refuse_copying(
+    host: Host, node: Node, learner: ClusterMember, etcd: member_list.MemberList
+) -> None:
+    """A learner's etcd does not respond before it has the data. Either end may report the copy."""
+    receiving = data_copy.ask(host, node, [m for m in store.others(node) if m.key == learner.key])
+    if receiving or learner.name in data_copy.ask_receivers(host, node, etcd.leader_at):
+        raise Refused(
+            "replace-learner-answers",
+            f"cannot replace the learner {learner.name}: its etcd is copying the data",
+            f"wait for the end of the copy. Or run `systemctl mask --now etcd` on {learner.name},"
+            " and then this command again",
+        )
 
 
 def _add(

@@ -8,7 +8,8 @@ Invariants:
      the writes anyway. It defragments one serving voter at a time, the leader last, and waits for
      each voter to catch up.
 (E2) The tend defragments only with the consent of the other voters, as for a restart.
-(E3) A member is not defragmented if its disk is known to lack room for a copy of the database.
+(E3) A member is defragmented only if its disk has room for a copy of the database. If the quota
+     alarm has stopped the writes, a member that does not report its disk is defragmented too.
 (E4) The quota alarm is disarmed only after the database of every serving member is below that
      member's own quota. If that member's etcd does not report the quota, the announced one counts.
 (E5) Nothing is defragmented while a member sends its database. That member would wait for the end
@@ -80,7 +81,7 @@ def defragment(host: Host, node: Node) -> Defragmented:
         _refuse_learner(databases)
     before = [db for db in databases if not db.status.learner]  # etcd refuses it on a learner.
     _refuse_sender(host, node, before)
-    _refuse_small_disks(host, node, before)
+    _refuse_small_disks(host, node, before, is_repair=bool(full))
     leader = before[-1].address
     # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
     compacts = bool(full) or any(_is_filling(host, db) for db in before)
@@ -117,7 +118,8 @@ def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> Non
         except EtcdError as error:
             raise Refused(
                 "space-unhealthy",
-                f"cannot check whether {db.name} is sending its database: {error.message}",
+                f"every member of etcd must be healthy, but etcd on {db.name} has not reported"
+                f" whether it is sending its database: {error.message}",
                 f"run this command again. If the link to {db.name} is slow, run it on {db.name}",
             ) from error
         if names:
@@ -266,8 +268,10 @@ def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Addr
     return tuple(sorted(databases, key=lambda db: (db.leads, db.name))), down
 
 
-def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -> None:
-    """Check each member's disk (E3). A member whose keel does not respond is not checked."""
+def _refuse_small_disks(
+    host: Host, node: Node, databases: Sequence[Database], *, is_repair: bool
+) -> None:
+    """Check each member's disk (E3)."""
     reports = rpc.poll(host, node, capable_others(node), Measure(peers=()), REPORT, Measured)
     free = {member.address: report.free_bytes for member, report in reports.items()}
     if any(db.address == node.address for db in databases):  # Otherwise there is no directory.
@@ -275,6 +279,13 @@ def _refuse_small_disks(host: Host, node: Node, databases: Sequence[Database]) -
     for db in databases:
         if db.address in free:
             _refuse_small_disk(db.name, db.status, free[db.address])
+        elif not is_repair:
+            raise Refused(
+                "space-unhealthy",
+                f"every member of etcd must be healthy, but {db.name} has not reported its free"
+                " disk space",
+                f"run `keel mesh status` on {db.name} and follow its hints, then try again",
+            )
 
 
 def _refuse_small_disk(name: str, status: EtcdStatus, free: int) -> None:

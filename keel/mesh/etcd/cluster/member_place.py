@@ -126,7 +126,7 @@ def resume_replacement(state: State) -> StepResult:
     request = etcdstate.entry_of(state.queue, Wanted.REPLACE, node.key)
     if request is None:
         return nothing("no replacement was requested")
-    if local_status.serves(host):
+    if local_status.serves(host, patiently=True):
         # The signer may still be acting on a command that was interrupted on this node.
         if host.clock.now() < request.since + timedelta(seconds=REPLACE_SECONDS):
             return nothing("the signer may still be replacing this member")

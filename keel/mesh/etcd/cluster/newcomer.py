@@ -43,6 +43,23 @@ def refuse_unfit(host: Host, node: Node, new: Member, etcd: member_list.MemberLi
     _refuse_quota(host, node, new, etcd)
 
 
+def refuse_unfit_again(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
+    """Check a member that is recovered. An unknown version does not block that repair, because a
+    wrong version harms only this member. An unknown quota does, because it could stop all writes.
+    """
+    with contextlib.suppress(PeerError, EtcdError):
+        _refuse_version(host, node, new, etcd)
+    try:
+        _refuse_quota(host, node, new, etcd)
+    except (PeerError, EtcdError) as error:
+        raise Refused(
+            "replace-quota-unchecked",
+            f"cannot check whether the quota of {new.display} holds the data: {error.summary()}",
+            "run this command again. If the error remains, run `keel mesh status` and follow its"
+            " hints",
+        ) from error
+
+
 def _refuse_quota(host: Host, node: Node, new: Member, etcd: member_list.MemberList) -> None:
     """A learner gets a copy of the leader's file, including its unused part.
 

@@ -21,6 +21,7 @@ from keel.ports.etcd import DataHash, EtcdMember
 from keel.types import LOCALHOST
 
 HASH_SECONDS = 4.0  # enough to connect and to read 256 MiB
+PATIENT_SECONDS = 12.0  # The member that asks for a recovery waits only 90 s.
 
 
 def find_differing(host: Host) -> frozenset[int]:
@@ -57,7 +58,8 @@ def find_disagreement(
     """Return two voters whose data differs, if there are any.
 
     This check needs no alarm. Writes may continue, so the hashes are taken at a revision that all
-    voters have. A voter is ignored if it does not respond, or if its compaction revision differs.
+    voters have. A voter is ignored if its compaction revision differs, or if two requests fail: a
+    large database may always take too long, and that must not block a recovery.
     """
     newest = _hashes_at(host, voters, 0)
     common = min((revision for revision, _, _ in newest.values()), default=0)
@@ -75,9 +77,11 @@ def _hashes_at(
 ) -> dict[IPv6Address, DataHash]:
     hashes = {}
     for address in voters:
-        with suppress(EtcdError):
-            etcd = host.etcd_at(address)
-            hashes[address] = etcd.data_hash(revision=revision, timeout_seconds=HASH_SECONDS)
+        etcd = host.etcd_at(address)
+        for seconds in (HASH_SECONDS, PATIENT_SECONDS):
+            with suppress(EtcdError):
+                hashes[address] = etcd.data_hash(revision=revision, timeout_seconds=seconds)
+                break
     return hashes
 
 

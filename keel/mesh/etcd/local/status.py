@@ -133,12 +133,17 @@ def sees_leader(host: Host, *, patiently: bool = False) -> bool:
 
 
 def had_leader(host: Host, address: IPv6Address) -> bool:
-    """Whether the etcd at this node's `address` ever had a leader. False if it does not respond."""
+    """Whether the etcd at this node's `address` ever had a leader. False if it is down.
+
+    Raise EtcdError after a timeout, because that etcd runs and may have had a leader.
+    """
     if sees_leader(host):
         return True
     try:
         return host.etcd_at(address).had_leader(timeout_seconds=STATUS_SECONDS)
-    except EtcdError:
+    except EtcdError as error:
+        if error.grpc_code == GrpcCode.DEADLINE:
+            raise
         return False
 
 
