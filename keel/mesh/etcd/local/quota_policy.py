@@ -16,6 +16,7 @@ from keel.remedy import join_names
 from keel.spec.model import DEFAULT_QUOTA_MB, MAX_QUOTA_MB, MIN_QUOTA_MB
 
 ROOMY_PERCENT = 50  # keel lowers a quota by itself only if the database then stays below this.
+SENDING_PERCENT = 50  # A compaction during a copy can double the sender's file.
 FILLING_PERCENT = 80  # The status warns from here on.
 NEARLY_FULL_PERCENT = 90
 

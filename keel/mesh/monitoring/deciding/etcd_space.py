@@ -5,12 +5,13 @@ is in use rises with every write, and falls at each hourly compaction. So a larg
 an alert only if it outlasts a compaction, while a nearly full file raises an alert at once.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 
 from keel.mesh.etcd.local.copy_progress import how_to_end
 from keel.mesh.etcd.local.quota_policy import (
     FILLING_PERCENT,
     NEARLY_FULL_PERCENT,
+    SENDING_PERCENT,
     how_to_raise,
     percent,
 )
@@ -23,6 +24,7 @@ from keel.record_types import replace
 from keel.remedy import join_names
 
 DEFRAGMENT = "run `keel mesh etcd defrag` to release the unused part of the database"
+SHORT_COPY_SECONDS = 60  # Such a copy ends before the operator could act.
 
 
 def warnings(etcd: EtcdReport, own_name: str) -> Iterator[Problem]:
@@ -74,11 +76,13 @@ def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
     status, quotas = etcd.status, etcd.quotas
     if status is None or not is_measured(etcd, own_name):
         return None
-    if etcd.sends_to:
-        return _filling_while_sending(status.db_used_bytes, quotas[own_name], etcd.sends_to)
     smallest = min(quotas.values())
     data = percent(smallest, status.db_used_bytes)
     file = percent(quotas[own_name], status.db_size_bytes)
+    if etcd.sends_to:
+        sending = _filling_while_sending(etcd, status.db_used_bytes, quotas[own_name])
+        if sending or file >= FILLING_PERCENT:
+            return sending
     if data >= FILLING_PERCENT:
         largest = max(quotas.values())
         if (everywhere := percent(largest, status.db_used_bytes)) >= FILLING_PERCENT:
@@ -101,11 +105,13 @@ def _filling(etcd: EtcdReport, own_name: str) -> Problem | None:
     return replace(found, at_once=True) if max(data, file) >= NEARLY_FULL_PERCENT else found
 
 
-def _filling_while_sending(used_bytes: int, quota_mb: int, names: Sequence[str]) -> Problem | None:
+def _filling_while_sending(etcd: EtcdReport, used_bytes: int, quota_mb: int) -> Problem | None:
     """etcd reuses no new page until the copy ends, so no compaction helps, and no defragmentation
     is possible. The file grows only when its unused part is gone."""
-    used = percent(quota_mb, used_bytes)
-    if used < FILLING_PERCENT:
+    names, used = etcd.sends_to, percent(quota_mb, used_bytes)
+    left = [copy.seconds_left for copy in etcd.data_copies.values()]
+    ends_soon = bool(left) and all(one is not None and one < SHORT_COPY_SECONDS for one in left)
+    if used < (FILLING_PERCENT if ends_soon else SENDING_PERCENT):
         return None
     detail = (
         f"{used} % of this node's quota of {quota_mb} MB, and grows with every write while this"
