@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,13 +11,20 @@ from netns import inside
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
-from netns.scenario import Report
+from netns.scenario import STANDARD, Report
 from netns.steps import etcdcluster, mesh
 
 INSIDE = Path(inside.__file__).parent
+NARROW = replace(STANDARD, rate=60_000)
 VALUE_BYTES = 1 << 15  # Larger values would leave a fifth of the file unused.
 LOG_ENTRIES = 4000  # more than etcd keeps
 REWRITE = f'{etcdcluster.ENV}exec python3 -c "$1" "$ETCDCTL_CACERT" "$ETCDCTL_CERT" "$2" 10'
+OVERFILL = f"""\
+{etcdcluster.ENV}number=0
+while head -c 1000000 /dev/zero | tr '\\0' x | etcdctl put large/more$number; do
+  number=$((number + 1))
+done
+"""
 
 
 class Rewriter:
@@ -41,6 +49,11 @@ def etcd_status(lab: Lab, name: Name) -> Any:
 def fill(lab: Lab, name: Name, *, megabytes: int) -> None:
     argv = ["python3", "-", "large/", "0", str((megabytes << 20) // VALUE_BYTES), str(VALUE_BYTES)]
     lab.exec(name, argv, input=(INSIDE / "fill_keys.py").read_text())
+
+
+def overfill(lab: Lab, name: Name) -> None:
+    """Write until the quota stops the writes."""
+    lab.exec(name, ["sh", "-c", OVERFILL])
 
 
 def outrun_log(lab: Lab, report: Report, name: Name) -> None:
