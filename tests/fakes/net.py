@@ -396,13 +396,13 @@ class FakeNet:
 
     def _send_probe(self, near: FakeNode, address: IPv4Address | IPv6Address, port: int) -> None:
         """The first packet of a connection and its reply pass the firewalls of both ends."""
-        if isinstance(address, IPv4Address):
+        if address.is_loopback:
+            firewall.carry(firewall.on_loopback(near, address, port))
+        elif isinstance(address, IPv4Address):
             for device in near.wireguard.devices.values():
                 for peer in device.peers.values():
                     if _allows(peer, address) and (session := self._far_end(near, device, peer)):
                         firewall.carry(_ipv4_crossings(session, port))
-        elif address.is_loopback:
-            firewall.carry(firewall.on_loopback(near, address, port))
         elif session := self._session(near, address):
             firewall.carry(_crossings(session, port))
 

@@ -1,4 +1,4 @@
-"""The traffic that must pass this host's firewall, and what the doctor has observed."""
+"""The traffic that must pass this host's firewall, and what the doctor has observed. Pure."""
 
 from collections.abc import Collection, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address

@@ -1,4 +1,4 @@
-"""Finds the paths on which the doctor has seen no packet pass this host's firewall.
+"""Finds the paths on which the doctor has seen no packet pass this host's firewall. Pure.
 
 The result of the firewall check is "ok" only without such a gap.
 

@@ -3,6 +3,7 @@
 import pytest
 
 from keel.mesh.doctor.etcd_option_checks import CHANGE_SECONDS
+from keel.mesh.doctor.examination import IPV4_LOCALHOST
 from keel.mesh.etcd.local import in_use
 from keel.mesh.etcdconf.envfile import options_of_env
 from keel.spec.model import Etcd
@@ -191,9 +192,13 @@ def test_doctor_checks_the_firewall_for_ipv4_only_with_the_option(world):
     world.net.nodes[
         "a"
     ].machine.firewall += f"table ip own {{\n\tchain input {{\n\t\t{chain}\n\t}}\n}}\n"
+    dropped = world.net.nodes["a"].machine.dropped
+    dropped.append({"hook": "input", "remote": IPV4_LOCALHOST})
     assert check(world, "firewall") == ["ok"]
     apply(world, "a", IPV4)
     assert check(world, "firewall") == ["problem", "firewall-loopback"]
+    dropped.clear()
+    assert check(world, "firewall") == ["ok"]  # A connection that has passed overrules the rules.
 
 
 def test_connections_over_ipv4_are_closed_like_the_others(world):
