@@ -15,20 +15,23 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import names
 from netns.scenario import SHORT, STANDARD, Report
 from netns.steps import alerts, data_copy, etcdcluster, etcdoptions, hints, mesh
+from netns.steps.data_copy import NARROW
 
 NAME = "etcd_long_copy"
 LINK = "5ms,0ms,0%"
 
 A, B, C = EVERYONE = names(3)
-NARROW = replace(STANDARD, rate=60_000)
 MEGABYTES = 42
 COPY_SECONDS = 1800
 ETCD = ("keel", "mesh", "etcd")
-OVERFILL = f"""\
-{etcdcluster.ENV}number=0
-while head -c 1000000 /dev/zero | tr '\\0' x | etcdctl put large/more$number; do
-  number=$((number + 1))
-done
+CRASHING = """\
+[Unit]
+Wants=etcd.service
+StartLimitIntervalSec=0
+[Service]
+ExecStart=/bin/false
+Restart=always
+RestartSec=200ms
 """
 BLOCK = """\
 table inet block {
@@ -117,7 +120,7 @@ def ends_a_copy(lab: Lab, report: Report) -> None:
     lab.heal(C)
     data_copy.expect_shown(lab, report, at=C, member=C, source=A)
     report.expect("etcd-down" not in hints.codes(lab, C), "c is not down")
-    lab.exec(A, ["sh", "-c", OVERFILL])
+    data_copy.overfill(lab, A)
     full = hints.expect_raised(lab, report, A, "etcd-full")
     etcdcluster.etcdctl(lab, A, "del", "--prefix", "large/")
     refusal = json.loads(lab.exec(A, [*ETCD, "defrag", "--json"], check=False).stdout)
@@ -146,10 +149,17 @@ def start_hangs(lab: Lab, report: Report) -> None:
     """The wait is shortened, because the long copy has shown the ten minutes."""
     shorter = "[Unit]\nJobRunningTimeoutSec=30s\n"
     lab.put(C, "/etc/systemd/system/etcd.service.d/90-shorter.conf", shorter)
+    lab.put(C, "/etc/systemd/system/crashing.service", CRASHING)
     lab.exec(C, ["systemctl", "daemon-reload"])
     lab.exec(C, ["nft", "-f", "-"], input=BLOCK)
     lab.exec(C, ["systemctl", "restart", "etcd"], check=False)
+    lab.exec(C, ["systemctl", "start", "crashing"])
+    lab.wait(
+        lambda: bool(unit(lab, "Job")), PATIENCE_SECONDS, "another unit to give etcd a new job"
+    )
     warning = hints.expect_raised(lab, report, C, "etcd-down")
+    report.expect(bool(unit(lab, "Job")), "the start is reported although it has a job")
+    lab.exec(C, ["systemctl", "stop", "crashing"])
     lab.exec(C, ["systemctl", "kill", "--signal=STOP", "etcd"])
     lab.exec(C, ["nft", "delete", "table", "inet", "block"])
     warning.type("keel mesh etcd restart")
