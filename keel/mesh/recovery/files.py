@@ -59,16 +59,29 @@ def load(host: Host, ref: FileRef) -> bytes | None:
 
 
 def obtain(host: Host, node: Node, ref: FileRef, members: Iterable[Member]) -> bytes | None:
-    """The file from this node's disk, or else from one of these members. None if none has it."""
+    """The file from this node's disk, or else from one of these members. None if none has it.
+
+    Raise PeerError if a member has the file, but the transfer times out. A caller would otherwise
+    use an older file, or replace the root.
+    """
     if (data := load(host, ref)) is not None:
         return data
     deadline = Deadline.after(host.clock, FETCH_SECONDS)
+    late = None
     for member in holders(host, node, ref, members):
-        with suppress(PeerError):
+        try:
             data = _download(host, node, member, ref, deadline)
-            if _digest(data) == ref.digest:  # F1
-                save(host, data)
-                return data
+        except PeerError as error:
+            late = member if error.reason == "timeout" else late
+            continue
+        if _digest(data) == ref.digest:  # F1
+            save(host, data)
+            return data
+        late = member if deadline.passed(host.clock) else late
+    if late is not None:
+        text = "the transfer of a recovery file timed out"
+        remedy = f"try again. If the link is too slow, run the command on {late.display}"
+        raise PeerError(late.display, "timeout", text, remedy=remedy)
     return None
 
 

@@ -16,7 +16,7 @@ from datetime import timedelta
 from msgspec import Struct
 
 from keel import codec
-from keel.errors import BadSignature, BadValue, Refused
+from keel.errors import BadSignature, BadValue, PeerError, Refused
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer import state as signer_state
@@ -56,8 +56,12 @@ def maintain(state: State) -> StepResult:
     node = state.node
     missing = _missing(state)
     for ref in missing:
-        if files.obtain(host, node, ref, store.others(node)) is None:
+        try:
+            data = files.obtain(host, node, ref, store.others(node))
             why = "no reachable member has the newest file"
+        except PeerError as error:
+            data, why = None, error.summary()
+        if data is None:
             return waits(Waiting(what="the recovery copy", waiting_for="another member", why=why))
     _prune(state)
     if published:

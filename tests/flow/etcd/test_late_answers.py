@@ -2,18 +2,31 @@
 
 import pytest
 
-from keel.errors import Refused
-from keel.mesh.etcd.cluster import restart
-from keel.mesh.etcd.local import quota
+from keel.errors import EtcdError, PeerError, Refused
+from keel.mesh.etcd.ca import stale_signer
+from keel.mesh.etcd.cluster import bootstrap, member_place, restart
+from keel.mesh.etcd.local import data_hash, quota
+from keel.mesh.etcd.signer import catch_up
+from keel.mesh.etcdmsg.credentialmessages import HELD
+from keel.mesh.etcdmsg.formmessages import REPORT
+from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import PORT_CERTIFICATE, QUOTA
+from keel.mesh.node import store
+from keel.mesh.recovery import files as recovery_files
+from keel.outcome import Result
 from keel.ports.etcd import Transfers
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
+from tests.flow.etcd.backup.restore_kit import fill, live_on, refusal as refused_restore, snapshot
+from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
 from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts
 from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters
 from tests.raises import raises
+from tests.records import replace
 
 
 @arranged
@@ -123,3 +136,103 @@ def test_a_former_leader_may_end_its_copy_with_a_restart(three):
     assert document(three, "a", "mesh etcd restart")[1].get("rule") == "restart-not-now"
     three.etcd.lead("b")
     assert document(three, "a", "mesh etcd restart")[0] == 0
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_only_a_full_database_is_defragmented_on_a_disk_of_unknown_size(three, is_full):
+    three.net.unanswered.add(("c", REPORT))
+    if is_full:
+        three.etcd.full.add("a")
+    status, result = document(three, "b", "mesh etcd defrag")
+    assert (status, result.get("rule")) == ((0, None) if is_full else (3, "space-unhealthy"))
+
+
+@pytest.mark.parametrize("request_name", ["status", "quota"])
+def test_a_restore_checks_the_announced_quota_of_a_running_member(three, request_name):
+    fill(three)
+    file = snapshot(three)
+    live_on(three)
+    three.etcd.used = 255 * MB
+    three.etcd.quotas.update(a=512 * MB, b=512 * MB)
+    time_out(three, "a", request_name, at="c")
+    assert "MB on c, but the quota is 256 MB" in refused_restore(three, file)
+
+
+def test_a_restore_needs_the_free_space_of_every_serving_member(three):
+    fill(three)
+    file = snapshot(three)
+    live_on(three)
+    three.net.unanswered.add(("c", REPORT))
+    assert "c, which has not reported" in refused_restore(three, file)
+
+
+def test_a_recovery_needs_the_quota_but_not_the_version(large):
+    large.etcd.used = 272 * MB
+    lose(large, "c")
+    large.net.unanswered |= {("c", REPORT), ("c", QUOTA)}
+    with raises(Refused, "replace-quota-unchecked"):
+        recover(large, "c")
+    large.net.unanswered.remove(("c", QUOTA))
+    assert document(large, "c", "mesh etcd recover")[0] == 0
+
+
+def test_one_late_hash_hides_no_difference_between_the_voters(three):
+    three.etcd.wrong["b"] = {b"key": b"wrong"}
+    time_out(three, "a", "data_hash", at="b", count=1)
+    voters = tuple(three.loaded(name).address for name in "ab")
+    assert data_hash.find_disagreement(three.host("a"), voters) == voters
+
+
+def test_one_late_status_does_not_continue_the_replacement_of_a_serving_member(three):
+    units = three.net.nodes["b"].units
+    units.stop(UNIT)
+    three.net.clock.sleep(20)
+    three.net.lose("request", source="b", path="/v1/etcd", skip=1)
+    with pytest.raises(PeerError):
+        recover(three, "b")
+    units.start(UNIT)
+    three.net.clock.sleep(member_place.REPLACE_SECONDS + 1)
+    time_out(three, "b", "status", at="b", count=1)
+    assert member_place.resume_replacement(State(three.host("b"))).text.startswith("canceled")
+
+
+def test_an_attempt_that_may_have_had_a_leader_is_not_abandoned(three):
+    cluster = replace(files.load_cluster(three.host("b")), stage=Stage.STARTING)
+    three.host("b").save(three.host("b").paths.etcd_cluster, cluster)
+    time_out(three, "b", "status", "had_leader", at="b")
+    with pytest.raises(EtcdError):
+        bootstrap.give_up(three.host("b"), three.loaded("b"), cluster.formation)
+    assert files.load_cluster(three.host("b")) == cluster
+
+
+def signer_catches_up(world):
+    return catch_up.catch_up(State(world.host("a"), world.loaded("a"))).result
+
+
+@pytest.fixture
+def behind(three):
+    with store.locked(three.host("a")):
+        stale_signer.suspend_signing(three.host("a"))
+    return three
+
+
+@pytest.mark.parametrize("kind", [HELD, PORT_CERTIFICATE])
+def test_a_restored_signer_waits_for_all_certificates_of_a_member(behind, kind):
+    behind.net.unanswered.add(("c", kind))
+    assert signer_catches_up(behind) is Result.WAITING
+    behind.net.unanswered.clear()
+    assert signer_catches_up(behind) is Result.DONE
+
+
+def test_a_restored_signer_waits_for_the_roots_of_an_etcd_only_while_that_serves(behind):
+    time_out(behind, "a", "accepts", at="c")
+    assert signer_catches_up(behind) is Result.WAITING
+    behind.net.nodes["c"].units.stop(UNIT)
+    assert signer_catches_up(behind) is Result.DONE
+
+
+def test_a_recovery_file_whose_transfer_times_out_is_not_missing(three):
+    file = recovery_files.save(three.host("a"), b"sealed")
+    three.net.lose("reply", target="a", skip=1)
+    with pytest.raises(PeerError, match="timed out"):
+        recovery_files.obtain(three.host("b"), three.loaded("b"), file, [three.member("b", "a")])

@@ -72,7 +72,7 @@ def report(host: Host) -> ClientPortAnswer:
     return ClientPortAnswer(certificate=certs.der(server[1].leaf) if server else None)
 
 
-def fetch(host: Host, node: Node, members: Container[SigningKey]) -> dict[SigningKey, bytes]:
+def fetch(host: Host, node: Node, members: Container[SigningKey]) -> dict[SigningKey, bytes | None]:
     """Return the members' newest certificates, unverified. Silent members are left out."""
     asked = [one for one in others(node) if one.key in members]
     replies = rpc.poll(
@@ -81,4 +81,4 @@ def fetch(host: Host, node: Node, members: Container[SigningKey]) -> dict[Signin
     answers = {member.key: answer for member, answer in replies.items()}
     if node.key in members:
         answers[node.key] = report(host)
-    return {key: answer.certificate for key, answer in answers.items() if answer.certificate}
+    return {key: answer.certificate for key, answer in answers.items()}

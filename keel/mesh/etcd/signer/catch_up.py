@@ -6,15 +6,16 @@ Invariants:
 (U1) Signing resumes only after more than half of the other members that can run etcd have answered,
      or after the signer that handed over has answered. Answers from earlier passes count. A
      replaced signer counts as if it had answered. Before a reset of etcd, the members that are
-     offline are not awaited (`before_reset`).
+     offline are not awaited (`before_reset`). A member has answered only if it has also reported
+     the certificates of its programs and of its client port.
 (U2) From another member, only what a trusted root signed is accepted as evidence.
-(U3) Signing resumes only when every etcd that responds has loaded the signing root. The
+(U3) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
      exception is a root that replaces the others at once: etcd loads it with its new certificates.
 (U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
      removed last, so the next pass repeats an interrupted catch-up.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.majority import is_majority
@@ -27,6 +28,7 @@ from keel.mesh.etcd.credentials import (
     programs as credentials,
     signing as credential_signing,
 )
+from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
@@ -78,14 +80,14 @@ def catch_up(state: State) -> StepResult:
     evidence = rpc.poll(host, node, store.others(node), Tell(), stale_signer.TELL, TellAnswer)
     # A new signer has received certificates and CRLs that its imported files may lack.
     evidence |= {m: own_evidence(host) for m in node.view.members if m.key == node.key}
-    _recover_credentials(host, node, {member.key for member in evidence})
-    unready = _until_root_loaded(host, (member for member in evidence if member.capable))
+    heard = _recover_credentials(host, node, {member.key for member in evidence})
+    unready = _until_root_loaded(host, node, (member for member in evidence if member.capable))
     with store.locked(host):
         if files.load_restored(host) is None:
             return nothing("another process has completed the catch-up")
-        note = _merge_evidence(host, store.require(host), evidence)
-        giver_answered = note.giver in {m.key for m in evidence}
-        missing = [] if giver_answered else [m for m in others if m.key not in note.heard]
+        unheard = {member.key for member in evidence} - heard
+        note = _merge_evidence(host, store.require(host), evidence, unheard)
+        missing = [] if note.giver in heard else [m for m in others if m.key not in note.heard]
         if not is_enough(missing, others):
             names = list_names(missing)
             waiting = Waiting(what=WHAT, waiting_for=names, why=NEEDS_MAJORITY, since=note.since)
@@ -119,7 +121,7 @@ def before_reset(host: Host, node: Node) -> None:
     catch_up(State(host, replace(node, suspended=node.suspended | offline)))
 
 
-def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
+def _until_root_loaded(host: Host, node: Node, members: Iterable[Member]) -> Waiting | None:
     """Wait for a running etcd that has not loaded the signing root (U3)."""
     record = files.load_signing_record(host)
     if record is not None and record.direction is Direction.NOW:
@@ -128,12 +130,21 @@ def _until_root_loaded(host: Host, members: Iterable[Member]) -> Waiting | None:
     for member in members:
         try:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
-        except EtcdError:  # A stopped etcd loads the root when it starts.
-            continue
+        except EtcdError as error:
+            if error.grpc_code != GrpcCode.DEADLINE or not _serves(host, node, member):
+                continue  # A stopped etcd loads the root when it starts.
+            why = f"etcd on {member.display} has not shown in time which roots it has loaded"
+            return Waiting(what=WHAT, waiting_for=member.display, why=why)
         if name not in accepted:
             why = f"etcd on {member.display} has not loaded the signing root yet"
             return Waiting(what=WHAT, waiting_for=member.display, why=why)
     return None
+
+
+def _serves(host: Host, node: Node, member: Member) -> bool:
+    """An etcd that hangs, or waits for a quorum, completes no handshake either."""
+    answers = rpc.bodies(ask(host, node, [member] if member.key != node.key else []))
+    return member in member_list.with_leader(host, node, answers)
 
 
 def _is_behind(state: State) -> bool:
@@ -153,18 +164,26 @@ def _is_behind(state: State) -> bool:
     answers = probe(State(host, state.node), store.others(state.node))
     if files.load_restored(host) is not None:
         return True
+    heard = {state.node.key, *(one.key for one in answers)}
     if state.cluster.stage is Stage.FORMED:  # A probe covers only intermediate certificates.
-        _recover_credentials(host, state.node, {state.node.key, *(one.key for one in answers)})
-    if is_majority(sum(member.capable for member in answers), of=len(capable_others(state.node))):
+        heard = _recover_credentials(host, state.node, heard)
+    others = capable_others(state.node)
+    if is_majority(sum(member.key in heard for member in others), of=len(others)):
         store.save_hint(host, host.paths.signer_compared, b"")
     return False
 
 
-def _recover_credentials(host: Host, node: Node, keys: Collection[SigningKey]) -> None:
+def _recover_credentials(host: Host, node: Node, keys: Collection[SigningKey]) -> set[SigningKey]:
     """The root signs the certificates of programs and client ports directly. So revoking a member's
-    intermediate certificate does not end them, and the ledger must list each of them."""
+    intermediate certificate does not end them, and the ledger must list each of them.
+
+    Return the members that have reported both kinds.
+    """
     programs = credentials.fetch_programs(host, node, keys)
-    credential_signing.recover_ledger(host, node, programs, client_port.fetch(host, node, keys))
+    ports = client_port.fetch(host, node, keys)
+    certificates = {key: certificate for key, certificate in ports.items() if certificate}
+    credential_signing.recover_ledger(host, node, programs, certificates)
+    return programs.keys() & ports.keys()
 
 
 def _still_claiming(host: Host, node: Node) -> list[Member]:
@@ -199,9 +218,14 @@ def _report_unproven(host: Host, node: Node) -> None:
         )
 
 
-def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer]) -> Restored:
+def _merge_evidence(
+    host: Host,
+    node: Node,
+    evidence: Mapping[Member, TellAnswer],
+    unheard: Container[SigningKey] = (),
+) -> Restored:
     """Add the evidence to the ledger, the CRL and the bootstrap log, and note which members
-    answered.
+    answered. The members `unheard` have yet to report their other certificates.
     """
     note = files.load_restored(host)
     assert note is not None  # noqa: S101  # The caller has checked this.
@@ -219,8 +243,9 @@ def _merge_evidence(host: Host, node: Node, evidence: Mapping[Member, TellAnswer
             note,
             crl_number=max(note.crl_number, number),
             epoch=max(note.epoch, record.epoch if record is not None else 0),
-            heard=tuple(sorted({*note.heard, member.key} - {node.key})),
         )
+    heard = {member.key for member in evidence if member.key not in unheard}
+    note = replace(note, heard=tuple(sorted({*note.heard, *heard} - {node.key})))
     host.save(host.paths.signer_restored, note)
     return note
 
