@@ -25,7 +25,7 @@ from keel.mesh.etcd.local import (
     unit_settings,
 )
 from keel.mesh.etcd.local.copy_progress import DataCopy
-from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, percent
+from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, SENDING_PERCENT, percent
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationSummary
@@ -241,7 +241,7 @@ def _data_copies(
 
 
 def _receivers(state: State, own: EtcdStatus | None, quota_mb: int | None) -> tuple[str, ...]:
-    if own is None or not quota_mb or percent(quota_mb, own.db_size_bytes) < FILLING_PERCENT:
+    if own is None or not quota_mb or percent(quota_mb, own.db_size_bytes) < SENDING_PERCENT:
         return ()
     return data_copy.receivers(state.host, state.node, state.node.address)
 
@@ -266,7 +266,7 @@ def _quotas(
         elif member.key == node.key:
             quotas[entry.name] = space.own_quota(host, node)
         elif is_full or (own and _is_filling(quota_of(member) or DEFAULT_QUOTA_MB, own)):
-            quotas[entry.name] = in_use.quota_mb(host, member.address) or quota_of(member)
+            quotas[entry.name] = in_use.quota_mb(host, member.address)
         else:
             quotas[entry.name] = quota_of(member)
     return {name: quota_mb for name, quota_mb in quotas.items() if quota_mb}

@@ -207,6 +207,26 @@ def test_a_file_that_fills_during_a_copy_is_reported_at_once(copying):
     assert "journal" in alert.told
 
 
+@pytest.mark.parametrize(
+    ("used_mb", "ends_soon", "warns"), [(120, False, False), (130, False, True), (130, True, False)]
+)
+def test_a_long_copy_warns_from_half_the_quota_on(copying, used_mb, ends_soon, warns):
+    copying.etcd.used = used_mb * MB
+    if ends_soon:
+        touch(copying, copying.host("c").paths.etcd_raft_snapshots, seconds_ago=10)
+    assert ("etcd-fills" in codes(copying, "a")) is warns
+
+
+@pytest.mark.parametrize("silent", ["a", "d"])
+def test_a_learner_is_not_replaced_while_either_end_reports_its_copy(with_learner, silent):
+    hold_start(with_learner, "d")
+    copy_database(with_learner, "d")
+    with_learner.etcd.processes[silent].transfers = Transfers()
+    _, error = document(with_learner, "a", "mesh etcd form --replace-learner d")
+    assert error["rule"] == "replace-learner-answers"
+    assert "`systemctl mask --now etcd` on d" in error["remedy"]
+
+
 def test_defrag_refuses_a_leader_that_sends_its_database(copying):
     copying.etcd.full.add("a")
     status, error = document(copying, "b", "mesh etcd defrag")
