@@ -68,6 +68,20 @@ def test_a_password_that_sql_has_changed_is_critical(tmp_path, user):
     assert f"login as {user}" in node.host.said[-1]
 
 
+@pytest.mark.parametrize("check", [["passwords"], ["commits", "5000"]])
+def test_a_check_logs_in_only_with_scram(tmp_path, check):
+    """The scenario postgresql_year has a listener that asks for clear text."""
+    host, methods = Cluster(tmp_path).nodes[0].host, []
+
+    def listener(address):
+        methods.append(address.get("require_auth"))
+        raise SqlError("server requested a cleartext password")
+
+    host.server = listener
+    assert server.main(host, check) != OK
+    assert methods == ["scram-sha-256"]
+
+
 @pytest.mark.parametrize("check", ["primary", "standbys"])
 def test_every_host_names_the_disk_of_a_full_primary(tmp_path, check):
     primary, standby, _ = Cluster(tmp_path).nodes

@@ -21,6 +21,9 @@ UNLOGGED = (
     "pg_stat_statements.track_utility=off",
 )
 """With these settings, a statement that has a password's hash leaves no trace."""
+ONLY_SCRAM = {"require_auth": "scram-sha-256"}
+"""For each connection to the database over TCP. A program that has taken the port could otherwise
+ask for the password in clear text, or answer without knowing the password."""
 
 
 def options(settings: Iterable[str]) -> str:
@@ -43,7 +46,7 @@ def connect_to(
 ) -> AbstractContextManager[Session]:
     """Connect to a host of the database through the mesh. Raises SqlError."""
     login = {"user": account.user, "password": account.password, "dbname": "postgres"}
-    return host.connect(seconds=20, host=address, **login, **keywords)
+    return host.connect(seconds=20, host=address, **login, **ONLY_SCRAM, **keywords)
 
 
 def is_down(error: SqlError) -> bool:

@@ -41,6 +41,15 @@ def test_a_bad_address_is_refused(primary, address, text):
     assert "secret" not in error
 
 
+@pytest.mark.parametrize("option", ["sslmode=require", "require_auth=password"])
+def test_a_password_in_clear_text_needs_tls_or_consent(primary, option):
+    primary.other.wants_clear_text = True
+    address = "host=old.example user=postgres dbname=shop"
+    assert option in primary.fail(address)
+    primary.run(f"{address} {option}")
+    assert primary.shop.tables == SHOP
+
+
 def test_a_server_that_hides_its_hashes_gives_users_without_passwords(primary):
     primary.other.shows_hashes = False
     assert "refuse them: app, legacy." in primary.run(ADDRESS)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from keel_postgresql.host import Host, Session, SqlError
 from keel_postgresql.patroni import PATRONICTL
 from keel_postgresql.plugin import CRITICAL, WARNING, Problem
+from keel_postgresql.sql import ONLY_SCRAM
 
 SETTINGS = (
     "select current_setting('synchronous_standby_names'), current_setting('synchronous_commit')"
@@ -91,9 +92,7 @@ def all_in_use() -> Problem:
 
 
 def check(host: Host, port: str) -> str:
-    # While HAProxy is stopped, any local user can take its port, and ask for the password in clear
-    # text.
-    address = {"host": "localhost", "port": port, "require_auth": "scram-sha-256"}
+    address = {"host": "localhost", "port": port, **ONLY_SCRAM}
     try:
         with host.connect(seconds=10, user="postgres", **address) as session:
             require_safe_settings(session)

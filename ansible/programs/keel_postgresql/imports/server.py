@@ -19,6 +19,7 @@ from . import programs
 
 FORM = "Hint: write it like postgresql://USER@HOST:PORT/DATABASE."
 BAD_PASSWORD = re.compile("no password supplied|password retrieved from file")
+WITH_TLS = ("require", "verify-ca", "verify-full")
 DEADLINES = {
     "connect_timeout": "20",
     "keepalives_idle": "15",
@@ -46,7 +47,9 @@ class Server:
             raise Failure(f"The server's address names no database. {FORM}")
         self.host = host
         self.database = fields["dbname"]
-        self.address = DEADLINES | fields
+        # Hosted services ask for the password in clear text, but inside TLS.
+        guard = {} if fields.get("sslmode") in WITH_TLS else {"require_auth": "!password"}
+        self.address = DEADLINES | guard | fields
 
     @contextmanager
     def connect(self) -> Iterator[Session]:
@@ -61,6 +64,12 @@ class Server:
             with self.connect():
                 return True
         except SqlError as error:
+            if "requested a cleartext password" in str(error):
+                raise Failure(
+                    "The other server asks for the password in clear text. Hint: add "
+                    "sslmode=require to the address, or require_auth=password if you trust the "
+                    "network."
+                ) from None
             # This host's .pgpass may have a line for the same address, such as that of a tunnel.
             if not BAD_PASSWORD.search(str(error)):
                 raise

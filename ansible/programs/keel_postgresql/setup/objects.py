@@ -106,7 +106,7 @@ def connect(host: Host, request: Mapping[str, Any]) -> AbstractContextManager[Se
         address = {
             "host": "127.0.0.1",
             "port": str(request["port"]),
-            "require_auth": "scram-sha-256",
+            **sql.ONLY_SCRAM,
             # The port also leads to a standby that has the lock, and waits for its promotion.
             "target_session_attrs": "primary",
         }

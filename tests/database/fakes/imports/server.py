@@ -57,6 +57,7 @@ class FakeServer:
     roles: dict[str, Role] = field(default_factory=lambda: {"postgres": Role(True, "SCRAM own")})
     password: str = ""
     """What a connection needs."""
+    wants_clear_text: bool = False
     shows_hashes: bool = True
     is_standby: bool = False
     can_commit: bool = True
@@ -71,6 +72,8 @@ class FakeServer:
         name = address.get("dbname", "postgres")
         if not self.is_running:
             raise SqlError(f"{failed} Connection refused")
+        if self.wants_clear_text and address.get("require_auth") == "!password":
+            raise SqlError(f"{failed} server requested a cleartext password")
         if self.password and "passfile" not in address:
             raise SqlError(f"{failed} fe_sendauth: no password supplied")
         if self.password and self.password != password_in(Path(address["passfile"])):
