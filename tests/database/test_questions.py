@@ -54,6 +54,30 @@ def test_the_description_leaves_out_the_database_s_own_ports(host):
     assert (found["memory_mb"], found["disk_mb"], found["has_data"]) == (256, 100_000, False)
 
 
+@pytest.mark.parametrize(
+    ("name", "group"),
+    [
+        ("own", b"user.slice/user-1000.slice/user@1000.service/app.slice/patroni.service"),
+        ("own", b"user.slice/user-1000.slice/user@1000.service/\xff/system.slice/patroni.service"),
+        ("own", b"system.slice/docker-1f.scope/system.slice/patroni.service"),
+        ('own",pid=11', b"user.slice/user-1000.slice/session-1.scope"),
+    ],
+)
+def test_a_user_s_program_does_not_pass_for_the_database(host, name, group):
+    line = f'LISTEN 0 5 0.0.0.0:5000 0.0.0.0:* users:(("{name}",pid=12,fd=3))\n'
+    host.programs["ss"] = lambda call: Done(output=line)
+    put(host, "/proc/11/cgroup", "0::/system.slice/patroni.service\n")
+    put(host, "/proc/12/cgroup")
+    host.layout.path("/proc/12/cgroup").write_bytes(b"1:cpu:/\n0::/%b\n" % group)
+    assert ask(host, description, "/port.cfg")["other_listeners"] == {"5000": "own"}
+
+
+@pytest.mark.parametrize(("value", "is_forced"), [("0", False), ("1", False), ("2", True)])
+def test_the_description_says_whether_every_handshake_uses_a_cookie(host, value, is_forced):
+    put(host, "/proc/sys/net/ipv4/tcp_syncookies", f"{value}\n")
+    assert ask(host, description, "/port.cfg")["forces_syn_cookies"] == is_forced
+
+
 @pytest.mark.parametrize("argument", ["keep", "refresh"])
 def test_a_new_host_has_the_versions_that_a_source_still_offers(host, argument):
     assert ask(host, versions, argument) == {"cluster": [], "available": [18], "defaults": [18]}

@@ -13,6 +13,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from keel_postgresql.host import MB, Failure, Host
+from keel_postgresql.units import unit_of
+
+OWN_UNITS = ("postgresql-port.service", "patroni.service")
 
 
 def output(host: Host, *argv: str) -> str:
@@ -42,11 +45,11 @@ def other_listeners(host: Host) -> dict[str, str]:
     """Return the program that listens on each TCP port, except those of the database."""
     programs = {}
     sockets = output(host, "ss", "-Hltnp")
-    for port, name, pid in re.findall(r':(\d+) .*?\("(.*?)",pid=(\d+)', sockets):
-        with contextlib.suppress(FileNotFoundError):
-            unit = host.layout.path(f"/proc/{pid}/cgroup").read_text()
+    # A program chooses its own name, which may look like a pid. Only the last pid is real.
+    for port, name, pid in re.findall(r':(\d+) .*?\("(.*?)".*,pid=(\d+)', sockets):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             # Patroni uses only the mesh's address, so the local port may be 5432 too.
-            if not re.search(r"/(postgresql-port|patroni)\.service", unit):
+            if unit_of(host.layout.path(f"/proc/{pid}")) not in OWN_UNITS:
                 programs[port] = name
     return programs
 
@@ -58,6 +61,12 @@ def configured_port(configuration: Path) -> int | None:
     return int(found[1]) if found else None
 
 
+def forces_syn_cookies(host: Host) -> bool:
+    """A kernel may lack the setting."""
+    setting = host.layout.path("/proc/sys/net/ipv4/tcp_syncookies")
+    return setting.exists() and setting.read_text().strip() == "2"
+
+
 def main(host: Host, arguments: Sequence[str]) -> int:
     ufw = host.layout.path("/etc/ufw/ufw.conf")
     description = {
@@ -66,6 +75,7 @@ def main(host: Host, arguments: Sequence[str]) -> int:
         "has_data": any(host.layout.home.glob("*/keel/global/pg_control")),
         "has_old_data": any(host.layout.home.glob("*/keel.old/*/data")),
         "has_ufw": ufw.exists() and "ENABLED=yes" in ufw.read_text().splitlines(),
+        "forces_syn_cookies": forces_syn_cookies(host),
         "other_listeners": other_listeners(host),
         "configured_port": configured_port(host.layout.path(arguments[0])),
         "routes": json.loads(output(host, "ip", "-json", "-4", "route", "show", "table", "all")),

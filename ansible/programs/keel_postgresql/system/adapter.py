@@ -24,6 +24,7 @@ from typing import Any
 
 from keel_postgresql.host import MB, Disk, Done, Failure, Process, Reply, Session, SqlError, Stream
 from keel_postgresql.layout import CONFIG, CREDENTIALS, LIBRARY, Layout
+from keel_postgresql.units import unit_of
 
 SPARE_INODES = 16
 
@@ -62,7 +63,7 @@ class System:
         found = []
         for directory in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):  # The process has exited.
-                if f"/{unit}" not in (directory / "cgroup").read_text():
+                if unit_of(directory) != unit:
                     continue
                 title = (directory / "cmdline").read_text(errors="replace").replace("\0", " ")
                 ticks = (directory / "stat").read_text().rpartition(")")[2].split()[19]
