@@ -138,9 +138,7 @@ def takes_lock(lab: Lab, name: Name) -> bool:
 
 
 def expect_last_primary(lab: Lab, report: Report) -> None:
-    argv = ["sh", "-ec", script_with("journalctl")]
-    newest = max(lab.exec(name, argv).stdout.strip() for name in EVERYONE)
-    report.expect("(b)" in newest, f"the newest line names b: {newest}")
+    report.expect(postgresql.last_primary(lab, EVERYONE) == B, "the newest line names b")
 
 
 def expect_rows(lab: Lab, report: Report, label: str) -> None:

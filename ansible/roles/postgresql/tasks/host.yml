@@ -34,6 +34,15 @@
   when: _keel_pg_mistakes | length > 0
   any_errors_fatal: true
 
+- name: Require that the ports can be reserved
+  ansible.builtin.assert:
+    that: not _keel_pg_host.forces_syn_cookies
+    fail_msg: >-
+      net.ipv4.tcp_syncookies is 2, with which the reservation of the database's ports would block every client.
+      Hint: run `sysctl net.ipv4.tcp_syncookies=1`, and correct that setting in /etc/sysctl.d.
+    quiet: true
+  any_errors_fatal: true
+
 - name: Require that the local port is free
   ansible.builtin.assert:
     that: _keel_pg_local_port | string not in _keel_pg_host.other_listeners

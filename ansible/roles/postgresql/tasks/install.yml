@@ -71,6 +71,9 @@
 # The ports must know a new host before it can become the primary.
 - name: Offer the local port
   ansible.builtin.import_tasks: port.yml
+  vars:
+    # The server listens only on IPv6, but a client of NAME.keel also tries the IPv4 address.
+    _keel_pg_server_addresses: "{{ [_keel_pg_self.address, _keel_pg_self.ipv4_address | default(none)] | select }}"
 
 - name: Give Patroni its credentials for etcd
   ansible.builtin.include_role:

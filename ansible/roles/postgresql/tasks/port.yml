@@ -1,4 +1,7 @@
 ---
+- name: Reserve the ports for their users
+  ansible.builtin.import_tasks: reservation.yml
+
 # The port has its own unit and file, so haproxy.service and haproxy.cfg remain the operator's.
 - name: Configure the local port
   ansible.builtin.template:

@@ -3,6 +3,8 @@
 _keel_pg_config: /etc/patroni/config.yml
 _keel_pg_defaults_file: /etc/patroni/postgresql.defaults.conf
 _keel_pg_port_config: /etc/haproxy/postgresql-port.cfg
+_keel_pg_reservation: /etc/keel-postgresql.nft
+_keel_pg_table: inet keel-postgresql
 _keel_pg_data: /var/lib/postgresql/{{ _keel_pg_version }}/keel
 _keel_pg_library: /usr/local/lib/keel-postgresql
 # libpq has no variables for keepalives, but reads them from a service.
@@ -67,7 +69,8 @@ _keel_pg_configs: >-
 
 # Who may use the local port.
 _keel_pg_open_bridges: "{{ _keel_pg_local_bridges | keel.cluster.postgresql_open_bridges(_keel_pg_host.routes) }}"
-_keel_pg_local_networks: "{{ ['127.0.0.0/8', '::1'] + _keel_pg_open_bridges | map(attribute='network') }}"
+_keel_pg_loopback: [{address: 127.0.0.1, network: 127.0.0.0/8}, {address: "::1", network: "::1"}]
+_keel_pg_binds: "{{ _keel_pg_loopback + _keel_pg_open_bridges }}"
 
 # Only the hosts of the first run get the section `bootstrap`. With that section, a new host would
 # create an empty database and become its primary whenever etcd lacks Patroni's keys.
