@@ -28,6 +28,7 @@ from netns.steps import (
 )
 from netns.steps.laptop import INVENTORY, Laptop
 from netns.steps.postgresql import LOCAL_PORT, PATRONICTL, Session, Writer
+from netns.steps.postgresql_access import attach, reaches
 
 NAME = "postgresql_port"
 LINK = "5ms,0ms,0%"
@@ -48,15 +49,6 @@ frontend own
     http-request return status 200 content-type text/plain string mine
 """
 OWN_RULE = "host template1 all all reject"
-# $1 names a namespace and its link. $2 is the host's address, and $3 is the namespace's.
-ATTACH = """
-ip netns add $1
-ip link add $1 type veth peer eth0 netns $1
-ip address add $2/16 dev $1
-ip link set $1 up
-nsenter --net=/run/netns/$1 sh -ec "
-    ip address add $3/16 dev eth0; ip link set eth0 up; ip route add default via $2"
-"""
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -154,15 +146,6 @@ def bridges(lab: Lab, report: Report) -> None:
         is_open = reaches(lab, B, "lan0", address)
         report.expect(not is_open, f"without a firewall, a neighbor gets nothing from {address}")
     lab.exec(B, ["nft", "-f", "-"], input=f"flush ruleset\n{rules}")
-
-
-def attach(lab: Lab, name: Name, link: str, network: str) -> None:
-    lab.exec(name, ["sh", "-ec", ATTACH, "attach", link, f"{network}.0.1", f"{network}.0.2"])
-
-
-def reaches(lab: Lab, name: Name, namespace: str, address: str) -> bool:
-    argv = ["nsenter", f"--net=/run/netns/{namespace}", "pg_isready", "-h", address, "-p", "5000"]
-    return lab.exec(name, [*argv, "--timeout=10"], check=False).returncode == 0
 
 
 def guest(lab: Lab, report: Report, laptop: Laptop) -> None:

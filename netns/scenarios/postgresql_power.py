@@ -31,6 +31,7 @@ WRITTEN = (
     "/etc/systemd/system/patroni.service.d/keel.conf",
     "/etc/systemd/system/postgresql-port.service",
     "/etc/haproxy/postgresql-port.cfg",
+    "/etc/keel-postgresql.nft",
 )
 
 

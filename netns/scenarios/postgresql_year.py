@@ -1,6 +1,6 @@
-"""The first year of a database that the previous release has set up: the new playbook, a
-failover, a dropped table, a broken standby, an update, a replaced host, and the loss of all
-machines.
+"""The first year of a database that the previous release has set up: the new playbook, strangers
+at the ports, a failover, a dropped table, a broken standby, an update, a replaced host, and the
+loss of all machines.
 
 An application on b commits rows throughout. It loses none, except those that were not yet archived
 when all machines were lost.
@@ -8,6 +8,7 @@ when all machines were lost.
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 
 from netns.images import sources
@@ -18,6 +19,7 @@ from netns.scenario import Report
 from netns.steps import (
     alerts,
     postgresql,
+    postgresql_access as access,
     postgresql_backup as backup,
     postgresql_maintenance as maintenance,
     repository,
@@ -34,6 +36,7 @@ IMAGE = sources.PREVIOUS.image
 A, B, C, STORE = names(4)
 HOSTS = (A, B, C)
 ORDERS = 100
+QUIET_SECONDS = 20
 ALERT_SECONDS = 300 + PATIENCE_SECONDS
 """A check must fail for five minutes before keel sends its alert."""
 
@@ -53,7 +56,10 @@ def run(lab: Lab, report: Report) -> None:
     previous_release(laptop, store)
     (writer,) = postgresql.start_writers(lab, [B])
     story = Story(lab, report, laptop, store, writer)
-    for step in (new_playbook, failover, dropped_table, broken_standby, update, replaced_host):
+    for step in (
+        *(new_playbook, quiet_journal, strangers, failover, strangers_after_a_boot),
+        *(dropped_table, broken_standby, update, replaced_host),
+    ):
         step(story)
         writer.wait_for_commit()
         lost = writer.lost(B)
@@ -89,6 +95,37 @@ def new_playbook(story: Story) -> None:
     story.report.note(backup.wait_for_check(lab, primary, "backup", backup.OK))
 
 
+def quiet_journal(story: Story) -> None:
+    """Patroni has not restarted since the new playbook. It logs a heartbeat every two seconds."""
+    since = story.lab.exec(A, ["date", "+@%s"]).stdout.strip()
+
+    def heartbeats() -> int:
+        return story.lab.journal(A, "-u", "patroni", "--since", since).count("no action")
+
+    story.lab.wait(lambda: heartbeats() > 0, PATIENCE_SECONDS, "Patroni's heartbeat")
+    time.sleep(QUIET_SECONDS)
+    lines = heartbeats()
+    story.report.expect(
+        lines <= 2, f"the journal has {lines} heartbeats, {QUIET_SECONDS} s after one"
+    )
+
+
+def strangers(story: Story) -> None:
+    """No server has restarted since the previous release started it."""
+    lab, report = story.lab, story.report
+    primary = postgresql.wait_for_primary(lab, HOSTS)
+    standby = next(name for name in HOSTS if name != primary)
+    access.router(lab, report, standby)
+    access.firewall_is_reloaded(lab, report, standby)
+    access.local_user(lab, report, standby, primary)
+
+
+def strangers_after_a_boot(story: Story) -> None:
+    """c has booted after the failover."""
+    primary = postgresql.wait_for_primary(story.lab, HOSTS)
+    access.local_user(story.lab, story.report, C, primary)
+
+
 def failover(story: Story) -> None:
     """The orders are in no backup, and the primary dies before it has archived them."""
     lab = story.lab
@@ -96,8 +133,11 @@ def failover(story: Story) -> None:
     backup.create_orders(lab, B, ORDERS)
     lab.cut(C)
     lab.kill(C)
-    postgresql.wait_for_primary(lab, [A, B])
+    primary = postgresql.wait_for_primary(lab, [A, B])
     story.writer.wait_for_commit()
+    for name in (A, B):
+        is_named = postgresql.last_primary(lab, [name]) == primary
+        story.report.expect(is_named, f"the journal of {name} alone names the new primary")
     lab.heal(C)
     lab.start(C)
     postgresql.wait_for_primary(lab, HOSTS)
