@@ -24,7 +24,7 @@ from netns.steps import batches, etcdcluster
 
 REQUESTS = Path(inside.__file__).parent / "paced_requests.py"
 PER_SECOND = 10
-GOAL = 0.01
+GOAL_PERCENT = 1
 ROLES = ("the leader", "a follower")
 
 
@@ -49,9 +49,9 @@ def measure(lab: Lab, names: Sequence[Name], seconds: int, out: Say) -> list[Row
     return [
         Row(
             what=f"journal of {role} at ten requests a second, from {seconds} s (MB a day)",
-            keel=f"{ours:.1f}",
+            keel=f"{ours:.1f} ({ours / theirs:.2%})",
             beside=f"bare etcd {theirs:.0f}",
-            goal=rows.ratios([ours], [theirs], GOAL),
+            goal=rows.at_most([100 * ours / theirs], GOAL_PERCENT, " %"),
         )
         for role, ours, theirs in zip(
             ROLES, *footprint.with_both(lab, names, daily_megabytes), strict=True
