@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -95,7 +96,8 @@ def refuses_defrag(lab: Lab, report: Report) -> None:
     report.expect(hint.startswith("pause the programs"), "a warns while it sends its database")
     data_copy.overfill(lab, A)
     etcdcluster.etcdctl(lab, A, "del", "--prefix", "large/")
-    lab.set_link(C, data_copy.NARROW)
+    # The lab limits each pair by itself. On a shared uplink, the copy would take half the rate.
+    lab.set_link(C, replace(data_copy.NARROW, rate=30_000))
     command = hints.expect_raised(lab, report, C, "etcd-full").command("keel mesh etcd defrag")
     refusal = json.loads(lab.exec(C, [*command.split(), "--json"], check=False).stdout)
     report.expect(refusal.get("rule") == "space-copying", f"defrag on c is refused: {refusal}")
