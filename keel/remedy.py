@@ -36,6 +36,7 @@ class Case(StrEnum):
     DATA_LOST = "data-lost"
     MOST_DATA_LOST = "most-data-lost"
     NO_NEWER_DISK = "no-newer-disk"
+    OLD_KEY = "old-key"
 
 
 _CLAUSES = {
@@ -57,8 +58,9 @@ _CLAUSES = {
     Case.DATA_MISPLACED: "/var/lib/keel-etcd was moved or is not mounted",
     Case.DATA_DAMAGED: "the data is damaged (see etcd-down in docs/trouble.md)",
     Case.DATA_LOST: "the data of {names} is lost",
-    Case.MOST_DATA_LOST: "the data of too many voters is permanently lost",
+    Case.MOST_DATA_LOST: "the data of too many voters is lost, or was restored from a backup",
     Case.NO_NEWER_DISK: "there is no newer copy",
+    Case.OLD_KEY: "{names} was restored from a backup that predates its `keel mesh rotate-key`",
 }
 
 

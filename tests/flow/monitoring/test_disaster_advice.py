@@ -324,6 +324,12 @@ def restore_newest_disk(scratch):
 
 
 @scene
+def restore_disk_or_reset(scratch):
+    world, name = restore_newest_disk(scratch)
+    return stop_etcd(stop_etcd(world, "b"), "c"), name
+
+
+@scene
 def recover_or_leave(scratch):
     world = stop_etcd(three(scratch), "c")
     members = world.etcd.processes["a"].cluster.members

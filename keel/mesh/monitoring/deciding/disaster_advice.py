@@ -116,6 +116,7 @@ TABLE = (
     Row(NEED_DATA, Situation.has_lost_data, etcd.restore_or_recover),
     Row({Code.ETCD_DOWN}, Situation.is_crashing, etcd.recover_if_damaged),
     Row({Code.ETCD_CORRUPT}, Situation.is_about_member, etcd.recover_corrupt),
+    Row({Code.RESTORED}, Situation.has_lost_quorum, etcd.restore_disk_or_reset),
     Row({Code.RESTORED}, always, etcd.restore_newest_disk),
     Row({Code.ETCD_REMOVED}, always, etcd.recover_or_leave),
 )

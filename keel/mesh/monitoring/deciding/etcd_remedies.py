@@ -31,6 +31,10 @@ RECOVER = "keel mesh etcd recover"
 RESET = "keel mesh etcd reset"
 NEED_SETTLED_NETWORK = (RECOVER, RESET, "keel mesh replace", "keel mesh remove", "keel mesh join")
 """These commands are refused while a network change is pending."""
+START_VOTERS = (
+    "otherwise start the other voters, because this node can copy the data only from a quorum"
+)
+STOP_ETCD = run("systemctl stop etcd")
 IF_MISPLACED = when(Case.DATA_MISPLACED, (), "restore it", run(TEND))
 
 # --- steps that several remedies share
@@ -206,10 +210,7 @@ def trust_signer(seen: Situation) -> Remedy:
 
 
 def restore_or_reset(seen: Situation) -> Remedy:
-    start = (
-        "otherwise start the other voters, because this node can copy the data only from a quorum"
-    )
-    return Remedy.of(IF_MISPLACED, start, _if_quorum_is_gone(seen))
+    return Remedy.of(IF_MISPLACED, START_VOTERS, _if_quorum_is_gone(seen))
 
 
 def restore_or_recover(seen: Situation) -> Remedy:
@@ -231,8 +232,14 @@ def recover_corrupt(seen: Situation) -> Remedy:
     return Remedy.of(run(RECOVER, on=seen.warning.subject), "the signer then clears the alarm")
 
 
+def restore_disk_or_reset(seen: Situation) -> Remedy:
+    """A restored disk that has started unaware must not help to elect a leader."""
+    newest = "restore the newest copy of the disk if you have one"
+    return Remedy.of(STOP_ETCD, newest, START_VOTERS, _if_quorum_is_gone(seen))
+
+
 def restore_newest_disk(_: Situation) -> Remedy:
-    recover = when(Case.NO_NEWER_DISK, (), run("systemctl stop etcd"), run(RECOVER))
+    recover = when(Case.NO_NEWER_DISK, (), STOP_ETCD, run(RECOVER))
     return Remedy.of("restore the newest copy of the disk", recover)
 
 

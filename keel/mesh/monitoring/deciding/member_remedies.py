@@ -92,6 +92,19 @@ def _way_back(silent: Sequence[str] = ()) -> Remedy:
     )
 
 
+def _if_key_is_old(seen: Situation) -> Remedy:
+    """The other members answer no packet with a WireGuard key that this node has since replaced."""
+    if not seen.is_alone() or any(one.silent_seconds is not None for one in seen.mesh.members):
+        return Remedy()
+    name = seen.node.name
+    steps = when(Case.OLD_KEY, [name], f"switch {name} off", replace_members(seen, [seen.node.key]))
+    return in_short(
+        'if this node was restored from a backup, see "Backing up a member\'s files" in'
+        " docs/backup.md",
+        steps,
+    )
+
+
 def _if_all_behind_nat(mesh: MeshReport) -> Remedy:
     """Such members keep a path until it breaks once, and then cannot find each other again."""
     elsewhere = [one.member.display for one in mesh.members if public(filter(None, [one.heard_at]))]
@@ -194,6 +207,7 @@ def ask_if_forgotten(seen: Situation) -> Remedy:
     return Remedy.of(
         f"check this node's network first: {path_warnings.needs(seen.mesh)}",
         _way_back(),
+        _if_key_is_old(seen),
         if_moved(seen.mesh),
         _if_all_behind_nat(seen.mesh),
         replace_if_lost(seen),
@@ -267,9 +281,14 @@ def bring_relay_back(seen: Situation) -> Remedy:
 
 
 def start_or_replace(seen: Situation) -> Remedy:
-    """Several nodes that were removed while offline still reach each other, but see no leader."""
+    """Several nodes that were removed while offline still reach each other.
+
+    They see no leader, unless they were most voters of a cluster that a reset has replaced. Then
+    the only sign is a member from which no packet has arrived since the boot.
+    """
     long_silent = seen.long_silent()
-    may_be_outdated = long_silent and not seen.etcd.known.leader
+    is_unheard = any(one.silent_seconds is None for one in seen.down())
+    may_be_outdated = long_silent and (is_unheard or not seen.etcd.known.leader)
     is_rotation = seen.warning.code == Code.ROTATION_WAITS  # It can wait for a running member too.
     return Remedy.of(
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",

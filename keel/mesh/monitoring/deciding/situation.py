@@ -231,8 +231,12 @@ class Situation(Struct, frozen=True, kw_only=True):
     def has_lost_data(self) -> bool:
         return self.warning.reason == etcd_warnings.DATA_MISSING
 
+    def has_lost_quorum(self) -> bool:
+        etcd = self.etcd
+        return etcd.in_cluster and not etcd.known.leader and etcd.spare_voters < 0
+
     def has_lost_data_and_quorum(self) -> bool:
-        return self.has_lost_data() and not self.etcd.known.leader and self.etcd.spare_voters < 0
+        return self.has_lost_data() and self.has_lost_quorum()
 
     def is_crashing(self) -> bool:
         return self.etcd.status is None and local_plan.is_failing(self.etcd.waiting)
