@@ -3,11 +3,19 @@
 The sequence:
     play.py          runs a sequence, and shortens one that fails
     choice.py        draws the steps of a seed
+    fault_choice.py  draws the faults of disks, clocks and slow links
     steps.py         carries out one step, and describes the format of a sequence
     expectations.py  the `expect` lines of a stored sequence
 
 The world:
     site.py          the machines, their timers, and typing a command
+    disks.py         disks that go back in time, or hang
+    votes.py         a voter that has forgotten a part of its log
+    clones.py        a copy of a running machine
+    clocks.py        wrong clocks
+    timeouts.py      requests that time out
+    long_copies.py   a copy of the database that takes hours
+    space.py         full disks and quotas
     packages.py      an update of etcd
     copies.py        a server for the copies of snapshots
     speed.py         caches, which only the simulation's own processes use

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import tests.conftest  # noqa: F401  # Puts the nodes' disks in memory.
-from tests.simulation import choice, play, speed
+from tests.simulation import choice, fault_choice, play, speed
 from tests.simulation.fault import Fault, Unexpected
 
 MAX_CPU_SECONDS = 300
@@ -40,12 +40,16 @@ def main():
         with tempfile.TemporaryDirectory() as scratch:
             start.world(Path(scratch))
     gc.freeze()  # Otherwise each child's first collection copies all pages.
-    failures, detours = Counter(), Counter()
+    failures, detours, drawn = Counter(), Counter(), Counter()
     with multiprocessing.get_context("fork").Pool(options.processes, maxtasksperchild=1) as pool:
-        for kinds, rules, report in pool.imap_unordered(partial(_run, options), jobs):
+        for kinds, rules, faults, report in pool.imap_unordered(partial(_run, options), jobs):
             failures.update(kinds)
             detours.update(rules)
+            drawn.update(faults)
             print(report, flush=True)
+    for kind in fault_choice.KINDS:
+        variants = sorted((variant, n) for (of, variant), n in drawn.items() if of == kind)
+        print(f"{kind}:", ", ".join(f"{n} {variant}" for variant, n in variants) or "never")
     for kind, count in failures.most_common():
         print(f"{count} failed: {kind}")
     print(f"detours: {detours.total()}", *(f"{n} {rule}" for rule, n in detours.items()), sep=", ")
@@ -65,20 +69,22 @@ def _sequence(job):
 
 
 def _run(options, job):
-    """Return the kind of the job's fault if it has one, its detours, and its report."""
+    """Return the kind of the job's fault if it has one, its detours, its drawn faults, and
+    its report."""
     began = time.process_time()
     signal.signal(signal.SIGVTALRM, _give_up)
     signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_SECONDS, MAX_CPU_SECONDS)
     outcome = play.play(*_sequence(job), is_strict=isinstance(job, Path))
     title = f"seed {job}" if isinstance(job, int) else job.name
     title += f" ({len(outcome.sequence) - 1} steps, {time.process_time() - began:.0f} s)"
+    drawn = fault_choice.tally(outcome.sequence)
     if outcome.fault is None:
         how = f"after {outcome.turns} turns of hints" if outcome.turns else "by itself"
         log = outcome.log if options.verbose else []
-        return [], outcome.detours, "\n".join([*log, f"{title}: healthy {how}"])
+        return [], outcome.detours, drawn, "\n".join([*log, f"{title}: healthy {how}"])
     if not options.no_shorten and not isinstance(outcome.fault, Unexpected):
         outcome = play.shorten(outcome)
-    return [outcome.fault.kind], [], _failure_report(title, outcome, verbose=options.verbose)
+    return [outcome.fault.kind], [], drawn, _failure_report(title, outcome, verbose=options.verbose)
 
 
 def _failure_report(title, outcome, *, verbose):

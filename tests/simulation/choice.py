@@ -1,7 +1,9 @@
 """Draws the steps of a seed. Each draw looks at the mesh, so that most commands are accepted."""
 
 import random
+from itertools import chain
 
+from tests.simulation.fault_choice import FaultChoice
 from tests.simulation.writes import SETTINGS
 
 STARTS = ("3 key",) * 5 + ("3 no-key",) * 3 + ("4 key", "4 key", "4 no-key", "5 key", "2 key")
@@ -98,6 +100,7 @@ class Choice:
         self._vault = vault
         self._steps = steps
         self._favour = []
+        self._more_faults = FaultChoice(seed, site)
         self._space = random.Random(f"space {seed}") if seed % SPACE_EVERY == 0 else None
 
     def __iter__(self):
@@ -107,6 +110,7 @@ class Choice:
                 yield f"{verb} {self._random.choice(SETTINGS).decode()}"
             if self._space and self._space.random() < SPACE_CHANCE:
                 yield from self._draw_space()
+            yield from self._more_faults.between_draws()
             yield from self._draw()
         yield from self._last_deaths()
 
@@ -135,7 +139,7 @@ class Choice:
             weight * favour for (weight, _), favour in zip(options, self._favour, strict=True)
         ]
         *before, last = self._random.choices([steps for _, steps in options], weights)[0]
-        return [*before, *self._disturbances(last, usable), last]
+        return chain(before, self._more_faults.around(last, self._disturbances(last, usable)))
 
     def _draw_space(self):
         site, pick = self._site, self._space.choice

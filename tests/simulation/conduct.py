@@ -5,6 +5,7 @@
 - A command does not cost a healthy quorum, unless its plan says so. With three or more voters, that
   includes the seconds of a restart. Fewer voters cannot restart without a pause.
 - `keel spec apply` changes nothing while `keel diff` is empty.
+- No etcd starts with a quota that stops the writes of a cluster which has a leader without it.
 """
 
 import re
@@ -62,13 +63,16 @@ class Conduct:
             node.units.on_stop[ETCD_UNIT] = partial(self._stop_etcd, node, stop)
             guards = self._site.world.etcd.guards
             guards[node.name] = self._as_unit(guards[node.name])
+            start = node.units.on_start[ETCD_UNIT]
+            node.units.on_start[ETCD_UNIT] = partial(self._start_etcd, node, start)
 
     @contextmanager
     def during(self, machine, line, kill):
         """The caller sets the status of the command that this yields."""
-        command = Command(machine, line, self._cluster_to_keep(machine, line))
+        with self._site.timeouts.paused():
+            command = Command(machine, line, self._cluster_to_keep(machine, line))
+            has_no_work = line == "spec apply" and not typed(self._site.world, machine, "diff")[0]
         records = self._records()
-        has_no_work = line == "spec apply" and not typed(self._site.world, machine, "diff")[0]
         continues_join = line.startswith("mesh join") and self._site.is_joining(machine)
         node = self._site.nodes[machine]
         undoable = {
@@ -130,6 +134,19 @@ class Conduct:
         ]
         kept = set(voters).intersection(site.members())
         return len(kept) < cluster.quorum() <= len(voters)
+
+    def _start_etcd(self, node, start):
+        etcd = self._site.world.etcd
+        serving = [one for one in etcd.processes.values() if etcd.led(one)]
+        has_started = start()
+        process = etcd.processes.get(node.name)
+        if has_started and process and etcd.led(process) and etcd.quota_of(process) < etcd.used:
+            cluster = process.cluster
+            others = [one for one in serving if one.cluster is cluster]
+            has_room = all(etcd.quota_of(one) > etcd.used for one in others) and not cluster.full
+            if others and has_room:
+                raise Fault("a start has stopped all writes", f"the quota of {node.name}")
+        return has_started
 
     def _stop_etcd(self, node, stop):
         cluster = self._actor and self._actor.cluster

@@ -81,7 +81,8 @@ class Follower:
                 self._rejoin(steps.pop(0)[1], machine)
                 return  # The rest of the hint is about a mesh without that member.
             elif line == INVITE:
-                self.joins.add_machines()
+                if not self.joins.add_machines() and refused:  # The refusal asks for a new machine.
+                    self.joins.invite_and_join(site.new_machine(), machine)
             elif line == JOIN:
                 self.joins.reconnect(machine, source)
             elif line.startswith(hints.BY_HAND):

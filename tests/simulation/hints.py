@@ -56,7 +56,9 @@ class Advice:
     is_data: bool = False
 
     def unwanted(self):
-        return [name for one in self.only_if if one.kind is Case.UNWANTED for name in one.members]
+        """Return the members that the hint says to switch off."""
+        cases = (Case.UNWANTED, Case.OLD_KEY)
+        return [name for one in self.only_if if one.kind in cases for name in one.members]
 
 
 def in_data(document):

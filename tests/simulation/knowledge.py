@@ -76,10 +76,11 @@ class Knowledge:
             Case.SIGNER: lambda machine: machine in site.signers(),
             Case.DATA_LOST: lambda machine: not site.writes.has_newest_data(machine),
             Case.MOST_DATA_LOST: lambda _: site.writes.is_most_data_lost(),
-            # No step changes a clock, or moves, damages or copies a disk.
-            Case.CLOCK_RIGHT: lambda _: True,
+            Case.CLOCK_RIGHT: lambda machine: machine not in site.clocks.wrong(),
+            Case.DATA_DAMAGED: lambda machine: machine in site.votes.panicking,
+            Case.OLD_KEY: self._has_old_key,
+            # No step moves the data, or keeps the disk that a restore has overwritten.
             Case.DATA_MISPLACED: lambda _: False,
-            Case.DATA_DAMAGED: lambda _: False,
             Case.NO_NEWER_DISK: lambda _: True,
         }[case]
         return judge(machine)
@@ -95,6 +96,13 @@ class Knowledge:
         return site.is_public(machine) and not all(
             site.reaches(other, machine) for other in site.running_members()
         )
+
+    def _has_old_key(self, machine):
+        site = self._site
+        own = site.node_of(machine)
+        entries = (site.node_of(other).view.by_key(own.key) for other in site.running_members())
+        is_unknown = any(one and one.claimed != own.identity.wireguard.public for one in entries)
+        return is_unknown and machine in site.disks.restored
 
     def _omits_source(self, machine):
         site = self._site

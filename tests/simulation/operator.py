@@ -33,6 +33,7 @@ class Operator:
             self._site.settle(self._safety.check)
             troubles = health.troubles(self._site)
             if not troubles and not self._open_thefts:
+                self._site.clones.shut_down()  # Such a copy has no tunnel, so no member sees it.
                 return
             self.turns += 1
             self._show(troubles)
@@ -79,11 +80,15 @@ class Operator:
 
     def _heal(self):
         site, vault = self._site, self._vault
-        site.say("The operator repairs all links, and starts all machines that are not dead.")
+        site.say("The operator repairs all links and clocks, and starts all machines that live.")
         site.world.net.heal()
+        site.timeouts.slow.clear()
+        site.long_copies.finish_all()
+        for machine in site.clocks.wrong():
+            site.clocks.set(machine, "0")
         for machine in site.nodes:
             if not site.is_on(machine) and machine not in site.dead:
-                site.world.boot(machine)
+                site.boot(machine)
         site.wait(60)
         self._follower.attempts.clear()
         self._expel_everywhere()
@@ -104,6 +109,9 @@ class Operator:
         """
         follower = self._follower
         follower.attempts.clear()
+        if self._site.clones.running() and any(trouble.code == "clone" for trouble in troubles):
+            self._site.clones.shut_down()
+            return
         for trouble in troubles:
             if trouble.code == "disk-space":
                 self._follow(trouble)

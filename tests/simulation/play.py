@@ -105,7 +105,7 @@ def play(first_line, sequence=None, *, is_strict=False):
 def _play(site, seed, sequence, outcome, *, is_strict):
     vault, safety = Vault(site), Safety(site)
     operator = Operator(site, vault, safety)
-    steps = Steps(site, vault, operator)
+    steps = Steps(site, vault, operator, safety)
     safety.check()
     try:
         for step in choice.Choice(seed, site, vault, steps) if sequence is None else sequence:

@@ -20,6 +20,12 @@ class Safety:
         self._certificates = defaultdict(set)
         """The certificates that each node has ever had from a signer, by the node's own key."""
 
+    def note_restore(self, machine):
+        """The restored machine has forgotten the removals that it had seen."""
+        if node := self._site.node_of(machine):
+            self._removed.pop(node.key, None)
+            self._dropped.pop(node.key, None)
+
     def check(self):
         self._site.conduct.check_quorum()
         self._note_certificates()

@@ -23,9 +23,15 @@ from tests.fakes.effects import Crash
 from tests.flow.commands import typed
 from tests.flow.held import status_json
 from tests.simulation import judge
+from tests.simulation.clocks import Clocks
+from tests.simulation.clones import Clones
 from tests.simulation.conduct import Conduct
 from tests.simulation.copies import BackupServer
+from tests.simulation.disks import Disks
 from tests.simulation.fault import Fault
+from tests.simulation.long_copies import LongCopies
+from tests.simulation.timeouts import Timeouts
+from tests.simulation.votes import Votes
 from tests.simulation.writes import Writes
 
 TIMER_SECONDS = {SYNC_TIMER: 60.0, TEND_TIMER: 300.0, FAST_TIMER: 5.0}
@@ -95,6 +101,12 @@ class Site:
         self.backups = BackupServer(world.scratch())
         self.writes = Writes(self)
         self.conduct = Conduct(self)
+        self.clocks = Clocks(self)
+        self.clones = Clones(self)
+        self.disks = Disks(self)
+        self.long_copies = LongCopies(self)
+        self.timeouts = Timeouts(self)
+        self.votes = Votes(self)
         self._due = {}
         self._member_keys = {}
         self._is_in_pass = False
@@ -107,8 +119,8 @@ class Site:
     def _prepare(self, machine):
         node = self.nodes[machine]
         node.random._random.seed(f"{self.seed}/{machine}")
-        self.writes.watch(node)
-        self.conduct.watch(node)
+        for watcher in (self.writes, self.conduct, self.disks, self.timeouts, self.votes):
+            watcher.watch(node)
         self.backups.serve(node)
 
     def new_machine(self):
@@ -124,10 +136,25 @@ class Site:
 
     def is_on(self, machine):
         """Whether the operator can type on the machine."""
-        return machine in self.nodes and self.nodes[machine].alive and machine not in self.stolen
+        is_usable = machine not in self.dead and machine not in self.disks.hung
+        return machine in self.nodes and self.nodes[machine].alive and is_usable
+
+    def responds(self, machine):
+        """Whether the machine is on, and no fault spoils its requests and answers."""
+        is_disturbed = self.timeouts.planned or machine in self.timeouts.slow or self.clocks.wrong()
+        return self.is_on(machine) and not is_disturbed and not self.clones.running()
+
+    def power_off(self, machine):
+        self.nodes[machine].power_off()
+        self.disks.resume(machine)
+
+    def boot(self, machine):
+        self.power_off(machine)
+        self.world.boot(machine)
 
     def discard(self, machine):
-        self.nodes[machine].power_off()
+        self.power_off(machine)
+        self.clones.shut_down(machine)
         self.dead.add(machine)
 
     def call(self, machine, name):
@@ -153,8 +180,9 @@ class Site:
         return not all(map(self.is_public, self.nodes))
 
     def node_of(self, machine):
-        """Return the machine's state of the mesh, or None if it is in no mesh."""
-        return store.load(self.nodes[machine].host) if machine in self.nodes else None
+        """Return the machine's state of the mesh, or None if it is in no mesh or a copy."""
+        is_known = machine in self.nodes and machine not in self.clones.originals
+        return store.load(self.nodes[machine].host) if is_known else None
 
     def in_mesh(self):
         """Return the running machines that have the state of a member, even if it is outdated."""
@@ -208,6 +236,7 @@ class Site:
         return next((one for one in served if one in self.world.etcd.births()[-1:]), None)
 
     def status(self, machine):
+        self.clones.take_tunnels(machine)
         status = status_json(self.nodes[machine].host)
         for warning in status["warnings"]:
             judge.check_removals(self, machine, warning)
@@ -249,6 +278,7 @@ class Site:
     def wait(self, seconds):
         """Run every timer that is due once, and let the time pass."""
         self._run_timers()
+        self.clones.take_turns()
         self.clock.leap(max(0.0, seconds - PLAYED_SECONDS))
         if self.has_nat() or len(set(self.moves)) > 1:  # Two moved machines need a relay too.
             self.find_paths(min(seconds, PLAYED_SECONDS))
@@ -264,7 +294,8 @@ class Site:
                 self._check_paths(machine)
 
     def _with_timers(self):
-        return [m for m, node in self.nodes.items() if node.alive and self.node_of(m)]
+        members = [m for m, node in self.nodes.items() if node.alive and self.node_of(m)]
+        return members + self.clones.running()
 
     def _check_paths(self, machine):
         world, node = self.world, self.nodes[machine]
@@ -275,6 +306,7 @@ class Site:
         world = self.world
         for machine in self._with_timers():
             node = self.nodes[machine]
+            self.clones.take_tunnels(machine)
             if self._is_due(node, SYNC_TIMER):
                 world._run(node, world._quiet_sync)
             if self._is_due(node, TEND_TIMER) or self._is_due(node, FAST_TIMER):
@@ -328,6 +360,7 @@ class Site:
     def type(self, machine, line, kill=None):
         """Run `keel LINE --json` on the machine."""
         node = self.nodes[machine]
+        self.clones.take_tunnels(machine)
         self.writes.save_logs()
         if not self.node_of(machine):  # The channel starts again when the machine joins.
             self.world._finders.pop(machine, None)
@@ -377,7 +410,7 @@ class Site:
             self.say(f"    keel on {kill.machine} stops before: {effect[:100]}")
             if kill.is_power_cut:
                 self.conduct.check_quorum()  # A join may have ended while this `accept` waited.
-                victim.power_off()
+                self.power_off(kill.machine)
 
 
 def _member_keys(*rosters):

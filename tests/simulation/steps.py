@@ -25,8 +25,19 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     grow 272          the database grows to so many MB, or until it reaches a member's quota
     fill b 15         b's disk has only so many MB free. With 0, keel and etcd cannot write
     update            apt offers a security update of etcd
+    image b           save an image of b's disks
+    restore b disk    b is off, and has that image: the `disk`, etcd's `data` or keel's `state`
+    migrate b         the same for the whole disk, on other hardware with another address
+    clone b           a new machine boots from a copy of b's disk, while b keeps running
+    hang b disk       writes to b's `disk`, or only to etcd's `data`, block until b boots
+    resume b          that disk works again
+    clock b -3d       b's clock is wrong by minutes (m), days (d) or years (y). 0 corrects it
+    timeout 12        in the next step, the twelfth request or answer times out. Other words than a
+                      number mean the first one whose text has these words
+    slow b            all large answers on b's link time out
+    long-copy b 5     at its next start, b's etcd needs a copy of the database that takes five hours
     cut ab cd, heal   drop all packets between a or b and c or d; repair all links
-    wait 60, days 20  let time pass
+    wait 60           let so many seconds pass. `hours 2` and `days 20` do the same
     put KEY           overwrite a key in etcd
     delete KEY        delete a key in etcd
     follow b          the operator follows the advice of b's status, while all faults last
@@ -40,12 +51,15 @@ Such a step is left out of a drawn or shortened sequence, and fails a stored one
 
 import re
 import shutil
+from contextlib import contextmanager
 from ipaddress import IPv4Address
 
 from tests.fakes.etcd import UNIT as ETCD_UNIT
-from tests.simulation import copies, expectations, packages, space
+from tests.simulation import clones, copies, expectations, packages, space
+from tests.simulation.fault import Fault
 from tests.simulation.operator import ALERTS
 from tests.simulation.site import PLAYED_SECONDS, Kill
+from tests.simulation.timeouts import Timeout
 from tests.simulation.vault import Missing
 
 EDITS = {
@@ -62,13 +76,15 @@ NOTICE_SECONDS = 120.0
 
 
 class Steps:
-    def __init__(self, site, vault, operator):
+    def __init__(self, site, vault, operator, safety):
         self._site = site
         self._vault = vault
         self._operator = operator
+        self._safety = safety
         self._kill = None
+        self._timeout = None
         self._disturbances = []
-        """The lines `kill`, `power-cut` and `hurry` that wait for the next step."""
+        """The lines `kill`, `power-cut`, `timeout` and `hurry` that wait for the next step."""
         self.taken = []
         self.left_out = []
         self.leaving = set()
@@ -84,6 +100,9 @@ class Steps:
             expectations.check(site, words)
         elif verb == "hurry":
             self._disturbances.append(step)
+        elif verb == "timeout":
+            self._timeout = Timeout(" ".join(words))
+            self._disturbances.append(step)
         elif verb in ("kill", "power-cut"):
             self._kill = Kill(words[0], " ".join(words[1:]), is_power_cut=verb == "power-cut")
             self._disturbances.append(step)
@@ -92,18 +111,22 @@ class Steps:
                 self._act(verb, words)
             except Missing:
                 self._leave_out(*self._disturbances, step)
-            self._kill, self._disturbances = None, []
+            self._kill, self._timeout, self._disturbances = None, None, []
+            site.timeouts.planned = None
 
     def _act(self, verb, words):
+        self._site.timeouts.planned = self._timeout
         if verb.endswith("#"):
             self._command(verb[0], " ".join(words))
         else:
-            getattr(self, f"_{verb}")(*words)
+            getattr(self, f"_{verb.replace('-', '_')}")(*words)
         if self._kill and not self._kill.has_struck:
-            self._leave_out(*self._disturbances)
-            self._disturbances = []
+            self._leave_out(*(one for one in self._disturbances if not one.startswith("timeout")))
+            self._disturbances = [one for one in self._disturbances if one.startswith("timeout")]
         if "hurry" not in self._disturbances:
             self._site.run_kicked()
+        if self._timeout and not self._timeout.has_struck:
+            self._leave_out(f"timeout {self._timeout.which}")
         self._site.writes.write()
 
     def _leave_out(self, *steps):
@@ -130,7 +153,8 @@ class Steps:
         if line.startswith("mesh replace"):  # The manual says to switch those machines off.
             _require(named and not any(map(site.is_on, named)) and self.can_lose(*named))
             _require(site.stolen.isdisjoint(named))
-            site.dead.update(named)
+            for lost in named:
+                site.discard(lost)
         if line.startswith(("mesh replace", "mesh etcd reset")):
             site.clock.sleep(NOTICE_SECONDS)
         leavers = set()
@@ -195,7 +219,8 @@ class Steps:
         self._site.wait(PLAYED_SECONDS)
         self._site.status(machine)  # A member is down once it has been silent between two looks.
         self._site.find_paths(NOTICE_SECONDS / 2)
-        self._operator.follow_status(machine)
+        with self._sparing_copies("a hint"):
+            self._operator.follow_status(machine)
 
     def _expel(self, thief, machine):
         _require(thief in self._site.stolen and machine in self._site.running_members())
@@ -208,11 +233,11 @@ class Steps:
 
     def _off(self, machine):
         _require(self._site.is_on(machine))
-        self._site.nodes[machine].power_off()
+        self._site.power_off(machine)
 
     def _on(self, machine):
         _require(machine in self._site.nodes and machine not in self._site.dead)
-        self._site.world.boot(machine)
+        self._site.boot(machine)
 
     def _die(self, machine):
         _require(machine in self._site.nodes.keys() - self._site.dead and self.can_lose(machine))
@@ -222,6 +247,7 @@ class Steps:
         site = self._site
         _require(machine in site.running_members() and self.can_lose(machine))
         _require(all(site.node_of(member).view.recovery_key for member in site.members()))
+        site.clones.shut_down(machine)
         self._operator.note_theft(machine)
         site.stolen.add(machine)
         site.dead.add(machine)
@@ -252,12 +278,68 @@ class Steps:
 
     def _heal(self):
         self._site.world.net.heal()
+        self._site.timeouts.slow.clear()
+
+    def _image(self, machine):
+        _require(machine in self._site.running_members())
+        self._site.disks.take_image(machine)
+
+    def _restore(self, machine, part):
+        site = self._site
+        _require(machine in site.disks.images and machine not in site.dead)
+        _require(self.can_lose(machine))
+        site.disks.restore(machine, part, site.disks.images[machine])
+        if part != "data":
+            self._safety.note_restore(machine)
+
+    def _migrate(self, machine):
+        site = self._site
+        self._restore(machine, "disk")
+        site.moves.append(machine)
+        site.nodes[machine].move(IPv4Address("198.51.100.0") + len(site.moves))
+        clones.plug_card(site.nodes[machine], f"52:54:00:00:00:{len(site.moves):02x}")
+
+    def _clone(self, machine):
+        _require(machine in self._site.running_members() and not self._site.clones.running())
+        self._site.clones.make(machine)
+
+    def _hang(self, machine, part):
+        _require(machine in self._site.running_members())
+        self._site.disks.hang(machine, part)
+
+    def _resume(self, machine):
+        _require(machine in self._site.disks.hung)
+        self._site.disks.resume(machine)
+
+    def _clock(self, machine, error):
+        _require(machine in self._site.nodes)
+        self._site.clocks.set(machine, error)
+
+    def _slow(self, machine):
+        self._site.timeouts.slow.add(machine)
+
+    def _long_copy(self, machine, hours):
+        self._site.long_copies.plan(machine, int(hours))
 
     # --- time
 
     def _wait(self, seconds):
         for _ in range(0, int(seconds), int(PLAYED_SECONDS)):
             self._site.wait(PLAYED_SECONDS)
+
+    def _hours(self, hours):
+        with self._sparing_copies("a pass"):
+            for _ in range(int(hours)):
+                self._site.wait(3600)
+            self._site.wait(60)
+            self._site.wait(PLAYED_SECONDS)
+
+    @contextmanager
+    def _sparing_copies(self, actor):
+        before = self._site.long_copies.interruptions
+        yield
+        if self._site.long_copies.interruptions > before:
+            raise Fault(f"{actor} has ended a copy that progressed")
 
     def _days(self, days):
         for left in range(int(days), 0, -MAX_SKIPPED_DAYS):

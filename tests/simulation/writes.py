@@ -33,6 +33,9 @@ class Excuse(Enum):
     OLD_CLUSTER = "The old cluster acknowledged the write after a reset had started a new one"
     ABANDONED_CLUSTER = "The only relay reset the cluster and then died"
     NEW_MESH = "The data has moved into a new mesh, and the key is protected"
+    RECENT_BACKUP = "A voter was restored from a backup that lacked only its last hour of service"
+    NO_WITNESS = "A restored voter heard from no member that had seen the later state of its disk"
+    TWO_MACHINES = "A copy of a voter ran beside the original"
 
 
 class Writes:
@@ -40,7 +43,10 @@ class Writes:
         self._site = site
         self._etcd = site.world.etcd
         self._count = 0
-        self._saved = {}
+        self.logs = {}
+        """The cluster, the member ID, the term and the index of each machine's log."""
+        self._ends = {}
+        """The highest term and index that each member ID of a cluster has acknowledged."""
         self._acknowledged_by = {}
         self._reset_on = None
         data = self._etcd.clusters[-1].data if self._etcd.clusters else {}
@@ -75,7 +81,7 @@ class Writes:
 
     def _write(self, machine, key, value):
         cluster = self._site.served_cluster(machine)
-        etcd = self._site.nodes[machine].host.etcd_at(LOCALHOST)
+        etcd = fake_etcd.FakeGateway(self._etcd, self._site.nodes[machine], LOCALHOST)
         try:
             if value is None:
                 etcd.write_keys((), [key])
@@ -95,6 +101,12 @@ class Writes:
         for key in self._written:
             if key.startswith(PRESENT):
                 self._excuse(key, None, Excuse.NEW_MESH)
+
+    def go_back(self, cluster, disk, excuse):
+        """The cluster goes on with the keys of this disk."""
+        for key in self._written:
+            self._excuse(key, disk.data.get(key), excuse)
+        cluster.data = dict(disk.data)
 
     def _excuse(self, key, value, excuse):
         self._excused.setdefault(key, {}).setdefault(value, excuse)
@@ -152,10 +164,23 @@ class Writes:
 
     def has_newest_data(self, machine):
         """Whether the machine's disk is that of a voter of the newest cluster."""
-        cluster, member = self._saved.get(machine, (None, None))[:2]
-        is_newest = cluster in self._etcd.births()[-1:]
+        cluster, member = (self.logs.get(machine) or (None, None))[:2]
+        is_intact = machine not in self._site.votes.restores and not self.has_forgotten(machine)
+        is_newest = is_intact and cluster in self._etcd.births()[-1:]
         is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
         return is_voter and (self._site.nodes[machine].paths.etcd_data / LOG).exists()
+
+    def has_forgotten(self, machine):
+        """Whether the machine's log ends before an entry that its member ID has acknowledged."""
+        log = self.logs.get(machine)
+        return log is not None and log[3] < self._ends[log[:2]][1]
+
+    def last_term(self, process):
+        return self._ends.get((process.cluster, process.member), (None,))[0]
+
+    def disk_of(self, machine):
+        database = self._site.nodes[machine].paths.etcd_data / DATABASE
+        return _read(database) if database.exists() else fake_etcd.Cluster(0, 0, {})
 
     def is_most_data_lost(self):
         intact = sum(map(self.has_newest_data, self._site.living_members()))
@@ -164,23 +189,24 @@ class Writes:
     def save_logs(self):
         self._etcd.settle()
         for machine in list(self._etcd.processes):
-            self._save_log(machine)
+            self.save_log(machine)
 
     def _stop(self, node, stop):
-        self._save_log(node.name)
+        self.save_log(node.name)
         stop()
 
-    def _save_log(self, machine):
+    def save_log(self, machine):
         process = self._etcd.processes.get(machine)
         data = self._site.nodes[machine].paths.etcd_data
         if process is None or not (data / LOG).parent.exists():
             return
         cluster = process.cluster
         progress = (cluster, process.member, cluster.term, cluster.index)
-        is_current = self._saved.get(machine) == progress
+        is_current = self.logs.get(machine) == progress
         if (data / LOG).exists() and (is_current or not self._etcd.led(process)):
             return
-        self._saved[machine] = progress
+        self.logs[machine] = progress
+        self._ends[progress[:2]] = progress[2:]
         log = raftlog.written(
             member=process.member,
             cluster=cluster.id,
