@@ -18,6 +18,7 @@ from keel.mesh.etcd.credentials import (
 )
 from keel.mesh.etcd.signer import offline
 from keel.mesh.etcdpki import certs
+from keel.mesh.etcdstate import lost_records
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.mesh.reconcile import etcd_client
@@ -129,7 +130,8 @@ def credentials(
         pending = f"Not finished yet: {result.text}. keel retries automatically."
         return answer(pending, name=name, waiting=result.text)
     if result is None:
-        return answer(f"Revoked the certificates of {name}.", name=name, revoked=True)
+        text = f"Revoked the certificates of {name}."
+        return answer(text, name=name, revoked=True, notes=_forgotten(state, name))
     untested = f"The new files could not be tested against etcd: {result.untried}"
     notes = [untested] if result.untried else []
     notes += _closed_directory(host, owner)
@@ -138,6 +140,16 @@ def credentials(
         notes.append(f"this node runs no etcd, so the program's endpoints are {voters}")
     text = "\n".join(_files(result.path).values())
     return answer(text, **_document(result), notes=notes, verbatim=True)
+
+
+def _forgotten(state: State, name: str) -> list[str]:
+    if all(loss.signer != state.node.key for loss in lost_records.current(state)):
+        return []
+    return [
+        f"warning: {name} may have further valid certificates, which keel cannot revoke, because"
+        " this node has lost records of what it signed",
+        "hint: run `keel mesh etcd rotate-ca start --follow` to replace the root",
+    ]
 
 
 def _closed_directory(host: Host, owner: str | None) -> list[str]:

@@ -27,7 +27,7 @@ class SignCredentialAnswer(Struct, frozen=True, kw_only=True):
 
 class RevokeCredential(Struct, frozen=True, kw_only=True):
     name: NodeName
-    certificate: bytes | None = None  # the newest certificate, which the signer's ledger may lack
+    certificate: bytes | None = None  # a certificate that the signer's ledger may lack
 
 
 class Program(Struct, frozen=True, kw_only=True):

@@ -55,10 +55,18 @@ class BootstrapAttempt:
     extra: Mapping[str, object] = field(default_factory=dict)
 
 
+class LostRecords(Struct, frozen=True, kw_only=True):
+    """See keel.mesh.etcdstate.lost_records."""
+
+    signer: SigningKey  # the member that signed what the ledger lacks
+    noticed: datetime
+
+
 class BootstrapLog(StateRecord, frozen=True, kw_only=True):
     epoch: int = 0  # the epoch of the last cluster record that was signed
     formations: tuple[BootstrapAttempt, ...] = ()
     formed: FormationId | None = None  # the attempt that elected a leader
+    lost: tuple[LostRecords, ...] = ()
 
 
 def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:

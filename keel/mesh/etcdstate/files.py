@@ -52,6 +52,7 @@ class CredentialNote(StateRecord, frozen=True, kw_only=True):
     since: datetime
     owner: str | None = None  # the local user, or None if the files were exported
     certificate: bytes | None = None
+    earlier: tuple[bytes, ...] = ()  # the replaced certificates that had not expired, newest first
     told: str = ""  # the digest of the files for which the program's command last succeeded
     tried: datetime | None = None  # when that command last failed
     revoked: bool = False  # the revocation was requested, and must still be sent to the signer

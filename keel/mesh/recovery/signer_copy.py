@@ -9,7 +9,6 @@ Invariants:
 (C3) A signer that may be behind, as after its disk was restored, publishes no copy.
 """
 
-import hashlib
 from collections.abc import Iterator
 from datetime import timedelta
 
@@ -32,7 +31,6 @@ from keel.mesh.recovery import files
 from keel.mesh.recovery.key import Unlocked
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Host
-from keel.types import RecordHash
 
 FAST_RETRY_FOR = timedelta(minutes=10)  # after that, the signer asks every five minutes
 
@@ -90,7 +88,9 @@ def is_stored_elsewhere(state: State, number: int, seconds: float = files.ASK_SE
     """
     host, node, copy = state.host, state.node, newest(state)
     key = node.view.recovery_key
-    if key is None or copy is None or copy.content != _digest(signer_state.collect(host, node)):
+    if key is None or copy is None:
+        return False
+    if copy.content != signer_state.digest(signer_state.collect(host, node)):
         return False
     if not files.holders(host, node, copy.file, root_copy.keepers(node), seconds):
         return False
@@ -179,7 +179,7 @@ def publish(state: State) -> bool:
             key=key.key,
             counter=1 + max((copy.counter for copy in own), default=0),
             file=files.save(host, seal(key.sealing, codec.dumps(content))),
-            content=_digest(content),
+            content=signer_state.digest(content),
             root=certs.fingerprint(root.certificate),
             time=host.clock.now(),
         )
@@ -216,11 +216,10 @@ def _has_changed(state: State, content: signer_state.SignerState) -> bool:
     copy, root = newest(state), state.authority
     if copy is None or root is None or files.load(state.host, copy.file) is None:
         return True
-    return (copy.content, copy.root) != (_digest(content), certs.fingerprint(root.certificate))
-
-
-def _digest(content: signer_state.SignerState) -> RecordHash:
-    return RecordHash(hashlib.sha256(codec.dumps(content.files)).hexdigest())
+    return (copy.content, copy.root) != (
+        signer_state.digest(content),
+        certs.fingerprint(root.certificate),
+    )
 
 
 def _prune(state: State) -> None:

@@ -163,7 +163,7 @@ def export(host: Host, node: Node, name: str, to: Path, enrol: Enrol = None) -> 
         untried = _try_with_etcd(host, staged / "tried.pem", contents)
         if note.leaf is None or note.leaf.issuer != leaf.issuer:
             note = replace(note, acknowledged=False)
-        files.save_credential(host, name, replace(note, certificate=certs.der(leaf)))
+        files.save_credential(host, name, credentials.with_certificate(note, leaf))
         host.files.rename(staged, to)
     return replace(_local_row(host, node, name), path=to, untried=untried)
 

@@ -10,6 +10,8 @@ Invariants:
 (A3) A certificate is verified before it is stored or installed.
 (A4) A program's command runs as root. So it is stored in /etc/keel, where the channel cannot write.
 (A5) A revocation removes the files at once. The note stays until the signer has confirmed.
+(A6) The note keeps every unexpired certificate, and a revocation shows each of them to the signer.
+     A signer that came back from a backup lacks the later ones.
 """
 
 import hashlib
@@ -110,13 +112,22 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
         if isinstance(result, Waiting):
             waiting = result
         else:
-            note = replace(note, certificate=certs.der(result))
+            note = with_certificate(note, result)
             files.save_credential(host, name, note)
     if note.leaf is not None:
         _install(host, name, note.leaf, owner)
         if not note.told:  # These are the program's first files, so no command has to run.
             _mark_in_use(host, name, note)
     return waiting
+
+
+def with_certificate(note: files.CredentialNote, new: x509.Certificate) -> files.CredentialNote:
+    """Return the note with a new certificate (A6). The signer's clock decides what has expired."""
+    known = map(certs.parse_certificate, filter(None, (note.certificate, *note.earlier)))
+    earlier = (
+        old for old in known if old != new and old.not_valid_after_utc > new.not_valid_before_utc
+    )
+    return replace(note, certificate=certs.der(new), earlier=tuple(map(certs.der, earlier)))
 
 
 def _is_due(state: State, name: str, leaf: x509.Certificate) -> bool:
@@ -206,10 +217,11 @@ def _revoke(host: Host, node: Node, name: str, note: files.CredentialNote) -> Wa
     for kind in certs.Algorithm:
         host.files.remove(host.paths.credential_key(name, kind))
     what = f"the revocation of the certificates of {name}"
-    body = messages.RevokeCredential(name=NodeName(name), certificate=note.certificate)
-    answer = ask_signer(host, node, what, messages.REVOKE, body, RevokeAnswer)
-    if isinstance(answer, Waiting):
-        return answer
+    for certificate in (note.certificate, *note.earlier):  # (A6)
+        body = messages.RevokeCredential(name=NodeName(name), certificate=certificate)
+        answer = ask_signer(host, node, what, messages.REVOKE, body, RevokeAnswer)
+        if isinstance(answer, Waiting):
+            return answer
     host.files.remove(host.paths.credentials / name)
     return None
 

@@ -143,13 +143,13 @@ def _refuse_full_branch(node: Node, member: Member, ledger: Ledger, now: datetim
         )
 
 
-def revoke(host: Host, node: Node, member: Member, name: str, newest: bytes | None = None) -> int:
+def revoke(host: Host, node: Node, member: Member, name: str, shown: bytes | None = None) -> int:
     """Revoke a program's certificates, and return the CRL's number. The caller holds the lock.
 
-    The certificate `newest` is revoked even if the ledger has lost it.
+    The certificate `shown` is revoked even if the ledger has lost it.
     """
     signing.require_signer(host)
-    _recover_line(host, member, name, newest or b"")
+    _recover_line(host, member, name, shown or b"")
     for line in valid_credentials(files.load_ledger(host), host.clock.now(), member.address):
         if line.name == name:
             revocation.append_revocation(

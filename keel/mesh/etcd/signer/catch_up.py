@@ -32,7 +32,7 @@ from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
-from keel.mesh.etcdstate import Restored, Stage, files
+from keel.mesh.etcdstate import Restored, Stage, files, lost_records
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
@@ -156,6 +156,7 @@ def _is_behind(state: State) -> bool:
     granted = {line.serial for line in state.ledger.lines}
     if own is not None and certs.serial_of(own[1].certificate) not in granted:
         with store.locked(host):
+            lost_records.note(host, state.node.key)
             stale_signer.suspend_signing(host)
         return True
     if host.files.exists(host.paths.signer_compared):

@@ -10,6 +10,7 @@ Invariants:
 (K5) Staged keys are removed after an hour if no signing record names this node.
 """
 
+import hashlib
 import re
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -21,10 +22,12 @@ from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, read_ledger
-from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate import files, lost_records
+from keel.mesh.membership.records import SignerCopy
+from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.types import MeshId, Secret, SigningKey
+from keel.types import MeshId, RecordHash, Secret, SigningKey
 
 MAX_BYTES = 96 << 20  # room for a ledger of 64 MiB in base64
 STAGED_FOR = timedelta(hours=1)
@@ -68,6 +71,10 @@ def parse(raw: bytes) -> SignerState:
     return codec.loads(SignerState, raw, max_bytes=MAX_BYTES)
 
 
+def digest(state: SignerState) -> RecordHash:
+    return RecordHash(hashlib.sha256(codec.dumps(state.files)).hexdigest())
+
+
 def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
     """Return the root with this number and its key, if the files contain both."""
     data = {file.name: file.data for file in state.files}
@@ -103,7 +110,16 @@ def install(host: Host) -> None:
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)
         host.files.write(target, file.data)
+    _note_outdated(host, state)
     host.files.remove(host.paths.signer_state)
+
+
+def _note_outdated(host: Host, state: SignerState) -> None:
+    """Files that no signer handed over must match the newest copy for the recovery key, if any."""
+    restored, copies = files.load_restored(host), store.require(host).roster.bodies(SignerCopy)
+    newest = max(copies, key=lambda copy: (copy.time, copy.counter), default=None)
+    if restored and restored.giver is None and newest and newest.content != digest(state):
+        lost_records.note(host, newest.ed25519)
 
 
 def discard_expired(host: Host) -> None:

@@ -8,7 +8,7 @@ from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
 from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
 from keel.mesh.etcdpki.ledger import Event
-from keel.mesh.etcdstate import exposed_root
+from keel.mesh.etcdstate import exposed_root, lost_records
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import record_builder
@@ -123,6 +123,19 @@ def removed_root_holders(state: State) -> tuple[str, ...]:
 
 
 def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
+    """Return the members that may have signed certificates which a revocation has missed."""
+    node = state.node
+    noted = (
+        node.name_of(loss.signer)
+        for loss in lost_records.current(state)
+        if lost_records.affects_revocation(state, loss)
+        # A member that joined after the backup has no line in the ledger.
+        or any(was_removed_after(node, key, loss.noticed) for key in node.view.removed)
+    )
+    return (*noted, *_replaced_signers(state))
+
+
+def _replaced_signers(state: State) -> tuple[str, ...]:
     """Return the former signers whose last certificates for removed members may still be valid.
 
     An export lacks what was signed after it, and a dead member cannot report its certificates.

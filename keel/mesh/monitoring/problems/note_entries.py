@@ -21,8 +21,8 @@ ENTRIES: Mapping[Code, Entry] = {
         "{subject} was removed, and had the key of etcd's root certificate"
     ),
     Code.REVOCATION_INCOMPLETE: advice(
-        "removed members may have valid certificates that {detail} signed after the signer's keys"
-        " were copied, and keel cannot revoke those"
+        "removed members or revoked programs may have valid certificates that {detail} signed after"
+        " the signer's keys were copied, and keel cannot revoke those"
     ),
     Code.PATH_RELAYED: advice(
         "the paths limit the fault tolerance: {detail}",

@@ -22,7 +22,7 @@ from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcdmsg import savereceived, verifygrants
 from keel.mesh.etcdpki import certs, ledger
-from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, signer
+from keel.mesh.etcdstate import Cluster, Lived, Restored, Stage, files, lost_records, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, set_aside, store
 from keel.ports import Host
@@ -69,6 +69,7 @@ def _pause_signing(host: Host, _damage: StateCorrupt) -> None:
 
 def _whole_lines(host: Host, damage: StateCorrupt) -> bytes:
     _pause_signing(host, damage)
+    lost_records.note(host, store.require(host).key)
     return ledger.readable_lines(set_aside.readable(host, damage.path) or b"")
 
 

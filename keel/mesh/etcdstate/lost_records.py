@@ -1,0 +1,55 @@
+"""The signer notes that its files went back in time, so that the ledger may lack certificates.
+
+Only a certificate's serial can be revoked. A member shows the signer its newest certificates in a
+catch-up, and all certificates of a program in a revocation. But a removed member shows nothing, and
+the restored machine has itself forgotten the certificates of its programs. Such certificates end
+only with their root, or when they expire.
+
+The notes are in the log of bootstraps, because that file follows the ledger to the next signer.
+"""
+
+from collections.abc import Iterator
+from datetime import timedelta
+
+from keel.mesh.etcdpki import INTERMEDIATE_LIFE
+from keel.mesh.etcdpki.crls import Reason
+from keel.mesh.etcdpki.profile import BACKDATED
+from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.bootstraps import LostRecords
+from keel.mesh.etcdstate.state import State
+from keel.ports import Host
+from keel.record_types import replace
+from keel.types import SigningKey
+
+SAME_EVENT = timedelta(days=1)
+"""A loss is noticed repeatedly, and a revocation may come shortly before the first notice."""
+
+
+def note(host: Host, signer: SigningKey) -> None:
+    """Note that the ledger may lack what `signer` has signed. The caller holds the lock."""
+    log, now = files.load_bootstrap_log(host), host.clock.now()
+    if any(one.signer == signer and abs(now - one.noticed) < SAME_EVENT for one in log.lost):
+        return
+    recent = (one for one in log.lost if now - one.noticed < INTERMEDIATE_LIFE)
+    lost = (*recent, LostRecords(signer=signer, noticed=now))
+    host.save(host.paths.bootstrap_log, replace(log, lost=lost))
+
+
+def current(state: State) -> Iterator[LostRecords]:
+    """On the signer, yield the losses whose certificates etcd may still accept."""
+    if state.authority is None:
+        return
+    for loss in state.bootstrap_log.lost:
+        is_recent = state.host.clock.now() - loss.noticed < INTERMEDIATE_LIFE
+        created = (root.not_valid_before_utc + BACKDATED for root in state.roots)
+        if is_recent and any(time <= loss.noticed for time in created):
+            yield loss
+
+
+def affects_revocation(state: State, loss: LostRecords) -> bool:
+    """Whether a removed member, or a program of the restored machine, was revoked after `loss`."""
+    return any(
+        line.ed25519 == loss.signer or line.ed25519 in state.node.view.removed
+        for line in state.ledger.lines
+        if line.reason is Reason.CESSATION and line.time > loss.noticed - SAME_EVENT
+    )
