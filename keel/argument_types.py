@@ -1,17 +1,23 @@
-"""Refuses an argument that a public function would misread.
+"""Lets a public function see only arguments of the types that it declares.
 
-Python passes any value. etcd would decode a `str` key as base64, and "off" would count as true.
-A value that has only one meaning is converted, such as 60.0 or "60" for an int. Any other value
-passes unchanged.
+Python passes any value. etcd would decode a `str` key as base64, "off" would count as true, and a
+`timedelta` would be sent as its text. A value that has only one meaning is converted, such as 60.0
+or "60" for an int. Any other value is refused.
+
+Two kinds of value pass unchanged. One is an object for a Protocol, such as a clock. The other is
+None for an object or for bytes: it fails at its first use, and etcd reads it as an empty value.
 """
 
 import dataclasses
+import numbers
 import operator
-from collections.abc import Callable, Collection, Iterable, Sequence, Set
+import os
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from enum import EnumType
 from functools import cache, wraps
-from ipaddress import IPv6Address
+from ipaddress import IPv6Address, IPv6Network
+from pathlib import Path
 from types import FunctionType, NoneType, UnionType
 from typing import Any, ParamSpec, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -23,13 +29,6 @@ from keel.record_types import replace
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_MISREAD: dict[type, tuple[type, ...]] = {
-    bytes: (str,),
-    str: (bytes,),
-    int: (str, bytes),
-    bool: (str, bytes),
-    IPv6Address: (bytes,),
-}
 _annotations = cache(get_type_hints)
 
 
@@ -51,7 +50,7 @@ def checked(function: Callable[P, T]) -> Callable[P, T]:
     @wraps(function)
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
         def read(name: str, value: object) -> object:
-            return _read(name, value, _annotations(function).get(name))
+            return _read(name, value, _annotations(function).get(name, object))
 
         named = {name: read(name, value) for name, value in kwargs.items()}
         rest = args[len(positional) :]
@@ -69,41 +68,114 @@ def checked_methods(cls: type[T]) -> type[T]:
 
 
 def _read(name: str, value: Any, annotation: Any) -> object:
-    """Return the value as the function expects it, or else unchanged. Raises WrongType."""
-    kind = getattr(annotation, "__supertype__", annotation)  # of a NewType
-    origin, inner = get_origin(kind), get_args(kind)
-    if origin in (Union, UnionType):
-        return _read(name, value, inner[0]) if inner[1:] == (NoneType,) else value
+    """Return the value as the function expects it. Raises WrongType."""
+    kind = _bare(annotation)
+    if value is None and NoneType in get_args(annotation):
+        return None
+    origin, inner = get_origin(kind) or kind, get_args(kind)
     if origin in (Sequence, Iterable, frozenset) or inner[1:] == (...,):
         return _read_items(name, value, inner[0])
-    if type(value) is kind and (isinstance(value, Struct) or dataclasses.is_dataclass(value)):
-        return _read_fields(name, value, kind)
-    return _read_single(name, value, kind)
+    if origin is Mapping:
+        return _read_mapping(name, value, *inner)
+    if _is_simple(kind):
+        return _read_simple(name, value, kind)
+    if value is None or getattr(origin, "_is_protocol", False):
+        return value
+    if not isinstance(value, origin):
+        raise WrongType(name, origin.__name__, value)
+    return _read_fields(name, value, kind) if _is_built_by_programs(kind) else value
 
 
-def _read_single(name: str, value: Any, kind: Any) -> object:
-    if kind is bytes and value == "":
-        return b""
-    if kind is int and isinstance(value, float) and value.is_integer():
-        return int(value)
-    is_enum = isinstance(kind, EnumType)
-    if isinstance(value, str) and (is_enum or kind in (int, IPv6Address)):
-        with suppress(ValueError):
-            return kind(value)
-    if isinstance(value, str if is_enum else _MISREAD.get(kind, ())):
-        raise WrongType(name, kind.__name__, value)
+def _bare(annotation: Any) -> Any:
+    """Return the type without `| None`, and a NewType's base."""
+    inner = get_args(annotation)
+    if get_origin(annotation) in (Union, UnionType) and inner[1:] == (NoneType,):
+        annotation = inner[0]
+    return getattr(annotation, "__supertype__", annotation)
+
+
+def _is_simple(kind: Any) -> bool:
+    return kind in _CONVERSIONS or isinstance(kind, EnumType)
+
+
+def _read_simple(name: str, value: Any, kind: Any) -> object:
+    if type(value) is kind:
+        return value
+    with suppress(TypeError, ValueError, ArithmeticError):
+        return _CONVERSIONS[kind](value) if kind in _CONVERSIONS else kind(_only(str, value))
+    raise WrongType(name, kind.__name__, value)
+
+
+def _only(kind: Any, value: Any) -> Any:
+    if isinstance(value, bool) or not isinstance(value, kind):  # A bool is also an int.
+        raise TypeError
     return value
 
 
+def _to_bytes(value: Any) -> bytes | None:
+    if value is None:
+        return None
+    return b"" if value == "" else bytes(_only(bytes | bytearray | memoryview, value))
+
+
+def _to_str(value: Any) -> str:
+    if isinstance(value, os.PathLike):
+        return os.fsdecode(value)
+    return value if isinstance(value, str) else f"{_only(int, value):d}"
+
+
+def _to_int(value: Any) -> int:
+    number = int(_only(str | numbers.Number, value))
+    if not isinstance(value, str) and number != value:
+        raise ValueError
+    return number
+
+
+def _to_bool(value: Any) -> bool:
+    if value is not None and _only(int, value) not in (0, 1):
+        raise ValueError
+    return bool(value)
+
+
+_CONVERSIONS: dict[type, Callable[[Any], object]] = {
+    bytes: _to_bytes,
+    str: _to_str,
+    int: _to_int,
+    bool: _to_bool,
+    float: lambda value: float(_only(numbers.Number, value)),
+    IPv6Address: lambda value: IPv6Address(_only(str, value)),
+    IPv6Network: lambda value: IPv6Network(_only(str, value)),
+    Path: lambda value: value if isinstance(value, Path) else Path(value),
+}
+"""Each conversion raises an error for a type that it does not know."""
+
+
 def _read_items(name: str, items: object, kind: object) -> object:
-    if isinstance(items, str | bytes) and items:
+    is_text = isinstance(items, str | bytes | bytearray | memoryview) and len(items) > 0
+    if is_text or not isinstance(items, Collection | Iterator):
         raise WrongType(name, "a list", items)
-    if not isinstance(items, Collection):  # Reading would use up an iterator.
-        return items
     read = tuple(_read(f"an item of {name}", item, kind) for item in items)
-    if all(map(operator.is_, read, items)):
+    if isinstance(items, Collection) and all(map(operator.is_, read, items)):
         return items
     return frozenset(read) if isinstance(items, Set) else read
+
+
+def _read_mapping(name: str, mapping: object, key_kind: object, value_kind: object) -> object:
+    if not isinstance(mapping, Mapping):
+        raise WrongType(name, "a dict", mapping)
+    read = {
+        _read(f"a key of {name}", key, key_kind): _read(f"a value of {name}", value, value_kind)
+        for key, value in mapping.items()
+    }
+    return mapping if read == mapping else read
+
+
+@cache
+def _is_built_by_programs(kind: Any) -> bool:
+    """A Struct with other than simple fields, such as a Node, comes from keel itself."""
+    if isinstance(kind, type) and issubclass(kind, Struct):
+        return all(_is_simple(_bare(field)) for field in kind.__annotations__.values())
+    return dataclasses.is_dataclass(kind)
 
 
 def _read_fields(name: str, record: Any, kind: Any) -> object:

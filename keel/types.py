@@ -71,7 +71,7 @@ class Secret:
     __slots__ = ("_value",)
 
     def __init__(self, value: bytes) -> None:
-        self._value = bytes(value)
+        self._value = bytes(memoryview(value))  # bytes(5) would be five zeros
 
     def reveal(self) -> bytes:
         """Return the bytes. Call this method as late as possible."""

@@ -5,6 +5,7 @@ Their names and arguments never change. keel itself calls keel.mesh.etcd_hooks.
 
 from collections.abc import Callable
 
+from keel.argument_types import checked
 from keel.mesh import etcd_hooks
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle.joiner import Joined
@@ -18,11 +19,12 @@ JOIN = "join"
 LoadSpec = Callable[[], Spec]
 
 doors = etcd_hooks.handlers
-words = etcd_hooks.token_info
-after_create = etcd_hooks.after_create
-enrolment = etcd_hooks.enrolment
+words = checked(etcd_hooks.token_info)
+after_create = checked(etcd_hooks.after_create)
+enrolment = checked(etcd_hooks.enrolment)
 
 
+@checked
 def before_confirmation(
     host: Host,
     load_spec: LoadSpec,
@@ -35,6 +37,7 @@ def before_confirmation(
         etcd_hooks.before_confirmation(host, load_spec(), node, part)
 
 
+@checked
 def after_join(
     host: Host,
     load_spec: LoadSpec,

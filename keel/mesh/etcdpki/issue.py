@@ -186,12 +186,14 @@ def client_leaf(
     return _issue(CertificateKind.CLIENT, public, intermediate, address, serial, now)
 
 
+@checked
 def encode_credential(credential: Credential) -> Secret:
     """Return the leaf, the chain and the key as one PEM file, which one rename can replace."""
     certificates = b"".join(map(certs.pem, (credential.leaf, *credential.chain)))
     return Secret(certificates + credential.key.reveal())
 
 
+@checked
 def parse_credential(raw: Secret) -> Credential:
     """Parse the output of `encode_credential`. The chain is not verified.
 
