@@ -7,6 +7,7 @@ Invariants:
 (M3) No channel waits for another channel. DNS, dead addresses or a very slow response can outlast a
      library's timeouts. The thread of such a channel is abandoned, and ends with the process.
 (M4) No error quotes a URL or a command's arguments, because they may be secret.
+(M5) A mail's subject may quote other programs. It stays one header, and is shown as it was given.
 """
 
 import json
@@ -29,6 +30,7 @@ APPRISE = ("/usr/bin/python3", "-I", str(Path(__file__).with_name("apprise_progr
 
 CONNECT_SECONDS = 8.0  # for each address of the server; the fourth SYN is sent after 7 s
 _REASON_SECONDS = 1.0  # added to a channel's own timeout, so that it can report the cause
+_MAX_WORD = 900  # A line of a mail has at most 998 characters.
 
 MAIL_SERVER = "Install a mail server, for example with `apt install dma`"
 
@@ -105,14 +107,8 @@ class Notifiers:
             raise AlertFailed(f"the server responded with status {answer.status_code} ({hint})")
 
     def mail(self, to: str, subject: str, text: str, *, timeout_seconds: float) -> None:
-        from email.message import EmailMessage  # imported late, as in `_request`
-
-        message = EmailMessage()
-        message["To"] = to
-        message["Subject"] = subject
-        message.set_content(text)
         argv = [self._sendmail, "-i", "--", to]
-        self._run(argv, message.as_bytes(), timeout_seconds, detaches=True)
+        self._run(argv, _mail_message(to, subject, text), timeout_seconds, detaches=True)
 
     def command(self, argv: Sequence[str], document: bytes, *, timeout_seconds: float) -> None:
         self._run(argv, document, timeout_seconds, detaches=False)
@@ -148,6 +144,23 @@ class Notifiers:
             ) from error
         except DeadlinePassed as error:
             raise AlertFailed(f"{argv[0]} timed out after {timeout_seconds:.0f} s") from error
+
+
+def _mail_message(to: str, subject: str, text: str) -> bytes:
+    """Write the two headers without EmailMessage, which decodes any `=?...?=` in a value (M5).
+
+    Depending on Python's version, a decoded line break would start a new header, or raise an error.
+    """
+    from email.header import Header  # imported late, as in `_request`
+    from email.message import EmailMessage
+
+    line = "".join(char if char.isprintable() else " " for char in subject)
+    is_foldable = all(len(word) < _MAX_WORD for word in line.split())
+    is_plain = line.isascii() and "=?" not in line and is_foldable
+    folded = Header(line, "us-ascii" if is_plain else "utf-8", header_name="Subject").encode()
+    body = EmailMessage()
+    body.set_content(text.encode(errors="replace").decode())
+    return f"To: {to}\nSubject: {folded}\n".encode() + body.as_bytes()
 
 
 def _send(name: str, send: Callable[[], None], ended: queue.SimpleQueue[_Ended]) -> None:
