@@ -28,9 +28,12 @@ def world(tmp_path):
 
 
 def keep_journal(calls, answers):
-    """Make journalctl return the logged messages, followed by entries that keel did not write."""
+    """Make journalctl return the logged messages, followed by entries that keel did not write.
 
-    def journal(_):
+    The last entry looks like one of keel's, but an ordinary user has logged it.
+    """
+
+    def journal(call):
         logged = [one.argv[-1] for one in calls if one.argv[0] == "logger"]
         when = 2**31 * SECOND
         foreign = ("hello", f"a: b: {'c' * 200}")
@@ -38,6 +41,8 @@ def keep_journal(calls, answers):
             {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(when)} for text in (*logged, *foreign)
         ]
         lines.append({"__REALTIME_TIMESTAMP": str(when)})
+        if "_UID=0" not in call.argv:
+            lines.append({**lines[0], "MESSAGE": "root: keel mesh leave: done", "_UID": "1000"})
         return "\n".join(map(json.dumps, lines)).encode()
 
     answers["journalctl",] = journal
@@ -63,6 +68,10 @@ def test_every_member_tells_who_came_and_went(world):
     ]
     for name in "ab":
         assert log(world, name) == [*members, ("a", "keel mesh remove c", "done")]
+
+
+def test_what_an_ordinary_user_logs_with_keels_tag_is_no_command(world):
+    assert "keel mesh leave" not in [command for _, command, _ in log(world, "a")]
 
 
 def test_people_see_the_events_and_get_the_commands_with_verbose(world):

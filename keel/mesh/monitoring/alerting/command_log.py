@@ -78,13 +78,13 @@ def log_command(host: Host, command: str, user: str, status: Exit, *, failed: bo
 
 def read(host: Host) -> tuple[TypedCommand, ...]:
     """Return this node's latest commands, oldest first. Without a journal there are none."""
-    argv = ("journalctl", "-q", "-t", TAG, "-n", str(MAX_ENTRIES), "-o", "json")
+    of_root = "_UID=0"  # Any user can log with the tag, but journald itself sets this field.
+    argv = ("journalctl", "-q", "-t", TAG, "-n", str(MAX_ENTRIES), "-o", "json", of_root)
     commands = []
     for line in host.proc.run(argv, check=False).stdout.splitlines():
         entry = json.loads(line)
         message = str(entry.get("MESSAGE"))
         parts = message.split(": ", 2)
-        # Any local user can write to the journal, so the entry is checked.
         is_valid = message.isprintable() and len(message.encode()) <= MAX_ENTRY_BYTES
         if is_valid and len(parts) == 3:
             when = datetime.fromtimestamp(int(entry["__REALTIME_TIMESTAMP"]) / 10**6, UTC)
