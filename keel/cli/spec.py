@@ -2,8 +2,9 @@
 
 import errno
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from keel.cli import remove, render
 from keel.cli.command_types import NOTHING_TO_DO, Report, argument, changes, reads, report
@@ -49,7 +50,7 @@ def show(host: Host) -> Report:
     settings: tuple[Setting, ...] = ()
     try:
         if host.machine.is_root():
-            settings = spec_plan.make(host, spec).settings
+            settings = spec_plan.settings(host, spec)
         notes = list(map(_describe_setting, settings))
     except KeelError as error:
         notes = [f"cannot find the values that are in force: {error.summary()}"]
@@ -111,7 +112,9 @@ def check(host: Host, *, file: Path | None) -> Report:
         raise SpecError(error.where, error.problem, file=path, remedy=remedy) from error
     notes = list(sandbox.notes_on_spec(host)) if path == host.paths.spec else []
     if is_member:
-        notes += _obstacles(apply_flow.refuse_unsuitable(host, spec).settings)
+        settings = spec_plan.settings(host, spec)
+        apply_flow.refuse_unsuitable(host, spec, settings)
+        notes += _obstacles(settings)
     return report("keel.check/1", f"{path} is valid.", valid=True, notes=notes)
 
 
@@ -129,10 +132,27 @@ def apply(host: Host) -> Report:
     The exit status is 4 if you must confirm a network change yourself. Run `keel network confirm`
     and then this command again.
     """
-    old_port = _old_port(apply_flow.compare(host).differences, spec_file.read_strict(host))
+    spec = spec_file.read_strict(host)
+    old_port = _old_port(apply_flow.compare(host).differences, spec)
     spec_file.make_durable(host)
     applied = report_applied(host, apply_flow.apply(host))
-    return replace(applied, notes=(*applied.notes, *old_port))
+    is_complete = not applied.notes and applied.exit is Exit.DONE and store.load(host) is not None
+    taken = _name_settings(spec) if is_complete else ()
+    return replace(applied, notes=(*applied.notes, *taken, *old_port))
+
+
+def _name_settings(spec: model.Spec) -> tuple[str, ...]:
+    """Most settings need no step, because keel reads them at each use. A value may be secret."""
+    names = ", ".join(_changed_names(parse.as_document(spec), parse.as_document(model.Spec())))
+    return (f"besides the defaults, these settings are in force: {names}",) if names else ()
+
+
+def _changed_names(section: Mapping[str, Any], defaults: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in section.items():
+        if isinstance(value, Mapping):
+            yield from (f"{name}.{inner}" for inner in _changed_names(value, defaults[name]))
+        elif value != defaults.get(name):
+            yield name
 
 
 def report_applied(host: Host, done: Done[apply_flow.Applied]) -> Report:

@@ -3,6 +3,8 @@
 A change to the network comes first, then the rest of the mesh, and then etcd.
 """
 
+from collections.abc import Iterable
+
 from msgspec import Struct
 
 from keel.errors import Refused, after_change
@@ -64,19 +66,18 @@ def compare(host: Host) -> SpecPlan:
     return replace(found, differences=(*found.differences, *expiring))
 
 
-def refuse_unsuitable(host: Host, spec: Spec) -> SpecPlan:
+def refuse_unsuitable(host: Host, spec: Spec, settings: Iterable[Setting]) -> None:
     """Refuse a setting that this member cannot use. `keel spec check` must agree with `apply`."""
-    found = spec_plan.make(host, spec)
-    for setting in found.settings:
+    for setting in settings:
         if isinstance(setting.obstacle, Refused):
             raise setting.obstacle
     access_checks.refuse_unsuitable(host, spec)
-    return found
 
 
 def check(host: Host, spec: Spec) -> SpecPlan:
     """Refuse a spec that cannot be applied to this node. Return the plan that would apply it."""
-    found = refuse_unsuitable(host, spec)
+    found = spec_plan.make(host, spec)
+    refuse_unsuitable(host, spec, found.settings)
     units.refuse_masked(host)
     return found
 

@@ -50,8 +50,7 @@ def make(host: Host, spec: Spec) -> SpecPlan:
     if node is None:
         return SpecPlan()
     state = State(host, node, spec)
-    interface = net_settings.in_force(host, spec).network.wireguard.interface  # It keeps its name.
-    possible = net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
+    possible = _with_present_interface(host, spec)
     view = observe(host, possible, node)
     differences, plan = diff.differences(possible, view), diff.decide(possible, view)
     of_node = tuple(settings_table.of_node(state, spec, view))
@@ -67,6 +66,25 @@ def make(host: Host, spec: Spec) -> SpecPlan:
         Plan.of(plan, etcd, (bool(unloaded), RESTART.action, RESTART.subject, restart)),
         (*of_node, *of_etcd),
     )
+
+
+def settings(host: Host, spec: Spec) -> tuple[Setting, ...]:
+    """Return only the table of settings. Unlike a plan, it exists even if etcd may not start."""
+    node = store.load(host)
+    if node is None:
+        return ()
+    state = State(host, node, spec)
+    view = observe(host, _with_present_interface(host, spec), node)
+    of_node = tuple(settings_table.of_node(state, spec, view))
+    if not manages_etcd(spec, node):
+        return of_node
+    own, unit = local_status.ask_local(host), host.units.state(ETCD_UNIT)
+    return (*of_node, *settings_table.of_etcd(state, own.status, unit))
+
+
+def _with_present_interface(host: Host, spec: Spec) -> Spec:
+    interface = net_settings.in_force(host, spec).network.wireguard.interface  # It keeps its name.
+    return net_settings.with_settings(spec, replace(settings_of(spec), interface=interface))
 
 
 def observe(host: Host, spec: Spec, node: Node) -> NodeView:

@@ -38,7 +38,10 @@ def test_the_guide_leads_to_a_healthy_mesh_with_encrypted_copies_and_alerts(tmp_
     with world.net.nodes["a"].paths.spec.open("a") as spec:
         spec.write(settings)
     for name, command in re.findall(r"^(\w)# keel (.+)", copying, flags=re.MULTILINE):
-        assert typed(world, name, command)[0] == Exit.DONE, command
+        status, _, notes = typed(world, name, command)
+        assert status == Exit.DONE, command
+        if command == "spec apply":
+            assert {"backup.copies", "monitor.channels"} <= set(re.split("[ ,]", notes[-1]))
     for name in "abc":
         node = world.net.nodes[name]
         far = far_from(world, name, node.root)

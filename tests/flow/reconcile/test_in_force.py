@@ -1,5 +1,7 @@
 """`diff`, the dry run, the status and `spec show` give one account of the settings."""
 
+import shutil
+
 import pytest
 
 from keel.mesh.membership.members import stated_quota_of
@@ -40,6 +42,27 @@ def test_an_edit_differs_until_it_is_applied_although_the_timer_has_installed_it
     assert "256 is in force. `keel spec apply` sets 512" in typed(world, "b", "spec show")[2][0]
     assert document(world, "b", "spec apply")[0] == 0
     assert (differences(world, "b"), quota_shown(world, "b")) == ({}, (512, 512, "spec"))
+
+
+def test_check_and_show_work_on_a_member_that_has_lost_its_data(world):
+    node = world.net.nodes["b"]
+    write(world, "b", "quota_mb: 512")
+    node.units.stop(ETCD_UNIT)
+    shutil.rmtree(node.paths.etcd_data)
+    assert document(world, "b", "spec check") == (0, {"schema": "keel.check/1", "valid": True})
+    assert quota_shown(world, "b") == (None, 512, "spec")
+    assert document(world, "b", "spec apply")[0] == 3
+
+
+def test_apply_names_the_settings_even_if_a_pass_has_read_them_first(world):
+    spec = world.host("b").paths.spec
+    spec.write_text(spec.read_text() + "backup: {keep: 3}\n")
+    world.timers("b")
+    status, _, (note,) = typed(world, "b", "spec apply")
+    assert status == 0
+    assert note.startswith("keel: besides the defaults, these settings are in force: ")
+    assert "backup.keep" in note
+    assert "monitor" not in note
 
 
 def test_an_edit_that_is_taken_back_needs_no_restart(world):
