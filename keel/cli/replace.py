@@ -31,6 +31,8 @@ from keel.remedy import documents
 from keel.spec import sharing
 from keel.spec.model import Spec
 
+AFTER_A_THEFT = '"A machine was stolen" in docs/recovery.md'
+
 
 @changes(
     "keel mesh replace berlin --key recovery.key",
@@ -334,10 +336,9 @@ def _erase_disks(state: State, found: Survey) -> Iterator[str]:
             yield erase
         else:
             on = signer.display
-            (at_once,) = exposed_root.replace_root(on, "").commands
             yield (
                 f"{erase}, which has etcd's root key. If you cannot, run `keel mesh etcd rotate-ca"
-                f" start --follow` on {on}. After a theft, run `{at_once.command}` on {on}"
+                f" start --follow` on {on}. After a theft, follow {AFTER_A_THEFT}"
             )
 
 

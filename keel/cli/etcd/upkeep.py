@@ -131,6 +131,13 @@ def _wait_for_start(host: Host, node: Node) -> Report:
     )
 
 
+def _describe_delivery(what: str, channel: str) -> str:
+    """A mail server accepts a message first, and may bounce it later."""
+    if notify.is_mail(channel):
+        return f"Handed {what} to the local mail server for {channel}. Check that it arrives."
+    return f"Sent {what} to {channel}."
+
+
 @changes("keel mesh etcd alert --test", flag("--test", "send a test alert to each channel instead"))
 def alert(host: Host, *, test: bool) -> Report:
     """Send pending alerts to the channels that monitor.channels in the spec lists.
@@ -153,7 +160,7 @@ def alert(host: Host, *, test: bool) -> Report:
     heartbeats = [name for name in outcome.value if name.startswith(heartbeat.SETTING)]
     channels = [name for name in outcome.value if name not in heartbeats]
     sent = "a test alert" if test else "the pending alerts"
-    lines = [f"Sent {sent} to {name}." for name in channels] or ["No alert was sent."]
+    lines = [_describe_delivery(sent, name) for name in channels] or ["No alert was sent."]
     notes = outcome.missing
     is_outdated = test and bool(spec.unread)
     if is_outdated:

@@ -429,7 +429,12 @@ def test_alert_shows_the_channels_and_the_alerts(tmp_path):
         world.host("a").paths.alerts, codec.dumps(alert_records.Alerts(open=(broken,)))
     )
     assert shown(world, "a", line) == [("tell", name) for name in names]
-    expected = [f"Sent the pending alerts to {name}." for name in names]
+    webhook, mail, command = names
+    expected = [
+        f"Sent the pending alerts to {webhook}.",
+        f"Handed the pending alerts to the local mail server for {mail}. Check that it arrives.",
+        f"Sent the pending alerts to {command}.",
+    ]
     assert typed(world, "a", line)[1].splitlines() == expected
     assert shown(world, "a", line) == []
 

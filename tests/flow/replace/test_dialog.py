@@ -90,7 +90,7 @@ def test_a_yes_to_the_plan_prints_a_labelled_token(world):
     assert (status, count) == (0, 1)
     assert world.net.nodes["b"].console.said[-3].startswith("This command will:\n")
     token, _, first, disk, _ = output.splitlines()
-    assert "After a theft, run `keel mesh etcd replace-ca-now " in disk
+    assert 'After a theft, follow "A machine was stolen" in docs/recovery.md' in disk
     assert parse_token(token.removeprefix("a: ")).mesh == world.loaded("b").mesh
     assert token.startswith("a: keel1.")
     assert first.startswith("  1. Run `keel mesh join` on the new a before ")

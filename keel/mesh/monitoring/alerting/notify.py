@@ -320,6 +320,11 @@ def channel_names(spec: Spec) -> dict[str, str]:
     return {key: f"monitor.channels[{index}], {label}" for index, (key, label) in channels}
 
 
+def is_mail(name: str) -> bool:
+    """Whether a name from `channel_names` belongs to a mail channel."""
+    return name.partition(", ")[2].startswith("mail to ")
+
+
 def _identify(channel: AlertChannel) -> tuple[str, str]:
     """Return a key that does not depend on the spec's order, and a label. Neither has a secret."""
     match channel:
