@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.local import disk_age
 from keel.unit_names import ETCD_UNIT
 from tests.fakes.disk import Primitive
 from tests.fakes.effects import Crash
@@ -79,6 +80,14 @@ class Disks:
             for other in self.images.values():
                 other.witnesses.discard(machine)
         site.votes.note_restore(machine, part, image)
+
+    def is_restored(self, machine):
+        """Whether the operator knows of a restore that etcd or keel has not got over yet."""
+        site = self._site
+        if machine in site.votes.restores:
+            return True
+        node = site.node_of(machine) if machine in self.restored else None
+        return node is not None and disk_age.is_restored(site.nodes[machine].host, node)
 
     def _tend(self, tend, machine):
         image, site = self.images.get(machine), self._site

@@ -206,11 +206,11 @@ class Follower:
     def _move_to_new_mesh(self, machine, lines):
         """The last way out for a mesh without a recovery key. The old machines are erased."""
         site, snapshot = self._site, ""
+        site.heal()
         for line in lines:
             if line.startswith("mesh create"):
                 for other in filter(site.node_of, site.nodes):
                     site.discard(other)
-                site.world.net.heal()
                 site.writes.note_new_mesh()
                 space.leave_ballast_behind(site)
             if line == INVITE:

@@ -81,11 +81,7 @@ class Operator:
     def _heal(self):
         site, vault = self._site, self._vault
         site.say("The operator repairs all links and clocks, and starts all machines that live.")
-        site.world.net.heal()
-        site.timeouts.slow.clear()
-        site.long_copies.finish_all()
-        for machine in site.clocks.wrong():
-            site.clocks.set(machine, "0")
+        site.heal()
         for machine in site.nodes:
             if not site.is_on(machine) and machine not in site.dead:
                 site.boot(machine)

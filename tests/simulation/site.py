@@ -152,6 +152,15 @@ class Site:
         self.power_off(machine)
         self.world.boot(machine)
 
+    def heal(self):
+        """Repair all links and clocks."""
+        self.world.net.heal()
+        self.timeouts.planned = None
+        self.timeouts.slow.clear()
+        self.long_copies.finish_all()
+        for machine in self.clocks.wrong():
+            self.clocks.set(machine, "0")
+
     def discard(self, machine):
         self.power_off(machine)
         self.clones.shut_down(machine)
@@ -332,7 +341,8 @@ class Site:
                 kick()
         else:
             passes = sorted({kick.args[1].__name__ for kick in self.world.kicks})
-            raise Fault("passes keep starting each other", ", ".join(passes))
+            if not self.timeouts.slow:  # A sync that always times out is no faster than its timer.
+                raise Fault("passes keep starting each other", ", ".join(passes))
         for machine, error in self.world.refused:
             if isinstance(error, Internal):
                 raise Fault("a pass has failed with a bug", f"{machine}: {error.summary()}")

@@ -165,7 +165,7 @@ class Writes:
     def has_newest_data(self, machine):
         """Whether the machine's disk is that of a voter of the newest cluster."""
         cluster, member = (self.logs.get(machine) or (None, None))[:2]
-        is_intact = machine not in self._site.votes.restores and not self.has_forgotten(machine)
+        is_intact = not (self._site.disks.is_restored(machine) or self.has_forgotten(machine))
         is_newest = is_intact and cluster in self._etcd.births()[-1:]
         is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
         return is_voter and (self._site.nodes[machine].paths.etcd_data / LOG).exists()

@@ -121,7 +121,9 @@ def _handle(
                 node, _ = merge_records(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
-        if kind not in (REACH, HEALTH):  # These answers do not depend on an up-to-date roster.
+        # The answers to REACH and HEALTH do not depend on an up-to-date roster. A request to itself
+        # does not show that this node can now sync.
+        if kind not in (REACH, HEALTH) and sender != node.key:
             catch_up.refuse_while_behind(host, member.display)
         if node.is_removed:
             raise Refused(
