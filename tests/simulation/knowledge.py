@@ -1,5 +1,7 @@
 """What a person can judge and keel cannot: the conditions of a hint, and the machines it means."""
 
+from keel.mesh.etcdstate.signer import verified_signer
+from keel.mesh.etcdstate.state import State
 from keel.remedy import Case, Place
 
 
@@ -102,7 +104,9 @@ class Knowledge:
         own = site.node_of(machine)
         entries = (site.node_of(other).view.by_key(own.key) for other in site.running_members())
         is_unknown = any(one and one.claimed != own.identity.wireguard.public for one in entries)
-        return is_unknown and machine in site.disks.restored
+        is_signer = verified_signer(State(site.nodes[machine].host)) == own.key
+        lacks_root = is_signer and not site.signs(machine)
+        return (is_unknown or lacks_root) and machine in site.disks.restored
 
     def _omits_source(self, machine):
         site = self._site

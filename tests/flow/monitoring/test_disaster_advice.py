@@ -324,6 +324,14 @@ def restore_newest_disk(scratch):
 
 
 @scene
+def restore_root_key(scratch):
+    world = three(scratch)
+    shutil.rmtree(world.host("a").paths.roots)
+    world.timers("a", seconds=400, rounds=2)
+    return world, "a"
+
+
+@scene
 def restore_disk_or_reset(scratch):
     world, name = restore_newest_disk(scratch)
     return stop_etcd(stop_etcd(world, "b"), "c"), name

@@ -17,6 +17,7 @@ from keel.mesh.monitoring.deciding.member_remedies import (
     TEND,
     rejoin,
     remove_member,
+    replace_if_keys_are_old,
     replace_if_lost,
     replace_members,
     start_or_replace,
@@ -169,6 +170,15 @@ def replace_signer(seen: Situation) -> Remedy:
         return start_or_replace(seen)
     keys = {*filter(None, [seen.etcd.signer_key]), *seen.removed_voters()}
     return _replace_removed(seen, keys, "to give the mesh a new signer")
+
+
+def restore_root_key(seen: Situation) -> Remedy:
+    """Every repair of etcd needs the signer, and only a replacement opens a copy of its files."""
+    return Remedy.of(
+        "if the signer was just moved, repeat that command on the previous signer",
+        "otherwise restore /var/lib/keel/etcd/roots from the newest backup",
+        replace_if_keys_are_old(seen),
+    )
 
 
 def unblock_or_vote(seen: Situation) -> Remedy:

@@ -59,6 +59,11 @@ def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remed
     )
 
 
+def replace_if_keys_are_old(seen: Situation) -> Remedy:
+    name = seen.node.name
+    return when(Case.OLD_KEY, [name], f"switch {name} off", replace_members(seen, [seen.node.key]))
+
+
 def remove_member(seen: Situation, member: Member) -> Remedy:
     """On a member without the right, a plain `keel mesh remove` would only block."""
     node, key = seen.node, member.key
@@ -96,12 +101,10 @@ def _if_key_is_old(seen: Situation) -> Remedy:
     """The other members answer no packet with a WireGuard key that this node has since replaced."""
     if not seen.is_alone() or any(one.silent_seconds is not None for one in seen.mesh.members):
         return Remedy()
-    name = seen.node.name
-    steps = when(Case.OLD_KEY, [name], f"switch {name} off", replace_members(seen, [seen.node.key]))
     return in_short(
         'if this node was restored from a backup, see "Backing up a member\'s files" in'
         " docs/backup.md",
-        steps,
+        replace_if_keys_are_old(seen),
     )
 
 

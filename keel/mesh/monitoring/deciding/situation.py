@@ -27,6 +27,7 @@ from keel.types import SigningKey
 IN_CLUSTER = (Role.VOTER, Role.SILENT)
 LOCAL_WAITS = (OPERATOR, local_plan.CLOCK, local_plan.CHANGE)
 UNKNOWN_ROOT = frozenset({"grant-root-unknown", "signer-newer"})
+ROOT_KEY_MISSING = "signer-key-missing"
 COPIED_KEY = "copied-key"  # The reason of a warning: this node's disk has another member's key.
 
 
@@ -253,6 +254,12 @@ class Situation(Struct, frozen=True, kw_only=True):
         return (
             self.etcd.lost_signer is not None and self.warning.reason != etcd_warnings.OWN_RENEWAL
         )
+
+    def lacks_root_key(self) -> bool:
+        """Whether the warning is about this signer's missing key, or its cure needs that key."""
+        if self.warning.code == Code.ETCD_FAILED:
+            return self.warning.reason == ROOT_KEY_MISSING
+        return any(failure.code == ROOT_KEY_MISSING for failure in self.etcd.failures)
 
     def is_signer_blocked(self) -> bool:
         return self.warning.subject == self.etcd.signer and self.node.view.recovery_key is None
