@@ -85,7 +85,7 @@ class FakeUnit:
     failure: UnitFailure | None = None
     output: tuple[str, ...] = ()
     """What the failed run has logged."""
-    logged: tuple[str, ...] = ('{"level":"info","msg":"ready to serve client requests"}',)
+    logged: tuple[str, ...] = ('{"level":"info","ts":"0","caller":"embed/serve.go:103"}',)
     """What the running program has logged."""
     starting: bool = False
     """ExecStartPre is running."""

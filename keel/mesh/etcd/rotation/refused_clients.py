@@ -5,6 +5,7 @@ whose journal cannot have those lines sends no list, because an empty list would
 """
 
 import json
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -33,7 +34,9 @@ REJECTED = "rejected connection"
 OF_PEER = f"{REJECTED} on peer endpoint"
 FAILED_HANDSHAKE = f"{REJECTED}(?! on peer).*(tls:|certificate)"
 """The pattern for journalctl, so that other lines do not count towards MAX_LINES."""
-UP_TO_WARNINGS = tuple(f'{{"level":"{level}"' for level in ("debug", "info", "warn"))
+UP_TO_A_WARNING = r'\{"level":"(debug|info|warn)","ts":"[^"]*","caller":"(?!flags/|etcdmain/)'
+"""The start of such a line. etcd reads its settings before it applies the log level, so the lines
+of those two packages prove nothing."""
 
 
 class RefusedClient(Struct, frozen=True, kw_only=True):
@@ -104,7 +107,7 @@ def _has_warnings(host: Host) -> bool:
     unit = host.units.state(ETCD_UNIT)
     if not unit.main_pid:
         return True
-    return any(line.startswith(UP_TO_WARNINGS) for line in host.units.output_of(unit.invocation_id))
+    return any(re.match(UP_TO_A_WARNING, line) for line in host.units.output_of(unit.invocation_id))
 
 
 def _parse(line: bytes) -> RefusedClient | None:

@@ -163,8 +163,15 @@ def test_members_without_a_list_are_named(world):
 
 @pytest.mark.parametrize(
     "lines",
-    [(), ('{"level":"error","msg":"failed"}',), ("2026-01-01T00:00:00Z\twarn\tanother format",)],
-    ids=["nothing", "only errors", "no JSON"],
+    [
+        (),
+        (
+            '{"level":"warn","ts":"0","caller":"flags/flag.go:93","msg":"unrecognized variable"}',
+            '{"level":"error","ts":"0","caller":"etcdserver/server.go:1","msg":"failed"}',
+        ),
+        ("2026-01-01T00:00:00Z\twarn\tanother format",),
+    ],
+    ids=["nothing", "the level error", "no JSON"],
 )
 def test_the_list_is_incomplete_if_a_journal_lacks_etcds_warnings(world, lines):
     for name in "ab":
