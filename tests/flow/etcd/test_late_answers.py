@@ -21,7 +21,7 @@ from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import fill, live_on, refusal as refused_restore, snapshot
 from tests.flow.etcd.cluster.member_replacement_kit import lose, recover
-from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts
+from tests.flow.etcd.local.test_data_copy import copy_database, hold_start, starts, touch
 from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, write
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters
@@ -128,6 +128,13 @@ def test_a_growing_file_is_a_copy_while_etcd_does_not_respond(three, line):
     before = starts(three, "c"), list(three.etcd.log)
     document(three, "c", f"mesh etcd {line}")
     assert (starts(three, "c"), three.etcd.log) == before
+
+
+def test_a_frozen_start_that_has_written_to_its_log_is_restarted(three):
+    hold_start(three, "c")
+    touch(three, three.host("c").paths.etcd_log / "0.wal", seconds_ago=0)
+    time_out(three, "c", "transfers", at="c")
+    assert document(three, "c", "mesh etcd restart")[1]["restarted"]
 
 
 def test_a_former_leader_may_end_its_copy_with_a_restart(three):

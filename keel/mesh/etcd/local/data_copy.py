@@ -9,8 +9,8 @@ Invariants:
      has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
 (C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
      the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
-(C3) A timeout hides no copy, and nor does an unknown name or total. A growing file counts as a copy
-     unless etcd denies the copy, or is down.
+(C3) A timeout hides no copy of the database, and nor does an unknown name or total. A new entry in
+     the log proves no copy, because every start writes one. A restart keeps the received entries.
 (C4) A member rejects a database from a former leader. So such a copy delays no interruption.
 """
 
@@ -64,8 +64,8 @@ def incoming(host: Host, node: Node, unit: UnitState | None = None) -> DataCopy 
             if unit.active == "activating" and _growing(host, host.paths.etcd_log, suffix=".wal"):
                 return _of_log(host, node)
         except EtcdError as error:
-            if error.grpc_code == GrpcCode.DEADLINE:  # (C3)
-                return DataCopy(received_bytes=host.snapshots.size(database) if database else 0)
+            if database and error.grpc_code == GrpcCode.DEADLINE:  # (C3)
+                return DataCopy(received_bytes=host.snapshots.size(database))
     return None
 
 
