@@ -27,7 +27,7 @@ Invariants:
 from __future__ import annotations
 
 from keel.mesh.etcd.local import in_use, machine_check, status as local_status, work
-from keel.mesh.etcdstate import Stage, files, matches
+from keel.mesh.etcdstate import Stage, files, lost_records, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import catch_up, clone_watch, self_record, store
 from keel.mesh.node.store import Node
@@ -43,8 +43,18 @@ COUNT_SECONDS = 3600.0
 def is_restored(host: Host, node: Node | None, remembered: int = 0) -> bool:
     """Whether keel's state or etcd's data is known to be an old copy. `remembered` is a count that
     a member has just reported, and that the roster may still lack."""
+    return _has_old_state(host, node, remembered) or _has_old_data(host)
+
+
+def _has_old_state(host: Host, node: Node | None, remembered: int = 0) -> bool:
     published = node.published_age if node else 0
-    return max(published, remembered) > files.load_disk_age(host).counter or _has_old_data(host)
+    return max(published, remembered) > files.load_disk_age(host).counter
+
+
+def _note_lost_records(host: Host, node: Node) -> None:
+    """A signer's ledger went back in time with its state. The caller holds the lock."""
+    if _has_old_state(host, node) and State(host, node).authority is not None:
+        lost_records.note(host, node.key)
 
 
 def _has_old_data(host: Host) -> bool:
@@ -63,6 +73,8 @@ def count_disk_age(state: State) -> StepResult:
     """
     host, node = state.host, state.node
     if is_restored(host, node):
+        with store.locked(host):
+            _note_lost_records(host, node)
         return nothing("the age of a restored disk is not counted")
     start = loaded.invocation if (loaded := in_use.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
@@ -97,6 +109,7 @@ def outrun_all(host: Host, node: Node) -> None:
     A member that is away may later prove that this disk was once restored. No count rises as fast
     as the clock's seconds.
     """
+    _note_lost_records(host, node)
     age = files.load_disk_age(host)
     counter = max(age.counter, node.published_age, int(host.clock.now().timestamp()))
     # A disk age without cluster.json would look as if that file had been lost.

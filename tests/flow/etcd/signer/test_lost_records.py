@@ -15,6 +15,7 @@ from tests.flow.commands import typed
 from tests.flow.etcd.signer.move_and_replace_kit import gone, rounds
 from tests.flow.growing import days, three_voters
 from tests.flow.held import crl, status_json
+from tests.flow.removing import sign
 from tests.flow.replace import replace_kit
 
 pytestmark = pytest.mark.lives
@@ -127,12 +128,43 @@ def test_a_member_forgets_a_certificate_that_has_expired(world):
     assert len(files.load_credential(world.host("c"), "app").earlier) == 11
 
 
+def test_revoke_on_the_restored_machine_advises_a_new_root(world):
+    """This machine has forgotten the certificates as the signer, and as the program's member."""
+    restore_disk(world)
+    assert ADVICE not in advised(world, "a")
+    status, _, notes = typed(world, "a", "mesh etcd credentials app --revoke")
+    assert status == 0
+    assert still_valid(world, "a", "a") > 0
+    assert NEW_ROOT in " ".join(notes)
+    assert NEW_ROOT in advised(world, "a")[ADVICE]
+
+
+def test_a_removal_after_a_restored_disk_advises_a_new_root(world):
+    restore_disk(world)
+    world.net.nodes["c"].power_off()
+    sign(world, "a", "c")
+    world.timers("a", rounds=2)
+    assert still_valid(world, "c", "a") == 2
+    assert NEW_ROOT in advised(world, "a")[ADVICE]
+
+
 def test_a_removal_after_a_takeover_with_old_files_advises_a_new_root(with_key):
     """The old signer's copies for the recovery key were complete, but the operator used none."""
     take_over(with_key)
     replace_kit.replace(with_key, "b", "a")
     assert still_valid(with_key, "a", "b") == 3
     assert NEW_ROOT in advised(with_key, "b")[ADVICE]
+
+
+def test_the_advice_ends_with_the_new_root(world):
+    restore_disk(world)
+    replace_kit.run(world, "a", "mesh etcd credentials app --revoke")
+    replace_kit.run(world, "a", "mesh etcd recover")
+    world.rest(*"abc")
+    assert ADVICE in advised(world, "a")
+    replace_kit.run(world, "a", "mesh etcd replace-ca-now --confirm a")
+    world.rest(*"abc")
+    assert ADVICE not in advised(world, "a")
 
 
 def test_the_newest_copy_needs_no_new_root(with_key):
