@@ -23,7 +23,7 @@ from keel.errors import BadValue, DeadlinePassed, ProcFailed
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline, Processes
 from keel.ports.packets import Count, Flow
-from keel.system import file_systems, packet_counters
+from keel.system import file_systems, packet_counters, sockets
 from keel.system.disk import open_descriptor
 from keel.system.files import disk_errors
 from keel.types import Endpoint
@@ -92,9 +92,16 @@ class LinuxMachine:
         return os.geteuid() == 0
 
     def ssh_sessions(self) -> tuple[IPv4Address | IPv6Address, ...]:
-        """Read the remote addresses of sshd's established connections with `ss`."""
-        listed = self._proc.run(["ss", "-H", "-t", "-n", "-p", "state", "established"]).stdout
-        return remote_addresses(listed.decode("utf-8", "replace"), program="sshd")
+        """Read the remote addresses of sshd's established connections with `ss`.
+
+        Any user can call a process sshd. `ss -e` adds the owner to each socket that is not root's.
+        """
+        lines = sockets.listing(self._proc, "state", "established").split("\n")
+        owned = self._proc.run(["ss", "-H", "-t", "-n", "-e", "state", "established"]).stdout
+        with_owner = owned.decode("utf-8", "replace").split("\n")
+        of_users = {tuple(line.split()[2:4]) for line in with_owner if " uid:" in line}
+        of_root = "\n".join(line for line in lines if tuple(line.split()[2:4]) not in of_users)
+        return remote_addresses(of_root, program="sshd")
 
     def firewall_rules(self) -> str:
         """Leave out the counters and the elements of named sets, which can be very many."""
@@ -137,17 +144,17 @@ class LinuxMachine:
         return packet_counters.count(self._proc, flows, during, priorities)
 
     def listeners(self, port: int) -> tuple[tuple[IPv6Address, str, int], ...]:
-        listed = self._proc.run(["ss", "-H", "-6", "-l", "-t", "-n", "-p", f"sport = :{port}"])
+        listed = sockets.listing(self._proc, "-6", "-l", f"sport = :{port}")
         pattern = rf'(?:\*|\[([0-9a-f:.]+)\])\S*:{port} .*\(\("(.*?)",pid=(\d+)'
-        sockets = re.findall(pattern, listed.stdout.decode("utf-8", "replace"))
-        return tuple((IPv6Address(host or "::"), name, int(pid)) for host, name, pid in sockets)
+        found = re.findall(pattern, listed)
+        return tuple((IPv6Address(host or "::"), name, int(pid)) for host, name, pid in found)
 
     def ipv4_loopback_listener(self, port: int) -> str | None:
         """`*` is a socket for both IP versions. In a sandbox, `ss` cannot name the process."""
-        listed = self._proc.run(["ss", "-H", "-l", "-t", "-n", "-p", f"sport = :{port}"])
+        listed = sockets.listing(self._proc, "-l", f"sport = :{port}")
         hosts = r"127\.0\.0\.1|\[::ffff:127\.0\.0\.1\]|0\.0\.0\.0|\*"
         pattern = rf' (?:{hosts})(?:%lo)?:{port} (?:.*\(\("(.*?)",pid=(\d+))?'
-        found = re.search(pattern, listed.stdout.decode("utf-8", "replace"))
+        found = re.search(pattern, listed)
         if found is None:
             return None
         return f"{found[1]} (process {found[2]})" if found[2] else "another program"

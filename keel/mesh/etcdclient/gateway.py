@@ -52,6 +52,8 @@ from keel.ports.etcd import (
     Transfers,
 )
 from keel.record_types import fields_of, public_record, replace
+from keel.system import sockets
+from keel.system.etcd import OWNER
 
 T = TypeVar("T")
 # A single key has higher limits, because an operator may have raised etcd's request limit.
@@ -273,6 +275,7 @@ class GatewayClient:
             return parse_transfers(self._metrics(timeout_seconds))
         deadline = Deadline.after(self._clock, timeout_seconds)
         with self._transport.connect_plain(self._ports.metrics, deadline) as sock:
+            sockets.require_listener(self._ports.metrics, OWNER)  # This port has no TLS.
             return parse_transfers(self._transport.metrics(sock, deadline))
 
     def peer_port_members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
