@@ -85,8 +85,6 @@ class FakeUnit:
     failure: UnitFailure | None = None
     output: tuple[str, ...] = ()
     """What the failed run has logged."""
-    logged: tuple[str, ...] = ('{"level":"info","ts":"0","caller":"embed/serve.go:103"}',)
-    """What the running program has logged."""
     starting: bool = False
     """ExecStartPre is running."""
     comes_up: bool = False
@@ -150,8 +148,7 @@ class FakeUnits:
         for unit in self.units.values():
             if unit.failure and unit.failure.invocation_id == invocation_id:
                 return unit.output
-        etcd = self.unit("etcd.service")
-        return etcd.logged if invocation_id == f"{etcd.starts:032x}" else ()
+        return ()
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
         return tuple(map(self.state, units))

@@ -5,7 +5,6 @@ whose journal cannot have those lines sends no list, because an empty list would
 """
 
 import json
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -34,7 +33,7 @@ REJECTED = "rejected connection"
 OF_PEER = f"{REJECTED} on peer endpoint"
 FAILED_HANDSHAKE = f"{REJECTED}(?! on peer).*(tls:|certificate)"
 """The pattern for journalctl, so that other lines do not count towards MAX_LINES."""
-UP_TO_A_WARNING = r'\{"level":"(debug|info|warn)","ts":"[^"]*","caller":"(?!flags/|etcdmain/)'
+UP_TO_A_WARNING = r'^\{"level":"(debug|info|warn)","ts":"[^"]*","caller":"(?!flags/|etcdmain/)'
 """The start of such a line. etcd reads its settings before it applies the log level, so the lines
 of those two packages prove nothing."""
 
@@ -107,7 +106,13 @@ def _has_warnings(host: Host) -> bool:
     unit = host.units.state(ETCD_UNIT)
     if not unit.main_pid:
         return True
-    return any(re.match(UP_TO_A_WARNING, line) for line in host.units.output_of(unit.invocation_id))
+    argv = (
+        *("journalctl", "--quiet", f"--grep={UP_TO_A_WARNING}", "--reverse", "--lines=1"),
+        *(f"_SYSTEMD_UNIT={ETCD_UNIT}", f"_SYSTEMD_INVOCATION_ID={unit.invocation_id}"),
+    )
+    with suppress(KeelError):  # The status is 1 if no line matches.
+        return host.proc.run(argv, timeout_seconds=JOURNAL_SECONDS, check=False).returncode == 0
+    return False
 
 
 def _parse(line: bytes) -> RefusedClient | None:

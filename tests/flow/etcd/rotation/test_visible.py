@@ -1,6 +1,7 @@
 """Every member shows an open rotation, and `rotate-ca` lists the clients that etcd has refused."""
 
 import json
+import re
 
 import pytest
 
@@ -174,8 +175,12 @@ def test_members_without_a_list_are_named(world):
     ids=["nothing", "the level error", "no JSON"],
 )
 def test_the_list_is_incomplete_if_a_journal_lacks_etcds_warnings(world, lines):
-    for name in "ab":
-        world.net.nodes[name].units.unit("etcd.service").logged = lines
+    pattern = refused_clients.UP_TO_A_WARNING
+    ordinary = '{"level":"warn","ts":"0","caller":"auth/store.go:1241","msg":"simple token"}'
+    for name, logged_lines in {"a": lines, "b": lines, "c": (*lines, ordinary)}.items():
+        has_match = any(re.search(pattern, line) for line in logged_lines)
+        answer = Completed(returncode=0 if has_match else 1, stdout=b"", stderr=b"")
+        world.net.nodes[name].proc.answers["journalctl", "--quiet", f"--grep={pattern}"] = answer
     assert document(world, "a", ROTATE)[1]["not_checked"] == ["a", "b"]
     out = typed(world, "a", ROTATE)[1]
     assert "none found, but the list is incomplete" in out
