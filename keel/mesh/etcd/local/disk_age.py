@@ -58,12 +58,12 @@ def _note_lost_records(host: Host, node: Node) -> None:
 
 
 def _has_old_data(host: Host) -> bool:
-    """keel 0.10 wrote a count into neither file."""
+    """The data may also be from before a replacement or a reset. keel 0.10 wrote no count."""
     cluster = files.load_cluster(host)  # (A7)
     marker = files.load_marker(host)
-    if marker is None or not matches(marker, cluster):
-        return False  # The start guard refuses such data by other rules.
-    return (marker.data_age or 0) < (cluster.data_age or 0)
+    if marker is None or cluster.stage is not Stage.FORMED:
+        return False  # Other rules refuse such data, or move it aside.
+    return (marker.attempt, marker.data_age or 0) < (cluster.attempt, cluster.data_age or 0)
 
 
 def count_disk_age(state: State) -> StepResult:
