@@ -50,7 +50,7 @@ class Units(Protocol):
     def last_failure(self, unit: str) -> UnitFailure | None:
         """The unit's last failure in this boot, if the journal has one."""
 
-    def output_of(self, invocation_id: str) -> tuple[str, ...]:
+    def output_of(self, unit: str, invocation_id: str) -> tuple[str, ...]:
         """The last lines that the programs and systemd have logged in one run of a unit."""
 
     def woken_by(self) -> str:

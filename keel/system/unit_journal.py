@@ -31,21 +31,13 @@ def last_failure(proc: Processes, unit: str, *, now: float) -> UnitFailure | Non
     return None
 
 
-def output_of(proc: Processes, invocation_id: str) -> tuple[str, ...]:
+def output_of(proc: Processes, unit: str, invocation_id: str) -> tuple[str, ...]:
     """journald takes a user unit's invocation ID from that user, so the unit must match too."""
-    unit = _failed_unit(proc, invocation_id)
     of_programs = (f"_SYSTEMD_INVOCATION_ID={invocation_id}", f"_SYSTEMD_UNIT={unit}")
     of_systemd = (f"INVOCATION_ID={invocation_id}", "_UID=0")
     found = _query(proc, f"--lines={MAX_LINES}", "--output=cat", *of_programs, "+", *of_systemd)
     # splitlines() would also split at the separators that a client has put into a key's name.
     return tuple(filter(None, found.split("\n")))
-
-
-def _failed_unit(proc: Processes, invocation_id: str) -> str:
-    of_systemd = ("_PID=1", f"INVOCATION_ID={invocation_id}", FAILED)
-    with suppress(ValueError, KeyError, TypeError):
-        return str(json.loads(_query(proc, "--lines=1", "--output=json", *of_systemd))["UNIT"])
-    return ""
 
 
 def _query(proc: Processes, *arguments: str) -> str:

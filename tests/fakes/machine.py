@@ -144,11 +144,10 @@ class FakeUnits:
     def last_failure(self, unit: str) -> UnitFailure | None:
         return self.unit(unit).failure
 
-    def output_of(self, invocation_id: str) -> tuple[str, ...]:
-        for unit in self.units.values():
-            if unit.failure and unit.failure.invocation_id == invocation_id:
-                return unit.output
-        return ()
+    def output_of(self, unit: str, invocation_id: str) -> tuple[str, ...]:
+        found = self.unit(unit)
+        is_last = found.failure and found.failure.invocation_id == invocation_id
+        return found.output if is_last else ()
 
     def states(self, *units: str) -> tuple[UnitState, ...]:
         return tuple(map(self.state, units))
