@@ -109,15 +109,21 @@ class FaultChoice:
                 "put app/one",
                 f"off {other}",
             ]
-            dead = "".join(f" --dead {{{m}}}" for m in others)
-            reset = [*(f"off {m}" for m in others), f"{victim}# mesh etcd reset{dead}"]
-            returns = [*(f"on {m}" for m in others), "wait 100"]
+            signer = next(iter(self._site.signers()), one)
+            lost = [m for m in (victim, *others) if m != signer]
+            dead = "".join(f" --dead {{{m}}}" for m in lost)
+            reset = [
+                f"image {lost[0]}",
+                *(f"off {m}" for m in lost),
+                f"{signer}# mesh etcd reset{dead}",
+            ]
+            returns = [*(f"on {m}" for m in lost), "wait 100"]
             both = [f"restore {m} disk" for m in (victim, one)] + [f"on {victim}", f"on {one}"]
             joins = [f"{victim}# mesh invite", "hurry", "join", f"image {new}", "wait 50"]
             return [
                 (3, [*aged, *only_two_write, *restore, *(f"on {m}" for m in (one, *rest[:1]))]),
                 (1, [f"image {one}", *aged, *both]),
-                (1, [f"image {one}", *reset, *returns, f"restore {one} disk", f"on {one}"]),
+                (2, [*reset, *returns, f"restore {lost[0]} disk", f"on {lost[0]}"]),
                 (1, [*joins, f"restore {new} disk", f"on {new}"]),
                 (0.5, [f"image {victim}", f"{victim}# mesh rotate-key", "wait 50", *restore]),
             ]

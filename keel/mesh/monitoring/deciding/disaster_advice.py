@@ -135,5 +135,5 @@ def advise(seen: Situation) -> Problem:
     if row is None:
         return seen.warning
     remedy = etcd.with_undo_first(seen, etcd.with_room_first(seen, row.remedy(seen)))
-    advised = with_remedy(seen.warning, remedy)
+    advised = with_remedy(seen.warning, members.with_old_key_last(seen, remedy))
     return replace(advised, likely=row.likely(seen) if row.likely else "")

@@ -97,15 +97,18 @@ def _way_back(silent: Sequence[str] = ()) -> Remedy:
     )
 
 
-def _if_key_is_old(seen: Situation) -> Remedy:
+def with_old_key_last(seen: Situation, remedy: Remedy) -> Remedy:
     """The other members answer no packet with a WireGuard key that this node has since replaced."""
-    if not seen.is_alone() or any(one.silent_seconds is not None for one in seen.mesh.members):
-        return Remedy()
-    return in_short(
+    has_heard = any(one.silent_seconds is not None for one in seen.mesh.members)
+    if seen.warning.code not in (Code.ALL_SILENT, Code.SITE_CUT_OFF) or has_heard:
+        return remedy
+    if seen.is_removed() or seen.has_no_network():
+        return remedy
+    manual = (
         'if this node was restored from a backup, see "Backing up a member\'s files" in'
-        " docs/backup.md",
-        replace_if_keys_are_old(seen),
+        " docs/backup.md"
     )
+    return Remedy.of(remedy, in_short(manual, replace_if_keys_are_old(seen)))
 
 
 def _if_all_behind_nat(mesh: MeshReport) -> Remedy:
@@ -210,7 +213,6 @@ def ask_if_forgotten(seen: Situation) -> Remedy:
     return Remedy.of(
         f"check this node's network first: {path_warnings.needs(seen.mesh)}",
         _way_back(),
-        _if_key_is_old(seen),
         if_moved(seen.mesh),
         _if_all_behind_nat(seen.mesh),
         replace_if_lost(seen),
