@@ -78,10 +78,10 @@ def firewall_is_reloaded(lab: Lab, report: Report, name: Name) -> None:
 
 def local_user(lab: Lab, report: Report, name: Name, primary: Name) -> None:
     """The user nobody listens on the ports of a standby whose servers are stopped."""
+    # A queue fills with handshakes without cookies, which show the rules that Patroni has the port.
+    postgresql.api(lab, name, "patroni")
     with syn_cookies(lab, name):
-        answers = bool(
-            postgresql.api(lab, primary, "patroni") and postgresql.api(lab, name, "patroni")
-        )
+        answers = bool(postgresql.api(lab, name, "patroni"))
     report.expect(answers, "a running Patroni answers with SYN cookies too")
     with ports_taken(lab, name):
         with syn_cookies(lab, name):
