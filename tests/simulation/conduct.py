@@ -114,7 +114,9 @@ class Conduct:
 
     def _cluster_to_keep(self, machine, line):
         site = self._site
-        if self._needs_removed_voter():
+        if (
+            self._needs_removed_voter() or site.clones.running()
+        ):  # A copy takes tunnels at any time.
             return None
         if site.serving_cluster() and DRASTIC.match(line):
             said = site.nodes[machine].console.said
