@@ -13,7 +13,7 @@ Invariants:
 (E4) The quota alarm is disarmed only after the database of every serving member is below that
      member's own quota. If that member's etcd does not report the quota, the announced one counts.
 (E5) Nothing is defragmented while a member sends its database. That member would wait for the end
-     of the copy, and answer no request meanwhile. A member that does not say so may be sending.
+     of the copy, and answer no request meanwhile. A member that times out counts as sending.
 """
 
 import contextlib

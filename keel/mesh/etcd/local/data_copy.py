@@ -9,9 +9,10 @@ Invariants:
      has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
 (C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
      the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
-(C3) A timeout hides no copy of the database, and nor does an unknown name or total. A new entry in
-     the log proves no copy, because every start writes one. A restart keeps the received entries.
-(C4) A member rejects a database from a former leader. So such a copy delays no interruption.
+(C3) A growing copy of the database counts even if etcd times out, or if a name or the total is
+     unknown. A growing log counts only if etcd confirms the copy, because every start writes to the
+     log. Missing such a copy loses nothing, because a restart keeps the received entries.
+(C4) A member rejects a database from a former leader, so keel may interrupt such a copy.
 """
 
 from collections.abc import Iterable

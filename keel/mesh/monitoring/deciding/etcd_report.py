@@ -101,7 +101,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     data_copies: Mapping[SigningKey, DataCopy] = {}  # By the member that receives the copy.
     sends_to: tuple[str, ...] = ()  # Who copies this node's database. Read only if that fills.
     obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
-    disk_restored: bool = False  # The roster has a higher disk age than this disk.
+    disk_restored: bool = False  # keel's state or etcd's data is an old copy.
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
     ignored_defaults: tuple[str, ...] = ()  # The variables in /etc/default/etcd.
