@@ -57,6 +57,8 @@ TEND = {
     "both the clock check and the pruning of the CRL use it": "clock.json",
     "etcd may have started between two steps": "etcd-loaded.json",
     "one function judges a restored disk, before the count is compared": "lived",
+    "that function compares the data's count too": "cluster.json marker.json",
+    "the count must be both published and in the data's marker": "lived",
     "each query of etcd judges the evidence of its work": "etcd-worked.json " * 2,
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
     "the cluster record must carry the envelope of the signer's statement": "holder",
@@ -68,6 +70,7 @@ STATUS = {
     "the warnings about the disk and about the quota use the sample": "space-sample.json " * 2,
     "the sample's quota is valid only for the same run of etcd": "etcd-loaded.json",
     "status reads it on both sides of its ping": "window.json cluster.json",
+    "the status judges whether the data was restored": "cluster.json marker.json",
     "before the ping, to give a silent member a short timeout": "liveness.json paths.json",
 }
 LOCAL_ETCD = {

@@ -212,14 +212,14 @@ def _collect(
 
 
 def _is_restored(state: State, voters: Sequence[IPv6Address]) -> bool:
-    """A disk from before this node entered the cluster has no data whose age could be compared.
+    """A disk from before a reset abandons its old cluster, and so raises its age.
 
-    The cluster then lists the node as a member that has served.
+    The node is then in no cluster, although the new cluster lists it as a member that has served.
     """
     host, node = state.host, state.node
-    if state.cluster.stage is not Stage.IDLE:
-        return disk_age.is_restored(host, node)
-    if not voters or state.leaves is None:
+    if disk_age.is_restored(host, node):
+        return True
+    if state.cluster.stage is not Stage.IDLE or not voters or state.leaves is None:
         return False
     listed = member_list.best_known(host, None, voters).members
     return any(one.address == node.address and one.client_urls for one in listed)
