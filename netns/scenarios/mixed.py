@@ -71,7 +71,7 @@ def apply_settings(lab: Lab, report: Report) -> None:
         matches = partial(succeeds, lab, name, ("keel", "diff"))
         lab.wait(matches, PATIENCE_SECONDS, f"etcd on {name} to run with the new settings")
         variables = lab.exec(name, ["sh", "-c", ETCD_VARIABLES]).stdout
-        report.expect("BATCH_INTERVAL" in variables, f"etcd on {name} runs with longer batches")
+        report.expect("WARNING_APPLY" in variables, f"etcd on {name} logs fewer slow requests")
 
 
 def receive_alerts(lab: Lab) -> None:
