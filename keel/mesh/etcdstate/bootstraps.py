@@ -66,7 +66,7 @@ class BootstrapLog(StateRecord, frozen=True, kw_only=True):
     epoch: int = 0  # the epoch of the last cluster record that was signed
     formations: tuple[BootstrapAttempt, ...] = ()
     formed: FormationId | None = None  # the attempt that elected a leader
-    lost: tuple[LostRecords, ...] = ()
+    lost: tuple[LostRecords, ...] | None = None
 
 
 def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:

@@ -28,9 +28,10 @@ SAME_EVENT = timedelta(days=1)
 def note(host: Host, signer: SigningKey) -> None:
     """Note that the ledger may lack what `signer` has signed. The caller holds the lock."""
     log, now = files.load_bootstrap_log(host), host.clock.now()
-    if any(one.signer == signer and abs(now - one.noticed) < SAME_EVENT for one in log.lost):
+    earlier = log.lost or ()
+    if any(one.signer == signer and abs(now - one.noticed) < SAME_EVENT for one in earlier):
         return
-    recent = (one for one in log.lost if now - one.noticed < INTERMEDIATE_LIFE)
+    recent = (one for one in earlier if now - one.noticed < INTERMEDIATE_LIFE)
     lost = (*recent, LostRecords(signer=signer, noticed=now))
     host.save(host.paths.bootstrap_log, replace(log, lost=lost))
 
@@ -39,7 +40,7 @@ def current(state: State) -> Iterator[LostRecords]:
     """On the signer, yield the losses whose certificates etcd may still accept."""
     if state.authority is None:
         return
-    for loss in state.bootstrap_log.lost:
+    for loss in state.bootstrap_log.lost or ():
         is_recent = state.host.clock.now() - loss.noticed < INTERMEDIATE_LIFE
         created = (root.not_valid_before_utc + BACKDATED for root in state.roots)
         if is_recent and any(time <= loss.noticed for time in created):
