@@ -8,6 +8,7 @@ from pathlib import Path
 
 from keel.ports import Processes
 
+TABLE = Path("/proc/self/net/tcp6")  # ProcSubset=pid hides /proc/net.
 LISTEN = "0A"
 _PROCESS = re.compile(r'\("([^)]*)",pid=')
 """`ss` prints a process's name as it is, but ends the name at the first closing parenthesis."""
@@ -24,7 +25,7 @@ def _as_name(text: str) -> str:
     return re.sub(r"[^\w .@+-]", "?", text)
 
 
-def require_listener(port: int, user: str, *, table: Path = Path("/proc/net/tcp6")) -> None:
+def require_listener(port: int, user: str, *, table: Path = TABLE) -> None:
     """Raise OSError unless `user`, root or this process's user listens on this port of ::1."""
     trusted = {0, os.geteuid()}
     with suppress(KeyError):

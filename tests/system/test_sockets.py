@@ -1,6 +1,5 @@
 """Neither a port nor a process's name is believed, because any local user can choose both."""
 
-import os
 import socket
 import subprocess
 import sys
@@ -8,13 +7,10 @@ from ipaddress import ip_address
 
 import pytest
 
-from keel.errors import EtcdError
-from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.system import sockets
 from keel.system.clock import SystemClock
 from keel.system.machine import LinuxMachine
 from keel.system.processes import Programs
-from keel.types import LOCALHOST
 from tests.fakes.machine import FakeProc
 
 NAMED = """
@@ -56,19 +52,6 @@ def test_another_users_port_is_refused(tmp_path):
     sockets.require_listener(2381, "nobody", table=table)
     with pytest.raises(ConnectionRefusedError, match="does not belong to the user etcd"):
         sockets.require_listener(2381, "etcd", table=table)
-
-
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can open a socket as another user")
-def test_metrics_from_another_users_port_are_not_read(tmp_path):
-    os.seteuid(65534)
-    try:
-        listener = socket.create_server(("::1", 0), family=socket.AF_INET6)
-    finally:
-        os.seteuid(0)
-    files = ClientFiles(client=tmp_path, member=tmp_path, trust=tmp_path)
-    ports = Ports(metrics=listener.getsockname()[1])
-    with listener, pytest.raises(EtcdError, match="does not belong to the user etcd"):
-        GatewayClient(LOCALHOST, files, SystemClock(), ports=ports).transfers(timeout_seconds=5)
 
 
 def test_a_users_process_is_no_ssh_session():

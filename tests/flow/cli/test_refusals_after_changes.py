@@ -119,7 +119,7 @@ def test_recover_has_changed_the_member_list_when_it_finds_a_state_file_damaged(
 
 def test_reset_has_stopped_etcd_when_it_finds_a_state_file_damaged(world):
     die(world, "bc")
-    damage_on(world, "a", "snapshots", world.host("a").paths.etcd_cluster)
+    damage_on(world, "a", "stop etcd", world.host("a").paths.etcd_cluster)
     status, error = document(world, "a", "mesh etcd reset --dead b --dead c")
     assert (status, error["code"]) == (4, "state-corrupt")
 
