@@ -4,7 +4,7 @@
 order is systemd's: Environment=, then each file, and then UnsetEnvironment=. The variables that
 systemd gives to all services, as with DefaultEnvironment=, are left out.
 
-A pass's sandbox hides some directories, such as /root. So a file in an empty or unreadable
+A pass's sandbox hides some directories, such as /root. So a file below an empty or unreadable
 directory is neither read nor counted as missing.
 """
 
@@ -79,7 +79,7 @@ def _combine(
     loaded, missing = [], []
     for pattern, is_optional in patterns:
         found = _matching(files, root, pattern)
-        if not found and not is_optional and _names(files, (root / pattern.lstrip("/")).parent):
+        if not found and not is_optional and _is_visible(files, root / pattern.lstrip("/")):
             missing.append(pattern)
         for path in found:
             variables |= variables_of(files, path)
@@ -90,6 +90,12 @@ def _combine(
         if name not in unset and f"{name}={value}" not in unset
     }
     return Environment(variables=kept, loaded=tuple(loaded), missing=tuple(missing))
+
+
+def _is_visible(files: Files, path: Path) -> bool:
+    """Whether the nearest existing directory above the path shows any name."""
+    nearest = next(filter(files.exists, path.parents), None)
+    return nearest is not None and bool(_names(files, nearest))
 
 
 def variables_of(files: Files, path: Path) -> dict[str, str]:

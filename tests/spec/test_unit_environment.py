@@ -51,8 +51,16 @@ def test_the_lists_of_systemctl_show_are_unquoted(host):
 
 def test_only_a_required_file_in_a_visible_directory_is_missing(host):
     write(host, f"{DIR}/other", "")
+    (host.paths.root / "root").mkdir(exist_ok=True)  # The sandbox shows this directory empty.
     files = ((f"{DIR}/a", False), (f"{DIR}/b", True), ("/root/c", False), (f"{DIR}/*.d", False))
     assert of_unit(host, environment_files=files).missing == (f"{DIR}/a", f"{DIR}/*.d")
+
+
+def test_a_required_file_is_also_missing_with_its_directory(host):
+    write(host, f"{DIR}/other", "")
+    (host.paths.root / "root").mkdir(exist_ok=True)
+    files = ((f"{DIR}/gone/a", False), ("/root/hidden/b", False))
+    assert of_unit(host, environment_files=files).missing == (f"{DIR}/gone/a",)
 
 
 def test_no_value_is_in_the_repr(host):

@@ -117,5 +117,6 @@ def test_a_restart_is_judged_by_the_variables_that_systemd_would_pass(world):
 
 
 def test_a_file_that_the_sandbox_hides_does_not_prevent_a_restart(world):
+    (world.host("c").paths.root / "root").mkdir(exist_ok=True)  # The sandbox shows it empty.
     with_environment_file(world, None, path="/root/etcd.env")
     assert restart.restart(world.host("c"), world.loaded("c")) is None
