@@ -146,7 +146,7 @@ def _collect(
     with_etcd = [key for key in roles if roles[key] is not Role.NONE]
     # Before a cluster exists, a lost signer does no harm: a new root can be created.
     gone = lost(state) if with_etcd else None
-    waiting, obstacle = _local_waits(state, local, unit) if capable else ([], "")
+    waiting, obstacle = _local_waits(state, local, unit) if capable else (_if_unable(state), "")
     if local_plan.is_failing(waiting):
         roles = {**roles, node.key: Role.SILENT}
     waiting += enrol.pending_requests(state)
@@ -347,6 +347,16 @@ def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[lis
         return list(local_etcd.plan(state, local, unit).waiting), ""
     except Refused as error:
         return [_wait_for_operator(error)], error.rule
+
+
+def _if_unable(state: State) -> list[Waiting]:
+    """A member of the cluster has lost its package, for example together with keel's."""
+    if state.cluster.stage is Stage.IDLE or state.host.overlay.installed():
+        return []
+    from keel.mesh.etcd.cluster import non_member  # An ordinary status does not need this module.
+
+    why, remedy = non_member.why_unable(state.host) or ("", "")
+    return [Waiting(what="etcd on this node", waiting_for=OPERATOR, why=why, remedy=remedy)]
 
 
 def _wait_for_operator(error: KeelError) -> Waiting:
