@@ -72,6 +72,12 @@ def test_a_start_with_a_smaller_quota_waits_for_the_leader(smaller, late):
     assert running(smaller, "c") == 256
 
 
+def test_a_start_with_a_smaller_quota_asks_again_before_it_is_refused(smaller):
+    time_out(smaller, "c", "status", at="ab", count=2)
+    smaller.boot("c")
+    assert running(smaller, "c") == 256
+
+
 def test_a_start_that_the_quorum_needs_waits_for_no_answer(smaller):
     off(smaller, "a")
     time_out(smaller, "c", "status", "quota", at="b")

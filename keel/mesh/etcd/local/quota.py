@@ -31,6 +31,7 @@ from keel.record_types import StateRecord
 
 TOO_SMALL = "quota-too-small"
 HERE = "this node"
+PATIENT_SECONDS = 15.0
 MOST_ASKED = 3  # by the status, which must not wait long for dead members
 
 Statuses = Mapping[IPv6Address, EtcdStatus]
@@ -141,11 +142,8 @@ def unusable_in_cluster(state: State, own: EtcdStatus | None) -> Refused | None:
 def refuse_start(host: Host, quota_mb: int | None, others: Collection[IPv6Address]) -> None:
     """For the start guard (U2). A refusal starts a pass, which may install the cluster's quota."""
     path = host.paths.etcd_outgrown
-    statuses = _ask_until_leader(host, others) if quota_mb else {}
-    outgrown = _find_outgrown(host, quota_mb, statuses) if quota_mb else None
+    outgrown = _check_start(host, quota_mb, others) if quota_mb else None
     if outgrown is None:
-        if quota_mb and _must_hear_leader(host, quota_mb, others, statuses):
-            raise _size_unknown(quota_mb)
         if host.files.exists(path):
             host.files.remove(path)
         return
@@ -154,6 +152,16 @@ def refuse_start(host: Host, quota_mb: int | None, others: Collection[IPv6Addres
     if is_new:
         units.kick_tend(host)
     raise outgrown.refusal()
+
+
+def _check_start(host: Host, quota_mb: int, others: Collection[IPv6Address]) -> Outgrown | None:
+    """A start that would be refused asks again with more time, because the link may be slow."""
+    for seconds in (in_use.ASK_SECONDS, PATIENT_SECONDS):
+        statuses = _ask_until_leader(host, others, seconds)
+        outgrown = _find_outgrown(host, quota_mb, statuses)
+        if outgrown or not _must_hear_leader(host, quota_mb, others, statuses):
+            return outgrown
+    raise _size_unknown(quota_mb)
 
 
 def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Address]) -> None:
@@ -179,19 +187,23 @@ def _leads(status: EtcdStatus) -> bool:
     return status.leader == status.member_id
 
 
-def _ask_all(host: Host, members: Iterable[IPv6Address]) -> Statuses:
+def _ask_all(
+    host: Host, members: Iterable[IPv6Address], seconds: float = in_use.ASK_SECONDS
+) -> Statuses:
     """Return the statuses of the members whose etcd responds."""
     statuses = {}
     for address in members:
         with contextlib.suppress(EtcdError):
-            statuses[address] = host.etcd_at(address).status(timeout_seconds=in_use.ASK_SECONDS)
+            statuses[address] = host.etcd_at(address).status(timeout_seconds=seconds)
     return statuses
 
 
-def _ask_until_leader(host: Host, members: Iterable[IPv6Address]) -> Statuses:
+def _ask_until_leader(
+    host: Host, members: Iterable[IPv6Address], seconds: float = in_use.ASK_SECONDS
+) -> Statuses:
     statuses: dict[IPv6Address, EtcdStatus] = {}
     for address in members:
-        statuses.update(_ask_all(host, [address]))
+        statuses.update(_ask_all(host, [address], seconds))
         if _is_conclusive(statuses):
             break
     return statuses
