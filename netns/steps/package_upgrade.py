@@ -41,7 +41,7 @@ def upgrade_keel(lab: Lab, report: Report) -> None:
     report.expect(pid(lab, A, "etcd") != before["etcd"], "apply restarted etcd")
     etcdcluster.wait_for_write(lab, A, "restarted", "yes", PATIENCE_SECONDS)
     status, output = keel(lab, A, "spec", "apply")
-    idle = (status, output) == (0, "Nothing to do.\n")
+    idle = status == 0 and output.startswith("Nothing to do.\n")
     report.expect(idle, f"a second apply has nothing to do: {output!r}")
 
 

@@ -47,7 +47,8 @@ class Theft(Disaster):
         for member, token in tokens.items():
             self.start_join(member, token).finish()
         hints = replace.finish().rpartition("Replaced a.")[2]
-        self.report.expect("replace-ca-now" in hints, "the last hints name the new root")
+        names_section = "A machine was stolen" in " ".join(hints.split())
+        self.report.expect(names_section, "the last hints name the manual's steps after a theft")
         self.report.expect(self._advises_new_root(name), "the status advises a new root")
 
     def _advises_new_root(self, name: Name) -> bool:

@@ -118,7 +118,8 @@ def check_settings(site, vault):
     """conduct.py judges `apply` while `diff` is empty. A complete `apply` leaves no difference."""
     for machine in site.in_mesh():
         applied = vault.type(machine, "spec apply")
-        if applied.status == Exit.DONE and not applied.notes and applied.document["changed"]:
+        notes = [note for note in applied.notes if "settings are in force" not in note]
+        if applied.status == Exit.DONE and not notes and applied.document["changed"]:
             if left := vault.type(machine, "diff").document["differences"]:
                 raise Fault("apply has left a difference", f"{machine}: {left}")
             return  # The other members now need time to follow this change.
