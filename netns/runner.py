@@ -1,8 +1,8 @@
 """Runs scenarios, each in a separate process and lab.
 
 Invariants:
-(N1) A scenario passes if it ran and raised nothing. A scenario is never retried. Only the
-     measurement of the link before a scenario is repeated, once, if it is out of range (void).
+(N1) A scenario passes if it ran and raised nothing. A scenario is never retried. It starts only
+     once the standard link is measured to be in range, and is void if that never happens.
 (N2) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
      If the load distorts the standard link, the measurement before the scenario detects that.
      A heavy scenario counts as several. Appliances use CPU time even while they wait, so a run with
@@ -37,12 +37,12 @@ from netns.network.topology import Quality, names
 from netns.scenario import (
     SHORT,
     STANDARD,
-    Failed,
     Report,
     Scenario,
+    VoidLink,
     discover,
-    is_void,
     measure_link,
+    wait_for_standard_link,
 )
 from netns.steps import memory, mesh, releases
 from netns.uml import guest
@@ -99,7 +99,7 @@ def lab_name(scenario: Scenario, run: int) -> str:
     return f"check-{run}-{scenario.name.replace('_', '-')}"[:32].rstrip("-")
 
 
-def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
+def run_scenario(scenario: Scenario, run: int, seed: int) -> Result:
     """Create a lab, measure its link, run the scenario, and remove the lab."""
     report = Report(scenario.name)
     report.note("-- started")
@@ -109,7 +109,7 @@ def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
     why = ""
     try:
         with lab:
-            seed = _bring_up(lab, scenario, run, report, first_seed)
+            _bring_up(lab, scenario, run, report, seed)
             ran = {**lab.backends(), "seed": str(seed)}
             try:
                 releases.upgrade(lab, report, *scenario.upgraded)
@@ -137,12 +137,12 @@ def run_scenario(scenario: Scenario, run: int, first_seed: int) -> Result:
     )
 
 
-def run_in_guest(scenario: Scenario, run: int, first_seed: int) -> Result:
+def run_in_guest(scenario: Scenario, run: int, seed: int) -> Result:
     """Like run_scenario, but in a guest (N6). The result has the host's seconds and CPU time."""
     build_images([scenario])  # The checkout may have changed, and a guest cannot build.
     begun = time.monotonic()
     try:
-        result = guest.call(partial(run_scenario, scenario, run, first_seed))
+        result = guest.call(partial(run_scenario, scenario, run, seed))
     except guest.GuestFailed as error:
         Report(scenario.name).note(f"-- failed: {error}")
         result = Result(name=scenario.name, seconds=0, verdict="crashed", why=str(error))
@@ -302,26 +302,26 @@ def _take_down(scenario: Scenario, run: int) -> None:
     Lab(lab_name(scenario, run)).down()
 
 
-class VoidLink(Failed):
-    """Both measurements of the link were out of range."""
-
-
-def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report, first_seed: int) -> int:
-    """Boot the scenario's lab, and return the seed of the accepted link. Raises VoidLink."""
+def _bring_up(lab: Lab, scenario: Scenario, run: int, report: Report, seed: int) -> None:
+    """Boot the scenario's lab, or load it from a snapshot. Raises VoidLink."""
     if not scenario.joined and not scenario.saved:
-        return _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
+        _boot(lab, scenario, seed)
+        _check_link(lab, scenario, report)
+        return
     saved = snapshot_name(scenario, run)
     with image.one_at_a_time(saved):
         if not has_snapshot(saved):
-            seed = _measured(lab, scenario, report, first_seed, partial(_boot, lab, scenario))
+            _boot(lab, scenario, seed)
+            _check_link(lab, scenario, report)
             try:
                 _prepare(lab, scenario, report)
             except BaseException:
                 lab.collect_failure()
                 raise
             lab.save(saved)
-            return seed
-    return _measured(lab, scenario, report, first_seed, partial(_load, lab, scenario, saved))
+            return
+    _load(lab, scenario, saved, seed)
+    _check_link(lab, scenario, report)
 
 
 def _prepare(lab: Lab, scenario: Scenario, report: Report) -> None:
@@ -339,20 +339,10 @@ def _set_links(lab: Lab, quality: Quality) -> None:
         lab.set_link(name, quality)
 
 
-def _measured(
-    lab: Lab, scenario: Scenario, report: Report, first_seed: int, start: Callable[[int], None]
-) -> int:
-    for seed in (first_seed, first_seed + 1):  # The second seed is for a void link (N1).
-        start(seed)
-        report.note(lab.describe())
-        if scenario.link != STANDARD or scenario.members < 2:
-            return seed
-        pings = measure_link(lab, names(scenario.members))
-        report.note(f"link: {pings}")
-        if not is_void(pings):
-            return seed
-        report.note("the link's delay or loss is out of range")
-    raise VoidLink("the link's delay or loss was out of range in both measurements")
+def _check_link(lab: Lab, scenario: Scenario, report: Report) -> None:
+    report.note(lab.describe())
+    if scenario.link == STANDARD and scenario.members > 1:
+        wait_for_standard_link(partial(measure_link, lab, names(scenario.members)), report)
 
 
 def _load(lab: Lab, scenario: Scenario, saved: str, seed: int) -> None:

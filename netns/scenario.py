@@ -50,10 +50,15 @@ PINGS = 400
 RTT_MS = (225.0, 290.0)
 LOSS_PERCENT = (0.5, 8.0)
 OUTLIERS = 0.01  # The fraction of round trips that may be out of range because of load.
+LINK_MEASUREMENTS = 40  # Each takes about four seconds.
 
 
 class Failed(AssertionError):
     """A scenario's expectation did not hold."""
+
+
+class VoidLink(Failed):
+    """Every measurement of the standard link was out of range."""
 
 
 class Report:
@@ -182,3 +187,17 @@ def is_void(pings: Pings) -> bool:
     outside = sum(not low <= time <= high for time in pings.times_ms)
     least, most = LOSS_PERCENT
     return outside > OUTLIERS * pings.sent or not least <= pings.loss_percent <= most
+
+
+def wait_for_standard_link(measure: Callable[[], Pings], report: Report) -> None:
+    """Measure until the link is in range. Raises VoidLink.
+
+    While many appliances boot or join, the machine may delay packets for a minute.
+    """
+    for _ in range(LINK_MEASUREMENTS):
+        pings = measure()
+        if not is_void(pings):
+            report.note(f"link: {pings}")
+            return
+        report.note(f"link: {pings}, which is out of range")
+    raise VoidLink(f"the link's delay or loss was out of range in {LINK_MEASUREMENTS} measurements")

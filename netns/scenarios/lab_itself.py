@@ -4,7 +4,7 @@ import statistics
 
 from netns.machines.lab import Lab
 from netns.network.topology import INTERFACE, Name, Quality, names, node
-from netns.scenario import STANDARD, Report, is_void, measure_link, ping
+from netns.scenario import STANDARD, Report, measure_link, ping, wait_for_standard_link
 
 NAME = "lab_itself"
 LINK = "125ms,12.5ms,1%"
@@ -58,10 +58,7 @@ def qualities(lab: Lab, report: Report) -> None:
     report.expect(bool(ping(lab, A, moved, 10).times_ms), f"b moved to {moved}")
     report.expect(not ping(lab, A, TO_B[0], 10).times_ms, "b's old address does not respond")
     lab.move(B, 0)
-    pings = measure_link(lab, (A, B, C))
-    if is_void(pings):  # the machine may have been busy for a moment
-        pings = measure_link(lab, (A, B, C))
-    report.expect(not is_void(pings), f"the standard link is restored: {pings}")
+    wait_for_standard_link(lambda: measure_link(lab, (A, B, C)), report)
 
 
 def first_packets(lab: Lab, report: Report) -> None:

@@ -4,6 +4,8 @@ import signal
 import time
 from dataclasses import replace
 
+import pytest
+
 from netns.commands.check import exit_status, mismatches, table
 from netns.images.sources import require_commit
 from netns.runner import (
@@ -15,7 +17,18 @@ from netns.runner import (
     snapshot_name,
     without_history,
 )
-from netns.scenario import STANDARD, Failed, Pings, Report, discover, is_void, load, parse_pings
+from netns.scenario import (
+    STANDARD,
+    Failed,
+    Pings,
+    Report,
+    VoidLink,
+    discover,
+    is_void,
+    load,
+    parse_pings,
+    wait_for_standard_link,
+)
 from tests.cases import cases
 
 ANSWERS = """\
@@ -54,6 +67,18 @@ def test_pings_are_parsed_and_a_duplicate_reply_counts_once():
 )
 def test_a_link_is_void_when_it_is_not_the_standard_bad_one(pings, void):
     assert is_void(pings) is void
+
+
+def test_a_scenario_waits_until_the_load_no_longer_delays_the_link(capsys):
+    measurements = [make_pings(outside=200)] * 10 + [make_pings(), make_pings(lost=400)]
+    wait_for_standard_link(lambda: measurements.pop(0), Report("one"))
+    assert len(measurements) == 1
+    assert capsys.readouterr().out.count("out of range") == 10
+
+
+def test_a_link_that_stays_out_of_range_is_void():
+    with pytest.raises(VoidLink):
+        wait_for_standard_link(lambda: make_pings(lost=0), Report("one"))
 
 
 def test_a_scenario_that_is_missing_or_not_required_fails():
