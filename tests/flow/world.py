@@ -402,7 +402,9 @@ class World:
     def _receive(
         self, node: FakeNode, path: str, source: IPv6Address, body: bytes
     ) -> tuple[int, bytes]:
-        handlers = self._handlers.setdefault(node.name, etcd.doors())
+        if node.name not in self._handlers:
+            self._handlers[node.name] = etcd.doors()
+        handlers = self._handlers[node.name]
         host = fence.narrowed(node)
         return dispatch.receive(host, self.spec(node.name), handlers, path, source, body)
 

@@ -20,6 +20,7 @@ from keel.mesh.node import spec_file, store
 from tests.fakes import etcd as fake_etcd
 
 PURE = {
+    "keel.argument_types": ("_bare",),
     "keel.codec": ("loads",),
     "keel.mesh.etcdpki.bundle": ("parse_bundle", "from_der"),
     "keel.mesh.etcdpki.certs": (
@@ -37,8 +38,9 @@ PURE = {
     "keel.mesh.membership.addressing": ("address_of", "prefix_of"),
     "keel.mesh.membership.dsse": ("decode", "reopen"),
     "keel.mesh.membership.key_pairs": ("passphrase_pair", "signing_pair", "wg_pair"),
+    "keel.spec.unit_syntax": ("entries_in", "variables_in"),
 }
-"""Functions whose arguments and results are immutable, by their module."""
+"""Functions whose arguments are immutable, and whose results nobody changes, by their module."""
 STATE = ("var/lib/keel/mesh", "etc/keel")
 
 
