@@ -93,7 +93,7 @@ def bootstrap_without_room(lab: Lab, report: Report, token: str) -> None:
     report.expect(tried.exit == DONE, f"c joins with the same token: {tried}")
     etcdcluster.wait_for_voters(lab, (A, C))
     etcdcluster.wait_for_write(lab, A, "without", "b", PATIENCE_SECONDS)
-    report.expect(True, "a and c serve without b")
+    report.note("a and c serve without b")
     done = lab.exec(B, ["keel", "mesh", "sync", "--json"], check=False)
     expect_disk_full(report, "b's sync", done.returncode, json.loads(done.stdout or "{}"))
     report.expect("sync-failed" in warnings(lab, B), "b warns about the failed sync")
@@ -136,7 +136,7 @@ def etcd_without_room(lab: Lab, report: Report) -> None:
     big_values(lab, A)
     lab.wait(lambda: stopped(lab, C), PATIENCE_SECONDS, "c's etcd to stop on the full disk")
     etcdcluster.wait_for_write(lab, A, "narrow", "c", PATIENCE_SECONDS)
-    report.expect(True, "c's etcd has stopped; a and b serve")
+    report.note("c's etcd has stopped; a and b serve")
     lab.wait(
         lambda: "etcd-down" in warnings(lab, C),
         PATIENCE_SECONDS,
@@ -172,7 +172,7 @@ def quota_reached(lab: Lab, report: Report) -> None:
     lab.exec(C, ["systemctl", "mask", "--now", "etcd.service"])
     report.note(lab.exec(A, ["sh", "-euc", runbook()]).stdout.strip())
     etcdcluster.wait_for_write(lab, A, "more", "1", PATIENCE_SECONDS)
-    report.expect(True, "after the manual's commands, etcd accepts writes")
+    report.note("after the manual's commands, etcd accepts writes")
     lab.exec(C, ["systemctl", "unmask", "etcd.service"])
     lab.exec(C, etcdcluster.TEND, check=False)
     etcdcluster.wait_for_voters(lab, (C,))

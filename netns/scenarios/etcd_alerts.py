@@ -212,7 +212,7 @@ def is_sending(lab: Lab) -> bool:
 def events(lab: Lab, report: Report, wanted: list[str], what: str) -> None:
     has_events = partial(tends_until, lab, lambda: received(lab, CODE) == both(wanted))
     lab.wait(has_events, ALERT_SECONDS, f"{what}: {wanted}")
-    report.expect(True, f"{what}: {', '.join(wanted)}")
+    report.note(f"{what}: {', '.join(wanted)}")
 
 
 def both(wanted: list[str]) -> dict[str, list[str]]:

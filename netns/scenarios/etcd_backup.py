@@ -50,7 +50,7 @@ backup:
 def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         lab.wait(partial(has_snapshot, lab, name), PATIENCE_SECONDS, f"{name} to have a snapshot")
-    report.expect(True, "every member took a snapshot automatically")
+    report.note("every member took a snapshot automatically")
     etcdcluster.wait_for_write(lab, A, "first", "by a", PATIENCE_SECONDS)
     lab.exec(A, ["sh", "-c", FILL])
     held = count(lab)
@@ -115,7 +115,7 @@ def decrypted_copy(lab: Lab, report: Report, held: int) -> str:
     argv = ["keel", "mesh", "etcd", "backup", "open", sealed, "--key", "/root/key", "--to", opened]
     lab.exec(A, argv)
     lab.exec(A, ["cmp", opened, str(taken["path"])])
-    report.expect(True, "the decrypted copy equals the snapshot")
+    report.note("the decrypted copy equals the snapshot")
     return opened
 
 

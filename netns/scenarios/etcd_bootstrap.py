@@ -148,11 +148,11 @@ def bootstrap(lab: Lab, report: Report) -> None:
             etcdcluster.BOOTSTRAP_SECONDS,
             f"{name}'s status to show the cluster's ID",
         )
-    report.expect(True, f"keel computed the same cluster ID as etcd: {found.identity}")
+    report.note(f"keel computed the same cluster ID as etcd: {found.identity}")
     lab.wait(
         partial(lists_voters, lab), etcdcluster.BOOTSTRAP_SECONDS, "a's status to list three voters"
     )
-    report.expect(True, "status --json lists three voters")
+    report.note("status --json lists three voters")
 
 
 def third_join(lab: Lab, report: Report) -> None:

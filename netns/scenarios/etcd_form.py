@@ -203,7 +203,7 @@ def member_cut_once(lab: Lab, report: Report) -> bool:
         status = pool.submit(mesh.status, lab, cut)
         wrote = (lab, other, "cut", f"while {cut} was cut", PATIENCE_SECONDS)
         pool.submit(etcdcluster.wait_for_write, *wrote).result()
-        report.expect(True, f"the other members accept a write while {cut} is cut off")
+        report.note(f"the other members accept a write while {cut} is cut off")
         report.expect(read.result().returncode != 0, f"{cut} serves no linearizable read")
         expect_no_leader(report, cut, status.result())
     lab.heal(cut)

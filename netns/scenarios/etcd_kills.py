@@ -113,7 +113,7 @@ def third_confirmed_and_dead(lab: Lab, report: Report, token: str) -> None:
     etcdcluster.wait_for_voters(lab, (A, B))
     for name in (A, B):
         etcdcluster.wait_for_write(lab, name, f"by-{name}", "without c", PATIENCE_SECONDS)
-    report.expect(True, "a and b both accept writes")
+    report.note("a and b both accept writes")
     before = etcdcluster.cluster(lab, A).identity
     three_hours_pass(lab)
     lab.start(C)
@@ -164,7 +164,7 @@ def wiped(lab: Lab, report: Report) -> None:
         lab.wait(partial(refuses, lab, name), PATIENCE_SECONDS, f"{name}'s guard to refuse")
         is_reported = partial(reports_missing_data, lab, name)
         lab.wait(is_reported, PATIENCE_SECONDS, f"{name}'s status to report the missing data")
-        report.expect(True, f"{name}: the guard refuses, and status shows the reason")
+        report.note(f"{name}: the guard refuses, and status shows the reason")
         report.expect(not on_disk(lab, name, "var/lib/keel-etcd/data/member"), f"{name}: no data")
     write = etcdcluster.etcdctl(lab, C, "put", "lost", "quorum", check=False)
     report.expect(write.returncode != 0, "a write fails, as there is no quorum and no new cluster")

@@ -50,7 +50,7 @@ def live(lab: Lab, report: Report) -> str:
         lab.wait(
             partial(voter_by_keel, lab, name), PATIENCE_SECONDS, f"{name}'s status to show a voter"
         )
-    report.expect(True, "status shows the phase `voter` on every member")
+    report.note("status shows the phase `voter` on every member")
     stolen = shrink(lab, report, D)
     etcdcluster.expect_one_cluster(lab, report, (A, B, C), "shrunk")
     writer.judge(report, (A, B, C))
@@ -87,7 +87,7 @@ def grow(lab: Lab, report: Report, name: Name) -> None:
         PATIENCE_SECONDS,
         "the signer to log the promotion",
     )
-    report.expect(True, f"the signer's journal: {promotion_line(lab, name)}")
+    report.note(f"the signer's journal: {promotion_line(lab, name)}")
 
 
 def shrink(lab: Lab, report: Report, name: Name) -> str:
@@ -220,7 +220,7 @@ def refuses(lab: Lab, report: Report, name: Name, stolen: str) -> None:
         PATIENCE_SECONDS,
         f"{name}'s etcd to reject the revoked certificate",
     )
-    report.expect(True, f"{name}'s etcd rejects d's certificate after {took:.0f} s")
+    report.note(f"{name}'s etcd rejects d's certificate after {took:.0f} s")
 
 
 def accepts(lab: Lab, name: Name, stolen: str) -> bool:

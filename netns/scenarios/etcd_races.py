@@ -63,7 +63,7 @@ def party_off(lab: Lab, report: Report) -> None:
     report.expect(not found["self"]["capable"], f"d joined without etcd: {found['etcd']['phase']}")
     lab.kill(B)
     mesh.join(lab, C, mesh.invite(lab, A))
-    report.expect(True, "c joined while b was off")
+    report.note("c joined while b was off")
     lab.wait(
         partial(_waits_for, lab, A, B),
         etcdcluster.BOOTSTRAP_SECONDS,

@@ -52,7 +52,7 @@ def run(lab: Lab, report: Report) -> None:
         renewed(lab, report, name, before[name])
     not_served(lab, report, before[B])
     lab.wait(lambda: crl_number(lab, C) > crl, PASS_SECONDS, "c to have a newer CRL")
-    report.expect(True, f"the signer signed CRL {crl_number(lab, C)}, and c has it; before: {crl}")
+    report.note(f"the signer signed CRL {crl_number(lab, C)}, and c has it; before: {crl}")
     lab.exec(A, ["touch", STOP])
     document = json.loads(running.communicate(timeout=PATIENCE_SECONDS)[0])
     fine = not document["failures"] and document["made"] > SOME
@@ -61,7 +61,7 @@ def run(lab: Lab, report: Report) -> None:
     report.expect(after == pids, f"no etcd was restarted: {after}")
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "renewed")
     etcdcluster.wait_for_write(lab, B, "restarted", "1", PATIENCE_SECONDS)
-    report.expect(True, "b's etcd accepts a write after its restart with the new certificate")
+    report.note("b's etcd accepts a write after its restart with the new certificate")
 
 
 def use_other_certificate(lab: Lab) -> None:
@@ -90,7 +90,7 @@ def not_served(lab: Lab, report: Report, before: tuple[str, str]) -> None:
     renewed(lab, report, B, before)
     cleared = partial(after_a_pass, lab, B, lambda: "renewal-not-served" not in failures(lab))
     lab.wait(cleared, PASS_SECONDS, "b's failure to clear")
-    report.expect(True, "b's failure is cleared")
+    report.note("b's failure is cleared")
 
 
 def failures(lab: Lab) -> list[str]:

@@ -46,7 +46,7 @@ def run(lab: Lab, report: Report) -> None:
     report.expect(replaced, f"a is offline: {output.strip()}")
     lab.wait(partial(signs, lab, C, B), PATIENCE_SECONDS, "c to accept b as the signer")
     lab.wait(partial(provided, lab, C), PATIENCE_SECONDS, "b to sign for c")
-    report.expect(True, "b signs a certificate for a program on c")
+    report.note("b signs a certificate for a program on c")
     same = {name: main_pid(lab, name) for name in (B, C)} == pids
     report.expect(same, "no etcd was restarted")
     comes_back(lab, report)
@@ -54,7 +54,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(C, etcdcluster.without_passes("sh", "-euc", lost))
     lab.exec(C, ["keel", "mesh", "etcd", "recover", "--replace"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    report.expect(True, "the new signer has replaced c in the cluster")
+    report.note("the new signer has replaced c in the cluster")
     output = lab.exec(B, [*SIGNER, "move", A]).stdout
     report.expect(output == "The signer is now a.\n", f"b moves the keys to a: {output.strip()}")
     for name in EVERYONE:

@@ -109,7 +109,7 @@ def one_roster(lab: Lab, report: Report) -> None:
     """`keel mesh sync` reaches every member, and then all members have the same records."""
     for name in EVERYONE:
         lab.wait(partial(reaches_all, lab, name), PATIENCE_SECONDS, f"{name} to reach all members")
-    report.expect(True, "each member syncs with the other two")
+    report.note("each member syncs with the other two")
     seconds = lab.wait(partial(rosters_are_equal, lab), PATIENCE_SECONDS, "the rosters to be equal")
     report.note(f"all members have the same roster {seconds:.1f} s later")
 

@@ -113,7 +113,7 @@ def confirmed_by_members(lab: Lab, report: Report) -> None:
         PATIENCE_SECONDS,
         "a to have b's new endpoint",
     )
-    report.expect(True, f"a has b at {new} {took:.1f} s later")
+    report.note(f"a has b at {new} {took:.1f} s later")
     timer = lab.exec(B, ["systemctl", "is-active", "keel-window.timer"], check=False).stdout
     report.expect(timer == "inactive\n", "b's timer is gone")
     same = lab.exec(B, ["keel", "diff"], check=False)

@@ -87,7 +87,7 @@ def roamed(lab: Lab, report: Report) -> None:
     )
     up_there = partial(is_up_at, lab, new)
     lab.wait(up_there, PATIENCE_SECONDS, "c to be up at the endpoint that was learned")
-    report.expect(True, f"c roamed to {new} in {seconds:.1f} s")
+    report.note(f"c roamed to {new} in {seconds:.1f} s")
     lab.exec(A, ["keel", "mesh", "up"])
     lab.exec(A, ["keel", "mesh", "sync"], check=False)
     stays = seen(lab, A, C)["endpoint"]
@@ -122,7 +122,7 @@ def by_hand(lab: Lab, report: Report) -> None:
     lab.exec(B, ["systemctl", "start", "keel-mesh-sync.timer", "keel-mesh-sync.service"])
     repaired = partial(warns_of_none, lab, faults)
     lab.wait(repaired, PATIENCE_SECONDS, "the sync to repair the faults")
-    report.expect(True, "the sync has repaired the faults")
+    report.note("the sync has repaired the faults")
     lab.wait(lambda: not mesh.status(lab, B)["warnings"], PATIENCE_SECONDS, "b's warnings to clear")
     mesh.wait_until_whole(lab, EVERYONE)
 

@@ -48,7 +48,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         fine = partial(finds_nothing, lab, name)
         lab.wait(fine, PATIENCE_SECONDS, f"{name}'s status to find nothing wrong")
-    report.expect(True, "`status --check` passes on every member")
+    report.note("`status --check` passes on every member")
     restarts(lab, report)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "proxy")
 

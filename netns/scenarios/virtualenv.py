@@ -39,7 +39,7 @@ def run(lab: Lab, report: Report) -> None:
     lab.reboot(B)
     etcdcluster.wait_for_voters(lab, (B,))
     mesh.wait_until_whole(lab, everyone)
-    report.expect(True, "with its state on a data disk, b is a voter again after a reboot")
+    report.note("with its state on a data disk, b is a voter again after a reboot")
     leave(lab, report)
 
 
@@ -50,7 +50,7 @@ def leave(lab: Lab, report: Report) -> None:
     mesh.wait_until_whole(lab, (A, B))
     mesh.join(lab, C, mesh.invite(lab, A))
     mesh.wait_until_whole(lab, (A, B, C))
-    report.expect(True, "c joined again")
+    report.note("c joined again")
     etcdcluster.wait_for_voters(lab, (C,))
     uninstall.follow_manual(lab, C, pip=True)
     paths = uninstall.inventory(lab, C)

@@ -50,7 +50,8 @@ def test_a_message_leaves_nothing_on_disk_and_may_come_twice(world):
     """So a node with a full disk can still respond."""
     state = world.host("a").paths.mesh.parent
     before = {path: path.stat().st_mtime_ns for path in state.rglob("*")}
-    assert post_hello(world, "b") == post_hello(world, "b")
+    first = post_hello(world, "b")
+    assert post_hello(world, "b") == first
     assert {path: path.stat().st_mtime_ns for path in state.rglob("*")} == before
 
 

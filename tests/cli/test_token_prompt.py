@@ -23,7 +23,7 @@ def read_from(stdin):
 def test_a_file_may_be_wrapped_and_indented(tmp_path):
     path = tmp_path / "token"
     path.write_text(f"\n  {TOKEN[:60]}\n  {TOKEN[60:]}  \r\n")
-    assert prompt.read_token(str(path)) == prompt.read_token(str(path))
+    assert prompt.read_token(str(path)) == read_from(piped(TOKEN.encode()))
 
 
 def test_a_huge_or_binary_file_is_no_token(tmp_path):

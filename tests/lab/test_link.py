@@ -65,7 +65,8 @@ def test_a_rate_spaces_the_packets_and_a_full_buffer_drops_them():
 
 
 def test_the_seed_determines_delays_and_losses():
-    assert arrivals_ms(make_shaper(BAD), 500) == arrivals_ms(make_shaper(BAD), 500)
+    first = arrivals_ms(make_shaper(BAD), 500)
+    assert arrivals_ms(make_shaper(BAD), 500) == first
     assert arrivals_ms(make_shaper(BAD), 500) != arrivals_ms(make_shaper(BAD, seed=2), 500)
 
 

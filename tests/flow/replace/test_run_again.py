@@ -104,7 +104,8 @@ def test_the_hint_tells_a_dead_new_machine_from_the_old_one(tmp_path):
 def test_a_removed_member_can_be_named_by_its_address(tmp_path):
     world = signer_dead(tmp_path)
     address = world.loaded("a").address.compressed
-    assert tokens(replace(world, "b", address)) == tokens(replace(world, "b", address))
+    first = tokens(replace(world, "b", address))
+    assert tokens(replace(world, "b", address)) == first
 
 
 def test_the_dry_run_of_a_repeated_command_says_what_the_command_would_print(tmp_path):

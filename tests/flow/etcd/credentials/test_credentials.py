@@ -539,7 +539,8 @@ def refused_by_signer(world, name, key):
 
 
 def test_the_signer_repeats_its_answer_and_limits_the_number_of_programs(world, monkeypatch):
-    assert ask(world, "p0", "0") == ask(world, "p0", "0")
+    first = ask(world, "p0", "0")
+    assert ask(world, "p0", "0") == first
     assert refused_by_signer(world, "p0", "") == "credential-request"
     assert refused_by_signer(world, "p1", "0") == "credential-key"
     for number in range(1, 8):
