@@ -11,12 +11,13 @@ from collections.abc import Sequence
 from functools import partial
 
 from netns.benches import rows
-from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
+from netns.benches.cuts import SETTLE_SECONDS, Say
 from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.steps import alerts, etcdcluster
+from netns.steps.leaders import leader_of
 
 CODE = "etcd-no-quorum"
 GOAL_SECONDS = 120.0

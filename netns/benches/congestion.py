@@ -1,4 +1,4 @@
-"""Measures what BBR on keel's routes gains on the slow link, and what it costs elsewhere.
+"""Measures what BBR gains on the slow link, and what it costs on a narrow uplink.
 
 Each round boots four appliances. keel's cluster runs on three of them, and the fourth joins it.
 Then a new cluster of bare etcd does the same for each reference, with that algorithm on the routes.
@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeVar
 
 from netns.benches import bare, load, relay, rows
-from netns.benches.cuts import Say, leader_of
+from netns.benches.cuts import Say
 from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.router import Router
-from netns.network.topology import Family, Mode, Name, Nat, Quality, names, parse_quality
+from netns.network.topology import Family, Name, Nat, Quality, names, parse_quality
 from netns.scenario import SHORT, STANDARD, Failed, measure_link
-from netns.steps import batches, etcdcluster, mesh, rekeying, tunnels
+from netns.steps import etcdcluster, mesh, rekeying
+from netns.steps.leaders import leader_of
 
 T = TypeVar("T")
 
@@ -33,8 +34,7 @@ REFERENCES = {CUBIC: "cubic", BBR: "bbr"}
 KEEL_DATA = "/var/lib/keel-etcd/data"
 DATABASE_BYTES = 30_000_000
 COPY_SECONDS, WRITE_SECONDS = 40, 20
-COPY_GOAL, WRITES_GOAL, FAST_GOAL = 15, 5, 0.9
-FAST_LINKS = (Quality(), SHORT)
+COPY_GOAL, WRITES_GOAL = 15, 5
 LONG_LINK = parse_quality("125ms,0ms,0%")
 UPLINK_BYTES, UPLINK_BUFFER_SECONDS = 250_000, 0.05
 UPLINK_SECONDS = 30
@@ -90,34 +90,7 @@ def gains(lab: Lab, rounds: int, out: Say) -> list[Row]:
     ]
 
 
-def costs(lab: Lab, rounds: int, out: Say) -> Iterator[Row]:
-    yield from fast_links(lab, rounds, out)
-    yield from narrow_uplink(lab, rounds, out)
-
-
-def fast_links(lab: Lab, rounds: int, out: Say) -> Iterator[Row]:
-    """Send one TCP stream through the mesh, with BBR and with CUBIC on the routes."""
-    lab.up(mode=Mode.CLOUD, base="nebula")
-    address = tunnels.join_through_first(lab, VOTERS).addresses[C]
-    batches.wait_until_allowed(lab, *VOTERS)
-    relay.start_iperf(lab)
-    for link in FAST_LINKS:
-        set_links(lab, link)
-        found: dict[str, list[float]] = {"bbr": [], "cubic": []}
-        for algorithm in ("bbr", "cubic", "cubic", "bbr") * rounds:  # This order cancels a drift.
-            bare.without_keel(lab, VOTERS, algorithm)
-            done = relay.transfer(lab, address, relay.FAST_SECONDS, algorithm, is_relayed=False)
-            found[algorithm].append(done.megabits)
-        out(f"link {link}: load {os.getloadavg()[0]:.1f}")
-        yield Row(
-            what=f"one TCP stream, round trip {2 * link.delay_ms:g} ms, no loss (Mbit/s)",
-            keel=f"bbr: {rows.summary(found['bbr'], 0)}",
-            beside=f"cubic: {rows.summary(found['cubic'], 0)}",
-            goal=rows.at_least(found["bbr"], found["cubic"], FAST_GOAL),
-        )
-
-
-def narrow_uplink(lab: Lab, rounds: int, out: Say) -> list[Row]:
+def costs(lab: Lab, rounds: int, out: Say) -> list[Row]:
     """The leader b sends a copy through a router, whose one queue also holds b's heartbeats.
 
     A client writes during the first half. During the second half, c downloads from b with CUBIC,

@@ -9,7 +9,6 @@ first committed write. Both remaining members attempt that write in a loop.
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +20,7 @@ from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.network.topology import Name
 from netns.steps import etcdcluster
+from netns.steps.leaders import leader_of
 
 CUT_SECONDS = 120.0
 PATIENCE = 30.0
@@ -136,18 +136,6 @@ def _settle(side: Side, names: Sequence[Name], healed: Name, mark: str) -> None:
     time.sleep(SETTLE_SECONDS)
 
 
-def leader_of(lab: Lab, names: Sequence[Name]) -> Name:
-    """The member that reports itself as leader. Raises TimeoutError without one."""
-    found: list[Name] = []
-
-    def led() -> bool:
-        found[:] = [name for name in names if _leads(lab, name)]
-        return len(found) == 1
-
-    lab.wait(led, LOOP_SECONDS, "one leader")
-    return found[0]
-
-
 def common_follower(leaders: Sequence[Name], names: Sequence[Name]) -> Name:
     """Return the last member that is a follower in both clusters. One of three always is."""
     return next(name for name in reversed(names) if name not in leaders)
@@ -177,21 +165,10 @@ def table(keel: Side, bare: Side) -> list[Row]:
     ]
 
 
-def says_it_leads(output: str) -> bool:
-    """Whether the output of `etcdctl endpoint status -w json` is a leader's."""
-    status = json.loads(output)[0]["Status"]
-    return bool(status["header"]["member_id"] == status.get("leader", 0))
-
-
 def bounded(values: Sequence[float]) -> str:
     """Format durations. A duration that timed out is shown as a lower bound."""
     shown = (f"> {PATIENCE:.0f}" if one >= PATIENCE else f"{one:.2f}" for one in values)
     return ", ".join(shown)
-
-
-def _leads(lab: Lab, name: Name) -> bool:
-    done = etcdcluster.etcdctl(lab, name, "endpoint", "status", "-w", "json", check=False)
-    return done.returncode == 0 and says_it_leads(done.stdout)
 
 
 def _moment(loop: Popen[str], seconds: float) -> float:

@@ -39,7 +39,6 @@ class Setting:
 
 
 SLOW = Setting(link=STANDARD, election_ms=5000, goal_seconds=60)
-SHORT_LOCK = Setting(link=STANDARD, election_ms=2100, goal_seconds=35)
 FAST = Setting(link=failover.LINK, election_ms=failover.ELECTION_MS, goal_seconds=30)
 
 

@@ -12,13 +12,14 @@ import time
 from collections.abc import Sequence
 from itertools import pairwise
 
-from netns.benches import reboot, rows
-from netns.benches.cuts import SETTLE_SECONDS, Say, leader_of
+from netns.benches import rows
+from netns.benches.cuts import SETTLE_SECONDS, Say
 from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, parse_quality
-from netns.steps import etcdcluster, etcdoptions, rekeying
+from netns.steps import etcdcluster, etcdoptions, reboots, rekeying
+from netns.steps.leaders import leader_of
 
 ELECTION_MS = 1500
 LINK = parse_quality("20ms,2ms,0.5%")
@@ -50,13 +51,13 @@ def measure(lab: Lab, names: Sequence[Name], rounds: int, idle: float, out: Say)
 
 def kill(lab: Lab, leader: Name, others: Sequence[Name]) -> float:
     """Cut the leader's power while clients write, and return the pause in seconds."""
-    clients = [reboot.start_client(lab, name) for name in others]
-    time.sleep(reboot.MARGIN_SECONDS)
+    clients = [reboots.start_client(lab, name) for name in others]
+    time.sleep(reboots.MARGIN_SECONDS)
     lab.cut(leader)  # A dying appliance would otherwise close its connections.
     lab.kill(leader)
     for name in others:
         etcdcluster.wait_for_write(lab, name, "killed", leader, PATIENCE_SECONDS)
-    time.sleep(reboot.MARGIN_SECONDS)
+    time.sleep(reboots.MARGIN_SECONDS)
     seen = [json.loads(client.communicate(timeout=PATIENCE_SECONDS)[0]) for client in clients]
     lab.heal(leader)
     times = (sorted(one["acknowledged"]) for one in seen)

@@ -1,4 +1,4 @@
-"""Measures a voter's idle traffic and etcd's memory, with keel and then with bare etcd.
+"""Measures a voter's idle traffic, with keel and then with bare etcd.
 
 Both clusters run on the same appliances. The traffic is counted on the underlay, so it includes
 WireGuard's headers.
@@ -6,30 +6,23 @@ WireGuard's headers.
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import TypeVar
 
-from netns import inside
 from netns.benches import bare, rows
-from netns.benches.cuts import leader_of
 from netns.benches.rows import Row
-from netns.machines.lab import ExecFailed, Lab
+from netns.machines.lab import Lab
 from netns.network.topology import Name
 from netns.steps import etcdcluster
 from netns.steps.tunnels import Counter
 
 T = TypeVar("T")
 
-FILL = Path(inside.__file__).parent / "fill_keys.py"
 SETTLE_SECONDS = 45.0  # The passes that follow a join end within this time.
 MONTH_SECONDS = 30 * 86400
 RATIO = 1.1
-VALUE_BYTES = 500_000
-VALUES = 240  # about half of the default quota
 NEW_CONNECTION = "tcp dport 2380 tcp flags == syn"
 
 
@@ -71,31 +64,6 @@ def traffic(lab: Lab, names: Sequence[Name], seconds: float) -> list[Row]:
             beside=f"bare etcd {theirs.connections:.2f}",
         ),
     ]
-
-
-def memory(lab: Lab, names: Sequence[Name]) -> Row:
-    def measure(unit: str) -> str:
-        peaks = [peak_mebibytes(lab, names, unit)]
-        leader = leader_of(lab, names)
-        for prefix, count in (("half/", VALUES), ("full/", 2 * VALUES)):
-            argv = ["python3", "-", prefix, "0", str(count), str(VALUE_BYTES)]
-            done = lab.exec(leader, argv, input=FILL.read_text(), check=False)
-            if done.returncode and "database space exceeded" not in done.stderr:
-                raise ExecFailed(leader, argv, done)
-            peaks.append(peak_mebibytes(lab, names, unit))
-        etcdcluster.etcdctl(lab, leader, "alarm", "disarm")
-        return rows.listed(peaks, 0)
-
-    ours, theirs = with_both(lab, names, measure)
-    what = "etcd's peak memory with values of 500 kB: empty, half full and full (MiB)"
-    return Row(what=what, keel=ours, beside=f"bare etcd {theirs}")
-
-
-def peak_mebibytes(lab: Lab, names: Sequence[Name], unit: str) -> float:
-    """The highest resident size of any voter's etcd. It includes the mapped database."""
-    pids = [pid for name in names for pid in lab.machine(name).processes_of(unit)]
-    status = "".join(Path(f"/proc/{pid}/status").read_text() for pid in pids)
-    return max(map(int, re.findall(r"VmHWM:\s+(\d+) kB", status))) / 1024
 
 
 def with_both(lab: Lab, names: Sequence[Name], measure: Callable[[str], T]) -> tuple[T, T]:

@@ -14,9 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from netns import inside
-from netns.benches.cuts import Side, leader_of
+from netns.benches.cuts import Side
 from netns.benches.rows import Row
 from netns.network.topology import Name
+from netns.steps.leaders import leader_of
 
 CLIENT = Path(inside.__file__).parent / "writes.py"
 RATIO = 1.05

@@ -13,7 +13,7 @@ import os
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -23,14 +23,11 @@ from netns.benches import (
     alert,
     alone,
     bare,
-    batch_interval,
     bootstrap,
-    catch_up,
     congestion,
     cuts,
     database,
     database_backup,
-    database_idle,
     database_upkeep,
     failover,
     footprint,
@@ -61,7 +58,7 @@ STABLE_SECONDS = 300.0
 THREE = names(3)
 ALGORITHMS = (
     "Unless a row names its congestion control, keel uses bbr, and bare etcd cubic.\n"
-    "Releases before 0.10.0 use the appliances' default, which is {default}."
+    "The appliances' default is {default}."
 )
 
 
@@ -75,23 +72,18 @@ class Part(StrEnum):
     JOIN = "join"
     LEARNER = "learner"
     WEIGHT = "weight"
-    CATCH_UP = "catch-up"
     BBR = "bbr"
     BBR_COSTS = "bbr-costs"
-    BATCH_INTERVAL = "batch-interval"
     TRAFFIC = "traffic"
     JOURNAL = "journal"
-    MEMORY = "memory"
     WRITES = "writes"
     REJOIN = "rejoin"
     ROTATION = "rotation"
     REBOOT = "reboot"
     FAILOVER = "failover"
     POSTGRESQL = "postgresql"
-    POSTGRESQL_SHORT = "postgresql-short"
     POSTGRESQL_FAST = "postgresql-fast"
     POSTGRESQL_UPKEEP = "postgresql-upkeep"
-    POSTGRESQL_IDLE = "postgresql-idle"
     POSTGRESQL_BACKUP = "postgresql-backup"
     ALERT = "alert"
     REPLACE = "replace"
@@ -112,29 +104,21 @@ parts:
   join       duration of a join without etcd
   learner    time from a learner's start to its promotion
   weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
-  catch-up   return of a follower that has missed many writes, compared with the same release
   bbr        a new member's copy and writes of many clients, compared with CUBIC
-  bbr-costs  BBR on a fast link, and a copy over a narrow uplink, compared with CUBIC
-  batch-interval
-             latency and memory with keel's interval between etcd's commits, and with etcd's
+  bbr-costs  a copy over a narrow uplink, compared with CUBIC
   traffic    traffic of an idle voter
   journal    growth of a member's journal at ten requests a second
-  memory     etcd's memory with large values
   writes     latency of writes in a healthy cluster
   rejoin     recovery after a follower or the leader was disconnected
   rotation   duration of a rotation of etcd's root certificate
-  reboot     pause in writes while the leader reboots, and a voter's boot while another is off
+  reboot     pause in writes while the leader reboots
   failover   pause in writes after the leader's death, and idle elections, at a short timeout
   postgresql
              pause in commits, lost commits and demotions when a site of the database dies
-  postgresql-short
-             the same at the longest election timeout that gives Patroni its shortest lock
   postgresql-fast
              the same over the link of `failover`, and at its short timeout
   postgresql-upkeep
              pause in an update, commits lost with all machines, and the cost of port and archiving
-  postgresql-idle
-             CPU time of an idle host, with and without the database's checks and timers
   postgresql-backup
              duration of a backup and of a restore of 1 GB, compared with plain pgBackRest
   alert      time from the loss of the quorum to the alert
@@ -144,7 +128,7 @@ parts:
   relay      throughput and CPU time, direct and relayed, compared with wireguard-go and Nebula
   relay-slow only the relayed transfers over the slow link, in {relay.SLOW_ROUNDS} rounds
   ipv4       throughput over the members' IPv4 addresses, compared with IPv6
-  idle       CPU time of a mesh with direct paths, compared with keel {sources.RELEASE_0_2.version}
+  idle       CPU time of a mesh with direct paths
 """
 FROM_TWO = (Part.BOOTSTRAP, Part.SHORT, Part.JOIN, Part.LEARNER)
 PAIRED = (Part.WRITES, Part.REJOIN, Part.ROTATION)
@@ -257,22 +241,22 @@ def measure(asked: Wanted) -> Iterator[Row]:
         yield from alone.simulation()
     if set(asked.parts) & set(FROM_TWO):
         yield from from_two(asked)
-    yield from two_releases(asked)
+    separate: Mapping[Part, Callable[[Wanted], Iterable[Row]]] = {
+        Part.WEIGHT: weighed,
+        Part.REBOOT: rebooted,
+        Part.FAILOVER: failed_over,
+        Part.TRAFFIC: idle_traffic,
+        Part.JOURNAL: logged,
+        Part.ALERT: alerted,
+        Part.KEYS: many_keys,
+    }
+    for part, run in separate.items():
+        if part in asked.parts:
+            yield from run(asked)
     yield from loaded(asked)
-    if Part.REBOOT in asked.parts:
-        yield from rebooted(asked)
-    if Part.FAILOVER in asked.parts:
-        yield from failed_over(asked)
     yield from databases(asked)
-    yield from footprints(asked)
-    if Part.JOURNAL in asked.parts:
-        yield from logged(asked)
-    if Part.ALERT in asked.parts:
-        yield from alerted(asked)
     if Part.REPLACE in asked.parts:
         yield replaced(asked)
-    if Part.KEYS in asked.parts:
-        yield from many_keys(asked)
     if set(asked.parts) & {Part.PATHS, Part.RELAY, Part.RELAY_SLOW, Part.IPV4, Part.IDLE}:
         yield from on_any_network(asked)
     if set(asked.parts) & set(PAIRED):
@@ -336,31 +320,18 @@ def paired(asked: Wanted) -> list[Row]:
 
 def loaded(asked: Wanted) -> Iterator[Row]:
     """Run the parts about copies and heavy writes."""
-    for part, run in (
-        (Part.BBR, congestion.gains),
-        (Part.BBR_COSTS, congestion.costs),
-        (Part.BATCH_INTERVAL, batch_interval.measure),
-    ):
+    for part, run in ((Part.BBR, congestion.gains), (Part.BBR_COSTS, congestion.costs)):
         if part in asked.parts:
             with BenchLab(f"{_instance()}-{part}") as lab:
                 yield from run(lab, asked.rounds, out)
 
 
-def two_releases(asked: Wanted) -> Iterator[Row]:
-    if Part.WEIGHT in asked.parts:
-        yield from beside_previous(Part.WEIGHT, weight.measure)
-    if Part.CATCH_UP in asked.parts:
-        yield from beside_previous(
-            Part.CATCH_UP, lambda new, old: [catch_up.measure(new, old, THREE, asked.rounds, out)]
-        )
-
-
-def beside_previous(part: Part, measure: Callable[[Lab, Lab], list[Row]]) -> list[Row]:
+def weighed(_asked: Wanted) -> list[Row]:
     """Compare a mesh of this checkout with a mesh of the previous release."""
     try:
         sources.require_commit(sources.PREVIOUS.commit)
     except sources.NoHistory as error:
-        out(f"{part}: left out: the part {error}")
+        out(f"{Part.WEIGHT}: left out: the part {error}")
         return []
     current = BenchLab(f"{_instance()}-current")
     previous = BenchLab(f"{_instance()}-previous")
@@ -368,7 +339,7 @@ def beside_previous(part: Part, measure: Callable[[Lab, Lab], list[Row]]) -> lis
         for lab, base in ((current, "appliance"), (previous, sources.PREVIOUS.image)):
             lab.up(members=len(THREE), link=SHORT, base=base)
             mesh.join_all(lab, THREE)
-        return measure(current, previous)
+        return weight.measure(current, previous)
 
 
 def on_any_network(asked: Wanted) -> Iterator[Row]:
@@ -383,28 +354,20 @@ def on_any_network(asked: Wanted) -> Iterator[Row]:
         if Part.IPV4 in asked.parts:
             yield from ipv4.measure(lab, asked.rounds, out)
     if Part.IDLE in asked.parts:
-        yield from idling()
+        yield idling()
 
 
-def idling() -> list[Row]:
-    """Compare an idle mesh of this checkout with one of the last release without relays."""
-    try:
-        sources.require_commit(sources.RELEASE_0_2.commit)
-    except sources.NoHistory as error:
-        out(f"idle: left out: the part {error}")
-        return []
-    current = BenchLab(f"{_instance()}-current")
-    earlier = BenchLab(f"{_instance()}-earlier")
-    with current, earlier:
-        for lab, base in ((current, "appliance"), (earlier, sources.RELEASE_0_2.image)):
-            lab.up(members=len(THREE), link=STANDARD, mode=Mode.CLOUD, base=base)
-            mesh.join_all(lab, THREE)
-        describe(current)
-        return [idle.measure(current, earlier)]
+def idling() -> Row:
+    """Measure an idle mesh without etcd, over the standard link."""
+    with BenchLab(f"{_instance()}-idle") as lab:
+        lab.up(members=len(THREE), link=STANDARD, mode=Mode.CLOUD)
+        mesh.join_all(lab, THREE)
+        describe(lab)
+        return idle.measure(lab)
 
 
 def rebooted(asked: Wanted) -> Iterator[Row]:
-    """Reboot the leader of three, and then a voter while another is off, over the standard link."""
+    """Reboot the leader of three, over the standard link."""
     with BenchLab(f"{_instance()}-reboot") as lab:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
@@ -412,7 +375,6 @@ def rebooted(asked: Wanted) -> Iterator[Row]:
             lab.set_link(name, STANDARD)
         describe(lab)
         yield reboot.measure(lab, THREE, asked.rounds, out)
-        yield reboot.measure_beside_dead(lab, THREE, asked.rounds, out)
 
 
 def failed_over(asked: Wanted) -> list[Row]:
@@ -428,11 +390,7 @@ def failed_over(asked: Wanted) -> list[Row]:
 
 def databases(asked: Wanted) -> Iterator[Row]:
     """Run the parts about the database that the playbook has set up."""
-    for part, setting in (
-        (Part.POSTGRESQL, database.SLOW),
-        (Part.POSTGRESQL_SHORT, database.SHORT_LOCK),
-        (Part.POSTGRESQL_FAST, database.FAST),
-    ):
+    for part, setting in ((Part.POSTGRESQL, database.SLOW), (Part.POSTGRESQL_FAST, database.FAST)):
         if part in asked.parts:
             with BenchLab(f"{_instance()}-postgresql") as lab:
                 database.set_up(lab, THREE, setting)
@@ -440,9 +398,6 @@ def databases(asked: Wanted) -> Iterator[Row]:
     if Part.POSTGRESQL_UPKEEP in asked.parts:
         with BenchLab(f"{_instance()}-postgresql") as lab:
             yield from database_upkeep.measure(lab, asked.rounds, out)
-    if Part.POSTGRESQL_IDLE in asked.parts:
-        with BenchLab(f"{_instance()}-postgresql") as lab:
-            yield database_idle.measure(lab, asked.rounds, out)
     if Part.POSTGRESQL_BACKUP in asked.parts:
         with BenchLab(f"{_instance()}-postgresql") as lab:
             yield from database_backup.measure(lab, asked.rounds, out)
@@ -484,16 +439,12 @@ def many_keys(asked: Wanted) -> list[Row]:
         return keys.measure(lab, THREE, asked.rounds)
 
 
-def footprints(asked: Wanted) -> Iterator[Row]:
+def idle_traffic(asked: Wanted) -> list[Row]:
     """Measure on a fast link, so that no retransmission counts as traffic."""
-    for part in sorted({Part.TRAFFIC, Part.MEMORY}.intersection(asked.parts)):
-        with BenchLab(f"{_instance()}-{part}") as lab:
-            lab.up(members=len(THREE), link=SHORT)
-            mesh.join_all(lab, THREE)
-            if part is Part.TRAFFIC:
-                yield from footprint.traffic(lab, THREE, asked.stable)
-            else:
-                yield footprint.memory(lab, THREE)
+    with BenchLab(f"{_instance()}-traffic") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        return footprint.traffic(lab, THREE, asked.stable)
 
 
 def logged(asked: Wanted) -> list[Row]:

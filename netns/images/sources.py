@@ -38,11 +38,7 @@ RELEASE_0_4 = Release(
     version="0.4.0", commit="496b4358c67abc6bf062de9238c456f59a19e919", image="released-0.4"
 )
 """Its collection sets up a database without backups and without the local port."""
-RELEASE_0_2 = Release(
-    version="0.2.0", commit="324e4f8218f9706a3070ad766938d3419abffc2a", image="released-0.2"
-)
-"""The last release without relays. The benchmark `idle` compares with it."""
-RELEASES = {one.image: one for one in (PREVIOUS, RELEASE_0_4, RELEASE_0_2)}
+RELEASES = {one.image: one for one in (PREVIOUS, RELEASE_0_4)}
 
 
 class NoHistory(Exception):

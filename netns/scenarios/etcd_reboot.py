@@ -5,12 +5,11 @@ the leadership before the tunnel stops. The member then returns to the cluster. 
 starts while one and then both of the other voters are off.
 """
 
-from netns.benches import reboot
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, mesh, reboots
+from netns.steps.leaders import leader_of
 
 NAME = "etcd_reboot"
 LINK = "125ms,0ms,0%"  # on a fast link the transfer could win a race against the tunnel's stop
@@ -52,7 +51,7 @@ def idle_units(lab: Lab, name: Name) -> list[str]:
 def reboot_leader(lab: Lab, report: Report) -> None:
     leader = leader_of(lab, EVERYONE)
     transfers = finished_transfers(lab, leader)
-    pause = reboot.reboot(lab, leader, [name for name in EVERYONE if name != leader])
+    pause = reboots.reboot(lab, leader, [name for name in EVERYONE if name != leader])
     report.note(f"writes paused for {pause.seconds:.2f} s, and {pause.failed} failed")
     report.expect(finished_transfers(lab, leader) > transfers, "etcd transferred the leadership")
     if lab.backends()["wireguard"] != "kernel":  # the kernel's interface stays until the end
@@ -65,9 +64,9 @@ def reboot_leader(lab: Lab, report: Report) -> None:
 
 def start_beside_dead(lab: Lab, report: Report) -> None:
     survivor, name, dead = EVERYONE
-    reboot.write_past_snapshot(lab, survivor)
+    reboots.write_past_snapshot(lab, survivor)
     lab.kill(dead)
-    seconds = reboot.restore_quorum(lab, name, survivor)
+    seconds = reboots.restore_quorum(lab, name, survivor)
     report.note(f"with {dead} off, the first write came {seconds:.1f} s after the boot of {name}")
     journal = lab.journal(name, "-u", "etcd", "-o", "cat")
     report.expect("Failed to synchronize" not in journal, "the start guard exchanged rosters")

@@ -12,13 +12,13 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from netns.benches.cuts import leader_of
 from netns.images import image
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh
+from netns.steps.leaders import leader_of
 from netns.steps.packaging import starts
 from netns.steps.repository import APT_SECONDS
 

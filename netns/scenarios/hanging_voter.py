@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import json
 
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import alerts, etcdcluster, hints, mesh
+from netns.steps.leaders import leader_of
 from netns.steps.slow_disk import slow_syncs
 
 NAME = "hanging_voter"

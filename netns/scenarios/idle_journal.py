@@ -7,13 +7,12 @@ client."""
 from collections.abc import Callable
 from functools import partial
 
-from netns.benches import journal
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import SHORT, STANDARD, Report
-from netns.steps import batches, etcdcluster, slow_disk
+from netns.steps import batches, etcdcluster, request_log, slow_disk
+from netns.steps.leaders import leader_of
 
 NAME = "idle_journal"
 LINK = "5ms,0ms,0%"
@@ -108,7 +107,7 @@ def requests_on_a_slow_link(lab: Lab, report: Report) -> None:
     leader = leader_of(lab, EVERYONE)
     follower = next(name for name in EVERYONE if name != leader)
     lab.set_link(follower, STANDARD)
-    logged, took = journal.logged_under_load(lab, follower, 15)
+    logged, took = request_log.logged_under_load(lab, follower, 15)
     lab.set_link(follower, SHORT)
     report.expect(min(took) > 0.1, f"each of {len(took)} requests has taken over 100 ms")
     words = ("paced/", "trace", "ReadIndex", "read index")

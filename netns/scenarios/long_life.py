@@ -18,12 +18,12 @@ from dataclasses import dataclass, field
 from pathlib import PurePath
 from typing import Any
 
-from netns.benches.cuts import leader_of
 from netns.images import image
 from netns.machines.lab import Lab
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, mesh, past, rekeying, releases, replacing
+from netns.steps.leaders import leader_of
 from netns.steps.repository import APT_SECONDS
 from netns.steps.writer import Writer
 

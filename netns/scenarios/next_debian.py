@@ -7,13 +7,13 @@ packages that a full upgrade has downloaded. Delete the layer `next` to get toda
 
 from __future__ import annotations
 
-from netns.benches.cuts import leader_of
 from netns.images import image, sources
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, hints
+from netns.steps.leaders import leader_of
 from netns.steps.repository import APT_SECONDS
 from netns.steps.writer import Writer
 

@@ -8,12 +8,12 @@ import contextlib
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import STANDARD, Report
 from netns.steps import rekeying
+from netns.steps.leaders import leader_of
 from netns.steps.writer import Writer
 
 NAME = "rekey"

@@ -4,11 +4,11 @@ key. No acknowledged write is lost."""
 
 from __future__ import annotations
 
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.network.topology import Nat, names
 from netns.scenario import Report
 from netns.steps import rekeying
+from netns.steps.leaders import leader_of
 from netns.steps.writer import Writer
 
 A, B, C = EVERYONE = names(3)

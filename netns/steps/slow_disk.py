@@ -9,12 +9,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from netns.benches.cuts import leader_of
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, hints
+from netns.steps.leaders import leader_of
 
 EVERYONE = names(3)
 CODE = "etcd-disk-slow"
