@@ -122,7 +122,7 @@ def test_a_superseded_certificate_is_revoked_alone():
     assert live_grant(log, c) == C2
     assert first_granted(log, c) == C1.time
     newest = replace(one, serial=C2.serial)
-    assert live_grant(ledger(C1, C2, newest), c) is None
+    assert live_grant(ledger(C1, C2, newest), c) == C1
     assert live_grant(ledger(newest, C1), c) == C1
     everything = ledger(C1, C2, one, revoked("c", seconds=30))
     assert set(everything.revoked) == {C1.serial, C2.serial}

@@ -136,17 +136,16 @@ def granted_to(ledger: Ledger, key: SigningKey) -> tuple[GrantLine, ...]:
 
 
 def live_grant(ledger: Ledger, key: SigningKey) -> GrantLine | None:
-    """Return the newest grant of the member, or None if that grant was revoked."""
-    newest = granted_to(ledger, key)[-1:]
-    return next((line for line in newest if line.serial not in ledger.revoked), None)
+    """Return the member's newest grant that is not revoked.
+
+    A rollback revokes only the newest grant. A member that was restored since has an older one.
+    """
+    grants = reversed(granted_to(ledger, key))
+    return next((line for line in grants if line.serial not in ledger.revoked), None)
 
 
 def has_unrevoked(ledger: Ledger, key: SigningKey) -> bool:
-    """Return whether the member has any certificate that is not revoked.
-
-    The newest grant does not decide this. A rollback revokes the newest grant, and leaves the older
-    grants valid.
-    """
+    """Return whether the member has a grant or any other certificate that is not revoked."""
     serials = (line.serial for line in ledger.lines if line.ed25519 == key and line.serial)
     return any(serial not in ledger.revoked for serial in serials)
 

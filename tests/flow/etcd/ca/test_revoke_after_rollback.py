@@ -4,6 +4,7 @@ import pytest
 
 from keel.mesh.etcd.ca import enrol, signing
 from keel.mesh.etcd.rotation.phases import RotationPhase
+from keel.mesh.etcdpki.certs import serial_of
 from keel.mesh.etcdpki.ledger import live_grant
 from keel.mesh.etcdstate import files
 from keel.outcome import Result
@@ -30,7 +31,7 @@ def test_a_removal_revokes_the_older_intermediate_of_a_member_that_missed_the_ro
     signing.grant(signer, node, enrol.enrolment(world.host("d"), d))
     roll_back(world)
     until(world, RotationPhase.IDLE)
-    assert live_grant(files.load_ledger(signer), d.key) is None
+    assert live_grant(files.load_ledger(signer), d.key).serial == serial_of(older.certificate)
     assert not crl(world).revokes(older.certificate)
 
     sign(world, "a", "d")
