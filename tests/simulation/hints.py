@@ -34,7 +34,9 @@ SET_QUOTA, DELETE_KEYS = "set etcd.quota_mb to", "delete keys"
 BY_HAND = (*SHELL, SET_QUOTA, DELETE_KEYS)
 QUOTA = re.compile(rf"(?P<line>{SET_QUOTA} \d+) in /etc/keel/spec.yaml on (?:{PLACES})")
 DISASTER = re.compile(r"mesh (replace|remove|etcd (reset|recover|signer replace|replace-ca-now))\b")
-READS_ONLY = re.compile(r"mesh (etcd )?(status|log|doctor|backup list|compare)|mesh etcd signer$")
+READS_ONLY = re.compile(
+    r"mesh (etcd )?(status|log|doctor$|doctor --check|backup list|compare)|mesh etcd signer$"
+)
 FOR_ANOTHER_CASE = re.compile(
     r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join|etcd restore /"
 )
@@ -100,6 +102,8 @@ def in_text(hint, refused=None, *, is_foreign=False):
 
 
 def _implied_conditions(advice, hint):
+    if "--accept-clock" in advice.line:
+        return (Condition(Case.CLOCK_RIGHT, ()),)
     if advice.line.startswith("mesh leave") and not LEAVE_AND_RETURN.search(hint):
         return (Condition(Case.UNWANTED, advice.places),)
     if advice.line.startswith(("mesh replace", "mesh remove")) or "--dead" in advice.line:

@@ -3,7 +3,8 @@
 Invariants:
 (K1) The highest time seen advances only when the members, NTP or the operator confirm the clock. So
      a clock that jumps ahead cannot make the correct time look wrong afterwards.
-(K2) The operator cannot accept a clock that most members contradict, or a time before keel's build.
+(K2) The operator cannot accept a clock that most members have just contradicted, or a time before
+     keel's build.
 """
 
 from collections.abc import Iterable
@@ -41,6 +42,8 @@ def accept_clock(host: Host) -> datetime:
     why = f"accept the current time, {codec.time_text(now)}, as correct"
     host.begin((True, "accept-clock", codec.time_text(now), why))
     save_highest_time(host, now)
+    if verdict.off:
+        host.files.remove(host.paths.clocks)
     return now
 
 

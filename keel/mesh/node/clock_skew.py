@@ -13,6 +13,8 @@ from keel.majority import is_majority
 from keel.record_types import StateRecord, replace
 
 LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger difference.
+PROOF_SECONDS = 300.0
+"""The operator may overrule older offsets, because they may come from members that have died."""
 
 CORRECT_CLOCK = "correct the clock with `timedatectl set-ntp true` or `timedatectl set-time`"
 ACCEPT = (
@@ -100,6 +102,9 @@ def judge(
     elif differ == verdict.heard:
         others = f"the clocks of all {differ} members that responded"
     why = f"the clock differs by five minutes or more from {others}"
+    if monotonic - offsets.monotonic > PROOF_SECONDS:
+        why += ". No member has responded for some minutes"
+        return replace(verdict, why=why, remedy=ACCEPT)
     return replace(verdict, why=why, remedy=CORRECT_CLOCK, is_proven=True)
 
 

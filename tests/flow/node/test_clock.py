@@ -183,6 +183,22 @@ def test_a_clock_that_the_members_contradict_is_not_accepted(world):
     assert load_highest_time(world.host("b")) == before
 
 
+def test_the_operator_may_overrule_members_that_have_died_with_wrong_clocks(world):
+    for name in "ac":
+        set_clock(world, name, WRONG)
+    world.sync("b")
+    for name in "ac":
+        world.net.nodes[name].power_off()
+    world.net.clock.sleep(600)
+    world.sync("b")
+    with raises(Refused, "clock-off"):
+        world.invite("b")
+    assert "--accept-clock" in clock_check.explain_clock(world.host("b"))[1]
+    clock_check.accept_clock(world.host("b"))
+    assert clock_check.explain_clock(world.host("b")) == ("", "")
+    world.invite("b")
+
+
 @pytest.mark.parametrize("accept", [False, True])
 def test_doctor_reports_a_wrong_clock_unless_it_is_accepted(alone, accept):
     node = alone.net.nodes["a"]
