@@ -1,7 +1,8 @@
 """A copy of a machine that runs beside its original.
 
 WireGuard gives a tunnel to the machine that has made the last handshake. So each of the two gets
-the tunnels whenever keel runs on it, and they take turns in between.
+the tunnels whenever keel runs on it, and they take turns in between. A member behind NAT keeps its
+tunnel, because its router drops the packets from the other machine's address.
 """
 
 from functools import partial
@@ -69,9 +70,13 @@ class Clones:
         twins = (node for name, node in nodes.items() if name != machine)
         return any(one.key in keys for twin in twins for one in twin.wireguard.devices.values())
 
+    def _are_apart(self, one, other):
+        pairs = ((one, other), (other, one))
+        return any(self._is_displaced(twin) and self._site.is_public(peer) for twin, peer in pairs)
+
     def _is_cut(self, is_cut, one, other):
-        return is_cut(one, other) or self._is_displaced(one) or self._is_displaced(other)
+        return is_cut(one, other) or self._are_apart(one, other)
 
     def _reaches(self, reaches, one, other):
-        is_apart = self._is_displaced(one.node.name) or self._is_displaced(other.node.name)
+        is_apart = self._are_apart(one.node.name, other.node.name)
         return (one is other or not is_apart) and reaches(one, other)
