@@ -214,9 +214,15 @@ class Situation(Struct, frozen=True, kw_only=True):
         return not etcd.known.leader and removed > 0 and etcd.voters - removed < etcd.quorum
 
     def not_serving(self) -> list[str]:
-        """Return the other members that respond, but whose etcd is down or has no leader."""
-        others = (member for member in self.running() if member.key != self.node.key)
-        return [one.display for one in others if self.etcd.roles.get(one.key) is Role.SILENT]
+        """Return the other members that respond, but whose etcd is down or has no leader.
+
+        A voter whose disk is from before it entered the cluster reports no role in etcd.
+        """
+        roles = self.etcd.roles
+        stopped = {key for key, role in roles.items() if role is Role.SILENT}
+        voters = (voter.key for voter in self.etcd.silent_voters if voter.key)
+        stopped |= {key for key in voters if roles.get(key) is Role.NONE}
+        return [one.display for one in self.running() if one.key in stopped - {self.node.key}]
 
     def do_voters_respond(self) -> bool:
         """Whether the voters that respond would be a quorum, if their etcd were serving."""
