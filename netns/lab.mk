@@ -9,6 +9,12 @@ lab-deps:
 	@netns/host --boot
 	@netns/deps
 
+# With the prerequisites `lab-deps venv`, `make --jobs` would create the Python environment beside
+# the host's check, and before python3-venv is installed. These targets create it afterwards.
+.PHONY: image-venv lab-venv
+image-venv lab-venv: %-venv: %-deps
+	@tests/venv $(VENV)
+
 .PHONY: packages
 packages: image-deps ## build and lint the Debian packages, and print their paths
 	netns/build
@@ -18,15 +24,15 @@ demo: lab-deps ## show keel on three Debian containers with slow, lossy links
 	netns/demo
 
 .PHONY: lab-test
-lab-test: lab-deps venv ## test the lab itself on this machine's kernel
+lab-test: lab-venv ## test the lab itself on this machine's kernel
 	$(PY) -m pytest netns/tests
 
 .PHONY: etcd-test
-etcd-test: image-deps venv ## test keel's settings, certificates and client with real etcd
+etcd-test: image-venv ## test keel's settings, certificates and client with real etcd
 	$(PY) -m pytest -n 4 --dist worksteal netns/etcd
 
 .PHONY: database-test
-database-test: image-deps venv ## test backups, imports and repairs with real PostgreSQL and pgBackRest
+database-test: image-venv ## test backups, imports and repairs with real PostgreSQL and pgBackRest
 	$(PY) -m pytest netns/database
 
 .PHONY: image-test
@@ -65,7 +71,7 @@ scenarios-long: lab-deps ## run the scenarios that `make check-all` leaves out
 	netns/check --long
 
 .PHONY: scenarios-kernel
-scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGuard and netem
+scenarios-kernel: lab-venv ## run the main scenarios on the kernel's WireGuard and netem
 	nice netns/check --kernel --images
 	$(PY) -m pytest netns/uml
 	KEEL_SCENARIOS_AT_ONCE=$${KEEL_SCENARIOS_AT_ONCE:-2} netns/check --kernel
@@ -74,7 +80,7 @@ scenarios-kernel: lab-deps venv ## run the main scenarios on the kernel's WireGu
 images-quick images-rest: images-%: lab-deps
 	netns/check --$* --images
 
-# The parts create venv. If venv were a prerequisite, `make --jobs` would not check the host first.
+# The parts create the Python environment.
 .PHONY: check
 check: lab-deps ## run lint, the quick tests, the packages, real etcd and the main scenarios
 	@netns/maincheck
@@ -83,7 +89,8 @@ check: lab-deps ## run lint, the quick tests, the packages, real etcd and the ma
 # the scenarios, whose appliances use CPU time for as long as they run. The guests of
 # scenarios-kernel have virtual clocks and a low priority, so they use the CPU time that is left.
 .PHONY: check-rest scenarios-rest beside-scenarios other-checks
-check-rest: lab-deps browser-deps venv ## run what `make check-all` adds to `make check`
+check-rest: lab-venv ## run what `make check-all` adds to `make check`
+	@$(INSTALL_BROWSER)
 	$(MAKE) --jobs=3 --output-sync=target images-rest lab-test lint-ansible
 	$(MAKE) --jobs=3 scenarios-rest beside-scenarios scenarios-kernel
 	$(MAKE) lint-workflows
@@ -116,6 +123,6 @@ bench: lab-deps ## compare keel with bare etcd (select with PARTS="join rejoin")
 	netns/bench $(PARTS)
 
 .PHONY: soak
-soak: lab-deps venv ## grow and shrink a cluster under load, then replace 200 CRLs
+soak: lab-venv ## grow and shrink a cluster under load, then replace 200 CRLs
 	netns/soak
 	KEEL_REPLACEMENTS=200 $(PY) -m pytest -s netns/etcd/test_replacements.py

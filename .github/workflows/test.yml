@@ -66,6 +66,8 @@ jobs:
         with:
           path: ${{ env.KEEL_IMAGES }}
           key: images-${{ needs.plan.outputs.week }}-${{ hashFiles('netns/images/image.py') }}
+      # Docker mounts /dev/shm with noexec, so the tests would keep their files on the disk.
+      - run: mount -o remount,exec /dev/shm
       # The runner's AppArmor would apply its profile for tcpdump to the appliances too.
       - run: mount -t securityfs securityfs /mnt && printf tcpdump >/mnt/apparmor/.remove
         continue-on-error: true

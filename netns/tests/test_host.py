@@ -63,6 +63,11 @@ def test_a_target_names_what_is_missing(tmp_path: Path, missing: str, target: st
     assert missing in refusal(tmp_path, FAULTS[missing], target)
 
 
+@pytest.mark.parametrize("target", ["check-rest", "docs-test", "etcd-test", "lab-test"])
+def test_no_python_environment_is_begun_beside_the_check(tmp_path: Path, target: str) -> None:
+    assert "no Debian mirror" in refusal(tmp_path, NO_SOURCES, target)
+
+
 def test_only_appliances_need_the_tun_device(tmp_path: Path) -> None:
     fault = f"mount -t tmpfs tmpfs /dev/net; {NO_SOURCES}"
     assert "/dev/net/tun" in refusal(tmp_path, fault, "demo")

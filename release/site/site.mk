@@ -28,6 +28,6 @@ docs: $(MERMAID) $(DOCS_VENV)/done ## build the manual as a site in build/site, 
 	@echo 'To read the site, run: python3 -m http.server --bind 127.0.0.1 --directory build/site'
 
 .PHONY: docs-test
-docs-test: browser-deps venv ## build the site, and test it in headless Chromium
+docs-test: browser-deps ## build the site, and test it in headless Chromium
 	$(MAKE) docs
 	$(PY) -m pytest tests/house/site_in_browser.py

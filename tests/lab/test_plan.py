@@ -38,3 +38,19 @@ def test_every_job_names_targets_of_the_makefiles():
     rules = (REPOSITORY / "Makefile").read_text() + (REPOSITORY / "netns/lab.mk").read_text()
     words = " ".join(plan.jobs("night", LISTED, day=1)).split()
     assert {word for word in words if "=" not in word} <= set(re.findall(r"(?m)^([a-z-]+):", rules))
+
+
+def test_no_target_creates_the_python_environment_beside_the_hosts_check():
+    included = re.findall(r"\S+\.mk\b", (REPOSITORY / "Makefile").read_text())
+    rules = "".join((REPOSITORY / name).read_text() for name in ("Makefile", *included))
+    needed = re.findall(r"(?m)^[a-z -]+:([^#\n]*)", rules)
+    assert [one for one in needed if "venv" in one.split() and "-deps" in one] == []
+
+
+def test_the_container_has_the_shared_memory_of_the_workflow():
+    workflow = (REPOSITORY / ".github/workflows/test.yml").read_text()
+    container = (REPOSITORY / ".ci/container").read_text()
+    (size,) = re.findall(r"--shm-size=(\w+)", workflow)
+    (remount,) = re.findall(r"- run: (mount .* /dev/shm)\n", workflow)
+    assert f"noexec,size={size} " in container
+    assert f"\n{remount} " in container
