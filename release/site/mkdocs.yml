@@ -43,3 +43,5 @@ markdown_extensions:
   - pymdownx.superfences:
       custom_fences:
         - {name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format ""}
+        # A block of `text` is a diagram or keel's output, which site.css does not wrap.
+        - {name: text, class: sample, format: !!python/name:pymdownx.superfences.fence_code_format ""}

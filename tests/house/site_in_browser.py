@@ -13,9 +13,15 @@ import pytest
 from tests.house.docs_kit import DOCS, REPOSITORY
 from tests.page.chromium import ANSWER_SECONDS, PHONE, chromium
 
-PAGES = sorted(DOCS.glob("*.md"))
+PAGES = ["index", *(f"docs/{one.stem}" for one in sorted(DOCS.glob("*.md")))]
+LAPTOP = 1280
+SHOWN_LINES = """(() => {
+    const range = document.createRange();
+    range.selectNodeContents(e);
+    return new Set([...range.getClientRects()].filter(box => box.width).map(box => box.top)).size;
+})()"""
 QUERIES = Path(__file__).with_name("queries.txt")
-FEWEST_ANSWERS = 26
+FEWEST_ANSWERS = 42
 
 
 @pytest.fixture(scope="module")
@@ -109,12 +115,40 @@ def test_the_diagrams_are_drawn(tab, site, page):
     assert foreign_requests(tab, site) == []
 
 
-@pytest.mark.parametrize("page", ["index", *(f"docs/{one.stem}" for one in PAGES)])
+@pytest.mark.parametrize("page", PAGES)
+def test_a_laptop_hides_no_part_of_a_command(tab, site, page):
+    tab.open(f"{site}{page}.html", width=LAPTOP)
+    is_cut = "e.scrollWidth > e.clientWidth + 1"
+    texts = tab.each("article pre:not(.sample) > code", f"{is_cut} && e.textContent")
+    assert [text for text in texts if text] == []
+
+
+@pytest.mark.parametrize("width", [LAPTOP, PHONE])
+@pytest.mark.parametrize(
+    ("page", "text"),
+    [
+        ("index", "root certificate (10 years)"),
+        ("docs/design", "entrypoints/"),
+        ("docs/doctor", "RESULT"),
+        ("docs/monitoring", "All is well."),
+        ("docs/monitoring", "BEGIN"),
+        ("docs/network", "RTT"),
+        ("docs/reference-mesh", "ALLOWED-IPS"),
+    ],
+)
+def test_a_diagram_or_a_sample_keeps_its_lines(tab, site, page, text, width):
+    tab.open(f"{site}{page}.html", width=width)
+    blocks = tab.each("article pre > code", f"[e.textContent, {SHOWN_LINES}]")
+    ((sample, shown),) = (block for block in blocks if text in block[0])
+    assert shown == len([line for line in sample.splitlines() if line])
+
+
+@pytest.mark.parametrize("page", PAGES)
 def test_a_phone_hides_no_command_and_no_column(tab, site, page):
     tab.open(f"{site}{page}.html", width=PHONE)
     assert tab.evaluate("document.documentElement.scrollWidth") == PHONE
     is_cut = f"e.getBoundingClientRect().right > {PHONE} || e.scrollWidth > e.clientWidth + 1"
-    texts = tab.each("article :is(code, td)", f"({is_cut}) && e.textContent")
+    texts = tab.each("article :is(code, td):not(.sample > code)", f"({is_cut}) && e.textContent")
     assert [text for text in texts if text] == []
 
 
