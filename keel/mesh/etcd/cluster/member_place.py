@@ -109,7 +109,8 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
         if not self_record.is_capable(host, spec) and (unable := non_member.why_unable(host)):
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
-            raise Refused("replace-on-copy", wait.why, wait.remedy)  # (M4)
+            later = "if the other machine is off by now, run this command again after five minutes"
+            raise Refused("replace-on-copy", wait.why, Remedy.of(wait.remedy, later))  # (M4)
         replacement_checks.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
