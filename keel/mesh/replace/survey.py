@@ -242,8 +242,10 @@ def _needs_reset(host: Host, found: Survey) -> bool:
         return False
     state = _state(host, node)
     if state.cluster.stage is not Stage.FORMED and not reset.is_in_progress(host, node):
-        _refuse_outside_cluster(state, found.retry)
-        return False
+        if (voter := _voter_without_leader(state)) is None:
+            return False
+        if not reset.has_log(host):
+            raise other_ways.without_data(found.retry, voter)
     dead = [member.key for member in found.dead]
     surveyed = reset.survey(host, node, dead, found.retry.command, assumed=state)
     refusal = surveyed.refusal
@@ -320,12 +322,12 @@ def _maybe_dead(found: Survey) -> list[Member]:
     return [member for member in offline if member.key not in found.unreachable] or offline
 
 
-def _refuse_outside_cluster(state: State, retry: Retry) -> None:
-    """Only a member of the cluster can reset it."""
+def _voter_without_leader(state: State) -> Member | None:
+    """Return another member of the cluster, unless one of them has a leader."""
     answers = health_probe.probe_capable(state)
     voters = [member for member, answer in answers.items() if answer.stage is Stage.FORMED]
-    if voters and not any(answer.sees_leader for answer in answers.values()):
-        raise other_ways.without_data(retry, voters[0])
+    has_leader = any(answer.sees_leader for answer in answers.values())
+    return voters[0] if voters and not has_leader else None
 
 
 def _signer_is_dead(state: State, found: Survey) -> bool:

@@ -50,7 +50,7 @@
       keel.cluster.run:
         command: "{{ _keel_command + ['--dry-run'] }}"
         stdin: "{{ _keel_key }}"
-        refusals: [reset-not-newest, replace-not-in-cluster, replace-elsewhere]
+        refusals: [reset-not-newest, reset-begun, replace-not-in-cluster, replace-elsewhere]
         read_only: true
       delegate_to: "{{ _keel_operator }}"
       register: _keel_plan

@@ -110,16 +110,18 @@ def survey(
         return Survey(plan=SWITCH)
     commit_confirm.refuse_pending(host)  # This node could not accept the new cluster record.
     record = savereceived.current_record(State(host))
-    if record is None:
+    if record is None and not has_log(host):
         raise _no_cluster(host)
     gone = {find(node.view, name) for name in dead}
     again = again or (lambda also: reset_checks.command((*gone, *also)))
+    me = next(m for m in node.view.members if m.key == node.key)
+    if record is None:
+        raise reset_checks.without_record(me, again)
     host.console.waiting("Checking which members respond")
     replies = health_probe.ask(host, node, health_probe.capable_others(node))
     state = assumed or State(host, node)
     answers = health_probe.answers_in(state, replies)
     leaders = member_list.with_leader(host, node, answers)
-    me = next(m for m in node.view.members if m.key == node.key)
     listed = [m for m in node.view.members if m.address in record.members or m == me]
     logs = {} if leaders else _read_logs(host, node, me, [m for m in listed if m in answers])
     answering = (me, *answers)
@@ -127,12 +129,12 @@ def survey(
     try:
         reset_record.refuse_living(leaders)
         reset_checks.refuse_blocked(node, [m for m in listed if m not in gone], again)
-        reset_checks.refuse_behind(listed, replies, again)
+        reset_checks.refuse_unwilling(listed, replies, again)
         reset_checks.refuse_answers(me, listed, gone, answers, logs, again)
         with_data = {m: log for m, log in logs.items() if log is not None}
         is_replaced = reset_record.is_replaced(state)
         reset_checks.refuse_logs(
-            me, with_data, again, has_log=_has_log(host), is_replaced=is_replaced
+            me, with_data, again, has_log=has_log(host), is_replaced=is_replaced
         )
         if logs.get(me) is not None:
             salvage.refuse_without_room(host, again(()))
@@ -242,7 +244,7 @@ def inspect_own_data(host: Host) -> LogAnswer:
     return replace(log, member=0) if disk_age.is_restored(host, store.require(host)) else log
 
 
-def _has_log(host: Host) -> bool:
+def has_log(host: Host) -> bool:
     return host.overlay.data_state() is DataState.PRESENT
 
 
@@ -373,7 +375,7 @@ def _read_logs(
     host.console.waiting("Comparing the members' logs")
     requests = {member: Ask() for member in members}
     replies = rpc.call_all(host, node, requests, LOG, LogAnswer, timeout_seconds=LOG_SECONDS)
-    own = inspect_own_data(host) if _has_log(host) and not _why_foreign(host) else None
+    own = inspect_own_data(host) if has_log(host) and not _why_foreign(host) else None
     logs: dict[Member, LogAnswer | None] = {me: own}
     for member, reply in replies.items():
         if not isinstance(reply, KeelError):

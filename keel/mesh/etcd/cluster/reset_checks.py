@@ -11,9 +11,10 @@ Invariants:
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from keel.errors import Refused
+from keel.errors import PeerError, Refused
 from keel.majority import is_majority
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
+from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
 from keel.mesh.etcdstate.signer import (
@@ -27,7 +28,7 @@ from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names, refuse_too_old
 from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
-from keel.remedy import Case, Remedy, run, when
+from keel.remedy import Case, Place, Remedy, run, when
 
 Again = Callable[[Iterable[Member]], str]
 """Spells the refused `reset` or `replace`, with these members named as dead too."""
@@ -35,6 +36,21 @@ Again = Callable[[Iterable[Member]], str]
 
 def command(dead: Iterable[Member]) -> str:
     return " ".join(("keel mesh etcd reset", *sorted({f"--dead {m.display}" for m in dead})))
+
+
+def without_record(me: Member, again: Again) -> Refused:
+    """Other members send the operator here if this node's log is the newest."""
+    name = me.display
+    save = run("keel mesh etcd reset --only-snapshot", "and copy the snapshot to another machine")
+    without = Remedy.of(save, f"switch {name} off", run(again([me]), on=Place.WITH_DATA))
+    return Refused(
+        "reset-no-cluster",
+        "this node has no record of an etcd cluster, although it has etcd's data",
+        Remedy.of(
+            "restore the newest copy of /var/lib/keel, and run this command again",
+            when(Case.NO_NEWER_DISK, [name], without),
+        ),
+    )
 
 
 def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
@@ -56,19 +72,22 @@ def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
         )
 
 
-def refuse_behind(listed: Iterable[Member], replies: Replies, again: Again) -> None:
-    """A member that is catching up hides its log, although it may have the newest data (Z2)."""
-    if behind := [member for member in listed if is_catching_up(replies.get(member))]:
-        name = behind[0].display
-        raise Refused(
-            "reset-silent",
-            f"cannot reset the cluster: {name} is running, but has not synchronized with the mesh",
-            Remedy.of(
-                run("keel mesh sync", on=name),
-                run(again(()), "again"),
-                when(Case.DATA_LOST, [name], f"switch {name} off", run(again(behind[:1]))),
-            ),
-        )
+def refuse_unwilling(listed: Iterable[Member], replies: Replies, again: Again) -> None:
+    """A member that refuses requests hides its log, although it may have the newest data (Z2)."""
+    for member in listed:
+        reply, name = replies.get(member), member.display
+        if not isinstance(reply, PeerError) or reply.signed_at is None:
+            continue
+        text = f"cannot reset the cluster: {name} is running, but refuses requests: {reply.text}"
+        cure = Remedy.of(reply.remedy())
+        if is_catching_up(reply):
+            text = (
+                f"cannot reset the cluster: {name} is running, but has not synchronized with the"
+                " mesh"
+            )
+            cure = Remedy.of(run("keel mesh sync", on=name), run(again(()), "again"))
+        without = when(Case.DATA_LOST, [name], f"switch {name} off", run(again([member])))
+        raise Refused("reset-silent", text, Remedy.of(cure, without))
 
 
 def refuse_answers(
@@ -124,7 +143,8 @@ def refuse_logs(
         )
     if not logs:  # The data of all members was replaced by hand, so there is nothing to compare.
         return
-    newest = max(logs, key=lambda m: (logs[m].term, logs[m].index, m == me))
+    current = _of_newest_cluster(logs)
+    newest = max(current, key=lambda m: (logs[m].term, logs[m].index, m == me))
     voters = logs[newest].voters
     alive = [m for m, log in logs.items() if log.member in voters]
     if is_majority(len(alive), of=len(voters)) and not is_replaced:
@@ -142,12 +162,27 @@ def refuse_logs(
             f"cannot reset the cluster on {me.display}, which has lost etcd's data",
             run(again(()), on=newest.display),
         )
+    if me in logs and me not in current:
+        raise Refused(
+            "reset-begun",
+            f"the cluster has already been reset, and the new cluster is on {list_names(current)}",
+            run(again(()), on=newest.display),
+        )
     if newest != me:
         raise Refused(
             "reset-not-newest",
             f"cannot reset the cluster on this member: {newest.display} has a newer log",
             run(again(()), on=newest.display),
         )
+
+
+def _of_newest_cluster(logs: Mapping[Member, LogAnswer]) -> list[Member]:
+    """Terms begin again in each new cluster, so a log from before a reset may have a higher term.
+
+    Such a log is recognized by its revision, because every reset raises the revision by far.
+    """
+    lowest = max(log.revision for log in logs.values()) - REVISION_BUMP // 2
+    return [member for member, log in logs.items() if log.revision >= lowest]
 
 
 def refuse_without_signer(state: State, answers: Answers, gone: Collection[Member]) -> None:
