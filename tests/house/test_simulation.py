@@ -104,6 +104,14 @@ def test_a_refused_hint_fails(site):
         follower.follow("a", [hints.Advice("mesh etcd reset", (HERE,), is_data=True)])
 
 
+def test_a_fault_excuses_a_refused_hint_only_while_it_lasts(site):
+    follower = Follower(site, Vault(site), Safety(site))
+    site.clocks.set("a", "+2d")
+    with pytest.raises(Fault, match="a hint is refused: reset-has-leader"):
+        follower.follow("a", [hints.Advice("mesh etcd reset", (HERE,), is_data=True)])
+    assert site.history[0].result.rule == "clock-off"
+
+
 def test_two_refusals_that_name_each_other_are_a_circle():
     on_f, on_c = (judge.Attempt(machine, "mesh replace b", successes=0) for machine in "fc")
     judge.check_circle((on_f, on_c), on_f, Result(0))

@@ -11,7 +11,7 @@ from pathlib import Path
 from keel.errors import Exit
 from keel.remedy import Place
 from keel.unit_names import ETCD_UNIT
-from tests.simulation import hints, judge, space
+from tests.simulation import health, hints, judge, obstacles, space
 from tests.simulation.fault import Fault
 from tests.simulation.joins import Joins
 from tests.simulation.knowledge import Knowledge
@@ -41,6 +41,8 @@ class Follower:
         self._safety = safety
         self._depth = 0
         self._freed_disks = 0
+        self._warning = None
+        """The machine and the hint of the warning that the operator is following."""
         self.joins = Joins(site, vault, self._after_failed_join)
         self.attempts = []
         """The commands of this turn, because many warnings have the same hint."""
@@ -66,6 +68,11 @@ class Follower:
         """Whether the hint has a command that was not typed in this turn."""
         typed = {(attempt.machine, attempt.line) for attempt in self.attempts}
         return any((machine, line) not in typed for _, machine, line in self.plan(source, hint))
+
+    def follow_warning(self, source, hint):
+        self._warning = (source, hint)
+        self.follow(source, hint)
+        self._warning = None
 
     def follow(self, source, hint, refused=(), *, is_fresh=True):
         """Follow a hint that `source` has printed. With `is_fresh`, nothing has happened since."""
@@ -121,8 +128,10 @@ class Follower:
         self.attempts.append(attempt)
         self._switch_off_unwanted(machine, advice)
         try:
-            result = self._type(machine, line)
+            result = self._type_past_obstacles(machine, line)
         except Missing:
+            return
+        if result is None:
             return
         judge.check_circle(refused, attempt, result)
         is_judged = is_fresh and (advice.is_data or any(one.is_detour for one in refused))
@@ -130,6 +139,28 @@ class Follower:
             self._take_detour(advice, replace(attempt, is_detour=True), result, refused)
         elif result.status != Exit.DONE or "--stolen" not in line:  # Each member prints that list.
             self._go_on(attempt, result, refused)
+
+    def _type_past_obstacles(self, machine, line):
+        """Type the command again after each obstacle. Return None if the hint is gone by then."""
+        site, removed = self._site, set()
+        while True:
+            hits = site.timeouts.hits
+            result = self._type(machine, line)
+            obstacle = obstacles.find(site, result, has_timed_out=site.timeouts.hits > hits)
+            if obstacle is None or obstacle in removed:
+                return result
+            removed.add(obstacle)
+            site.detours.append(result.rule)
+            obstacles.remove(site, obstacle)
+            site.settle(self._safety.check)
+            if not self._is_still_advised():
+                return None
+
+    def _is_still_advised(self):
+        if self._warning is None:
+            return True
+        source, hint = self._warning
+        return any(hint == one.advice for one in health.warnings(source, self._site.status(source)))
 
     def _take_detour(self, advice, attempt, result, refused):
         """The hint of the refusal must lead to a command that is not refused."""
@@ -171,7 +202,7 @@ class Follower:
 
     def _switch_off_unwanted(self, machine, advice):
         site = self._site
-        if advice.line.startswith(("mesh replace", "mesh remove")):
+        if advice.line.startswith(("mesh replace", "mesh remove", "mesh etcd reset --dead")):
             for name in advice.unwanted():
                 if unwanted := site.machine_called(name, on=machine):
                     site.discard(unwanted)

@@ -59,7 +59,7 @@ class Advice:
 
     def unwanted(self):
         """Return the members that the hint says to switch off."""
-        cases = (Case.UNWANTED, Case.OLD_KEY)
+        cases = (Case.UNWANTED, Case.OLD_KEY, Case.DATA_LOST, Case.NO_NEWER_DISK)
         return [name for one in self.only_if if one.kind in cases for name in one.members]
 
 

@@ -18,7 +18,7 @@ from tests.simulation.fault import Fault
 
 FURTHER_STEPS = "the steps"
 """A hint has these words if its command will only print the way, as without a recovery key."""
-REDIRECTIONS = ("reset-not-newest", "reset-no-data")
+REDIRECTIONS = ("reset-not-newest", "reset-no-data", "reset-begun")
 """Only a reset reads the members' logs, so no earlier hint can know which log is the newest."""
 
 

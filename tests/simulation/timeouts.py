@@ -28,6 +28,8 @@ class Timeouts:
         self.planned = None
         self.slow = set()
         """The machines whose link carries no large message in time."""
+        self.hits = 0
+        """How many requests and answers have timed out."""
         net = site.world.net
         net._lost = partial(self._is_lost, net._lost)
         net._too_large = partial(self._is_too_large, net._too_large)
@@ -55,6 +57,7 @@ class Timeouts:
             planned.has_struck = planned.which in text
         planned.passed += 1
         if planned.has_struck:
+            self.hits += 1
             self._site.say(f"    this times out: {text}")
         return planned.has_struck
 
@@ -64,7 +67,9 @@ class Timeouts:
 
     def _is_too_large(self, is_too_large, near, far, message):
         is_slow = near.name in self.slow or far.name in self.slow
-        return is_too_large(near, far, message) or (is_slow and len(message) >= LARGE_BYTES)
+        is_hit = is_slow and len(message) >= LARGE_BYTES
+        self.hits += is_hit
+        return is_too_large(near, far, message) or is_hit
 
 
 class Gateway(FakeGateway):
@@ -87,6 +92,7 @@ class Gateway(FakeGateway):
         if self._address == LOCALHOST or server in (None, self._caller):
             return
         if {server.name, self._caller.name} & self._site.timeouts.slow:
+            self._site.timeouts.hits += 1
             self._time_out(timeout_seconds)
 
     def _reached(self, timeout_seconds):

@@ -1,0 +1,50 @@
+"""Faults that last while the operator follows a hint, and that may rightly stop its command.
+
+A refusal is then the right result. The operator ends the fault, and reads the status again. If the
+hint is still there, its command must work. An obstacle explains only one refusal of a command.
+"""
+
+import re
+from enum import StrEnum
+
+from keel.errors import Exit
+from tests.simulation import hints
+
+
+class Obstacle(StrEnum):
+    TIMEOUT = "waits until no request times out"
+    COPY = "shuts down the copy"
+    CLOCK = "corrects the clocks"
+    DISK = "repairs the disks that hang"
+    TIME = "waits, as the hint says"
+
+
+def find(site, result, *, has_timed_out):
+    """A wrong clock or a hanging disk counts only if the refusal sends the operator there."""
+    if result.status != Exit.REFUSED:
+        return None
+    named = set(re.findall(rf" on ({hints.NAME})", result.hint))
+    hung = {site.name_of(machine, on=site.history[-1].machine) for machine in site.disks.hung}
+    found = {
+        Obstacle.TIMEOUT: has_timed_out,
+        Obstacle.COPY: site.clones.running(),  # The copy takes requests and answers at any time.
+        Obstacle.CLOCK: site.clocks.wrong() and "timedatectl" in result.hint,
+        Obstacle.DISK: named & hung,
+        Obstacle.TIME: re.search("^wait |command again after ", result.hint),
+    }
+    return next(filter(found.get, found), None)
+
+
+def remove(site, obstacle):
+    site.say(f"The operator {obstacle}.")
+    match obstacle:
+        case Obstacle.TIMEOUT:
+            site.timeouts.slow.clear()
+        case Obstacle.COPY:
+            site.clones.shut_down()
+        case Obstacle.CLOCK:
+            for machine in site.clocks.wrong():
+                site.clocks.set(machine, "0")
+        case Obstacle.DISK:
+            for machine in sorted(site.disks.hung):
+                site.disks.resume(machine)
