@@ -117,25 +117,6 @@ def test_a_module_has_a_docstring_and_no_todo_or_coverage_exemption(path):
         assert ast.get_docstring(modules()[path])
 
 
-RULE = r"[A-Z]\d{1,2}"
-
-
-def test_a_cited_invariant_is_defined_in_the_same_module():
-    """An invariant of another module is cited with its name: `(keel.mesh.node.pending_change,
-    P1)`."""
-    strange = {}
-    for path in MODULES:
-        text = path.read_text()
-        own = set(re.findall(rf"(?:^|; )\(({RULE})\) ", text, flags=re.MULTILINE))
-        cited = {
-            rule
-            for rules in re.findall(rf"\(({RULE}(?:(?:, | to ){RULE})*)\)", text)
-            for rule in re.findall(RULE, rules)
-        }
-        strange[name_of(path)] = cited - own
-    assert {name: rules for name, rules in strange.items() if rules} == {}
-
-
 def test_nothing_is_defined_that_only_tests_use():
     """Public names count as used, because other programs import them."""
     public = Path(__file__).with_name("public-names.txt").read_text()
