@@ -61,18 +61,18 @@ class Clones:
         for copy in self.running():
             self.take_tunnels(copy if self._turn % 2 else self.originals[copy])
 
-    def _is_displaced(self, machine):
-        """A twin that is off, or has another WireGuard key by now, takes no tunnel."""
-        if machine not in self._displaced:
+    def _has_lost_tunnel(self, machine, peer):
+        """A twin takes no tunnel if it is off, has another key by now, or lacks that peer."""
+        if machine not in self._displaced or not self._site.is_public(peer):
             return False
         nodes = self._site.nodes
-        keys = {device.key for device in nodes[machine].wireguard.devices.values()}
+        own, wanted = _keys(nodes[machine]), _keys(nodes[peer])
         twins = (node for name, node in nodes.items() if name != machine)
-        return any(one.key in keys for twin in twins for one in twin.wireguard.devices.values())
+        devices = (device for twin in twins for device in twin.wireguard.devices.values())
+        return any(one.key in own and not wanted.isdisjoint(one.peers) for one in devices)
 
     def _are_apart(self, one, other):
-        pairs = ((one, other), (other, one))
-        return any(self._is_displaced(twin) and self._site.is_public(peer) for twin, peer in pairs)
+        return self._has_lost_tunnel(one, other) or self._has_lost_tunnel(other, one)
 
     def _is_cut(self, is_cut, one, other):
         return is_cut(one, other) or self._are_apart(one, other)
@@ -80,3 +80,7 @@ class Clones:
     def _reaches(self, reaches, one, other):
         is_apart = self._are_apart(one.node.name, other.node.name)
         return (one is other or not is_apart) and reaches(one, other)
+
+
+def _keys(node):
+    return {device.key for device in node.wireguard.devices.values()}
