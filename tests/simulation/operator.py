@@ -137,7 +137,7 @@ class Operator:
             return
         current = health.warnings(machine, site.status(machine))
         if trouble.code == health.REVOCATION or trouble.advice in (w.advice for w in current):
-            follower.follow(machine, trouble.advice)
+            follower.follow_warning(machine, trouble.advice)
 
     def _set_copies(self):
         """This hint asks for an edit of the spec, on one member that runs etcd."""
