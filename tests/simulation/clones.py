@@ -72,10 +72,11 @@ class Clones:
         return any(one.key in own and not wanted.isdisjoint(one.peers) for one in devices)
 
     def _are_apart(self, one, other):
-        return self._has_lost_tunnel(one, other) or self._has_lost_tunnel(other, one)
+        are_twins = self.originals.get(one, one) == self.originals.get(other, other)
+        return are_twins or self._has_lost_tunnel(one, other) or self._has_lost_tunnel(other, one)
 
     def _is_cut(self, is_cut, one, other):
-        return is_cut(one, other) or self._are_apart(one, other)
+        return is_cut(one, other) or (one != other and self._are_apart(one, other))
 
     def _reaches(self, reaches, one, other):
         is_apart = self._are_apart(one.node.name, other.node.name)
