@@ -31,6 +31,6 @@ def replace(record: T, /, **changes: object) -> T:
 
 
 class StateRecord(Struct, frozen=True, kw_only=True):
-    """A state file's record. `extra` keeps fields that a newer release wrote (keel.codec, C2)."""
+    """A state file's record. `extra` keeps fields that a newer release wrote (keel.codec)."""
 
     extra: Mapping[str, object] = field(default_factory=dict)

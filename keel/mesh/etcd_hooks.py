@@ -1,9 +1,9 @@
 """What `create`, `invite` and `join` do about etcd.
 
 Invariants:
-(H1) No join fails because of etcd. An error becomes a note, and the etcd timer retries.
-(H2) `create` makes a root certificate only on the founder, and only while no other member is known
-     to be the signer and no `keel mesh etcd form` has reserved this node.
+* (H1) No join fails because of etcd. An error becomes a note, and the etcd timer retries.
+* `create` makes a root certificate only on the founder, and only while no other member is known to
+  be the signer and no `keel mesh etcd form` has reserved this node.
 """
 
 import contextlib

@@ -144,7 +144,7 @@ def _item(holder: Any, step: str | int) -> tuple[Node, Node]:
     """Return the first and the last node of a setting, or of an entry."""
     if isinstance(step, int):
         return holder.value[step], holder.value[step]
-    return _pair(holder, step) or (holder, holder)  # (D1) refuses a key that the text lacks.
+    return _pair(holder, step) or (holder, holder)  # An edit of a missing key is refused (D1).
 
 
 def _render(keys: Sequence[str], value: Any) -> str:

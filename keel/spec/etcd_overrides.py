@@ -4,13 +4,13 @@ The operator may add most settings, such as a limit for requests. The `find_` fu
 change as a noun phrase that continues "etcd.service would start etcd with ...".
 
 Invariants:
-(O1) A setting in HARM is reported, as a variable or as a flag, unless its value has no effect.
-(O2) `find_override` reports a variable that is also given as a flag, and a setting of etcd.env that
-     is missing. It reports a changed value, too, unless the setting is in FREE.
-(O3) `find_unit_override` reports a unit that runs another program, runs as another user, or would
-     start etcd although the start guard has refused.
-(O4) Every setting of etcd 3.5 and 3.6 is classified. tests/spec/harmless-etcd-settings.txt lists
-     the harmless settings. etcd ignores an unknown variable, and so does this module.
+* (O1) A setting in HARM is reported, as a variable or as a flag, unless its value has no effect.
+* (O2) `find_override` reports a variable that is also given as a flag, and a setting of etcd.env
+  that is missing. It reports a changed value, too, unless the setting is in FREE.
+* (O3) `find_unit_override` reports a unit that runs another program, runs as another user, or would
+  start etcd although the start guard has refused.
+* Every setting of etcd 3.5 and 3.6 is classified. tests/spec/harmless-etcd-settings.txt lists the
+  harmless settings. etcd ignores an unknown variable, and so does this module.
 """
 
 from __future__ import annotations

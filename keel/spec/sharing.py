@@ -1,15 +1,15 @@
 """Decides which settings one member's spec takes from another member's spec. Pure.
 
 Invariants:
-(S1) Only the settings in `SHARED` are copied. Each value must pass the reader of the spec.
-(S2) An entry that runs a command is never copied, and its arguments never leave its member. Nor
-     does the URL of the heartbeat, which belongs to one machine.
-(S3) No entry is copied that would make root write into a system directory, or send a local file.
-     The receiver decides that, whatever the other member sends.
-(S4) Only an exact copy removes an entry or a value, or makes this node keep fewer snapshots. It
-     removes no entry that it would not copy, and nothing of a setting that it could not read.
-(S5) No text of this module has more of a URL than a webhook's host, or Apprise's scheme. Entries
-     that look alike are told apart by their places, because even a hash could betray a short URL.
+* (S1) Only the settings in `SHARED` are copied. Each value must pass the reader of the spec.
+* (S2) An entry that runs a command is never copied, and its arguments never leave its member. Nor
+  does the URL of the heartbeat, which belongs to one machine.
+* (S3) No entry is copied that would make root write into a system directory, or send a local file.
+  The receiver decides that, whatever the other member sends.
+* Only an exact copy removes an entry or a value, or makes this node keep fewer snapshots. It
+  removes no entry that it would not copy, and nothing of a setting that it could not read.
+* (S4) No text of this module has more of a URL than a webhook's host, or Apprise's scheme. Entries
+  that look alike are told apart by their places, because even a hash could betray a short URL.
 """
 
 import re
@@ -162,7 +162,7 @@ def compare(
             surplus.append((change, Remark(setting, f"the value {ours}")))
         else:
             changes.append(_change_of_value(setting, ours, theirs))
-    for change, remark in surplus:  # (S4)
+    for change, remark in surplus:  # Only an exact copy removes anything.
         if exact and change.setting not in unread:
             changes.append(change)
         else:
@@ -237,7 +237,7 @@ class _Lists(Struct, frozen=True, kw_only=True):
                 yield position, entry, self._name(entry, position, "this node")
 
     def _name(self, entry: Entry, position: int, owner: str) -> str:
-        """Only URLs can look alike and still differ (S5)."""
+        """Only URLs can look alike and still differ (S4)."""
         name = describe(entry)
         alike = [one for one in (*self.ours, *self.theirs) if describe(one) == name]
         if len(set(map(_without_arguments, alike))) > 1:
@@ -281,7 +281,7 @@ def _is_local(url: str) -> bool:
 
 
 def describe(entry: Entry) -> str:
-    """Name an entry without its secrets (S5). The text is one line, whatever the entry has."""
+    """Name an entry without its secrets (S4). The text is one line, whatever the entry has."""
     match entry:
         case WebhookChannel(url=url):
             text = f"the webhook at {urlsplit(url).hostname}"

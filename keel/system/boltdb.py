@@ -4,10 +4,10 @@ The file is a B+ tree of pages. The first two pages are headers, and the newest 
 the root page. The root's entries are buckets, and each bucket is another tree.
 
 Invariants:
-(B1) The file is only read.
-(B2) Any file is read in bounded time and memory. No page is visited twice, a bucket's entries
-     together are no larger than the file, and one entry has at most MAX_ENTRY_BYTES.
-(B3) A file that violates the format raises ValueError. The error never quotes the file's content.
+* The file is only read.
+* Any file is read in bounded time and memory. No page is visited twice, a bucket's entries together
+  are no larger than the file, and one entry has at most MAX_ENTRY_BYTES.
+* A file that violates the format raises ValueError. The error never quotes the file's content.
 """
 
 import os

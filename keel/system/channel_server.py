@@ -3,15 +3,15 @@
 waitress is not used, because it limits only single reads, and not the time of a whole request.
 
 Invariants (the numbers are the defaults of keel.mesh.channel.limits.Limits):
-(S1) A client has 10 s to send a request and 30 s to read the response. A connection may be idle for
-     30 s between two requests.
-(S2) Each source may have two connections, and all sources together 64. An idle connection is closed
-     to admit a new one. If no connection is idle, the new one waits a second and is then closed.
-(S3) A request must pass the rate limit of its source and the total rate limit before its body is
-     parsed.
-(S4) The temporary address of a joining node can reach only `/v1/join`.
-(S5) A response never contains the details of a handler's error, because the sender may be
-     unverified.
+* A client has 10 s to send a request and 30 s to read the response. A connection may be idle for 30
+  s between two requests.
+* (S1) Each source may have two connections, and all sources together 64. An idle connection is
+  closed to admit a new one. If no connection is idle, the new one waits a second and is then
+  closed.
+* A request must pass the rate limit of its source and the total rate limit before its body is
+  parsed.
+* The temporary address of a joining node can reach only `/v1/join`.
+* A response never contains the details of a handler's error, because the sender may be unverified.
 """
 
 import contextlib
@@ -201,7 +201,7 @@ class ChannelServer:
             conn.deadline = now() + limits.idle_seconds
             with self._changed:
                 conn.idle = True
-                self._changed.notify_all()  # A waiting connection may take this one's place (S2).
+                self._changed.notify_all()  # A waiting connection may take this one's place (S1).
             # After a rejected request, the server cannot know where the next request starts.
             if isinstance(request, HttpReply) or not file.peek(1):
                 return
@@ -220,8 +220,9 @@ class ChannelServer:
                 return self._handler(path, source, body)
         except KeelError as error:
             log.info("the request for %s from %s failed: %s", path, source, error)
-            return _plain(503, error.code, "the request cannot be handled at the moment")  # S5
-        except Exception:  # S5
+            # The sender may be unverified, so it gets no details.
+            return _plain(503, error.code, "the request cannot be handled at the moment")
+        except Exception:
             log.exception("the request for %s from %s failed: a bug in keel", path, source)
             return _plain(500, "internal", "internal error")
 

@@ -3,11 +3,11 @@
 The program runs in a transient unit, because keel's own sandbox cannot write to a network share.
 
 Invariants:
-(D1) Nothing is written below a mount point that is configured but not mounted. The directory is
-     never created.
-(D2) A copy has mode 0600, and gets its final name only when it is complete and durable.
-(D3) A partial file is deleted after a failure. After a crash, the next run deletes the file.
-(D4) Older copies are deleted only after the new copy is durable.
+* Nothing is written below a mount point that is configured but not mounted. The directory is never
+  created.
+* A copy has mode 0600, and gets its final name only when it is complete and durable.
+* A partial file is deleted after a failure. After a crash, the next run deletes the file.
+* Older copies are deleted only after the new copy is durable.
 """
 
 import errno
@@ -35,7 +35,7 @@ OWN_UNITS = "/etc/"  # this excludes the mount units that come with systemd, suc
 
 
 def run() -> int:
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that D3 holds at a timeout
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # A timeout then cleans up too.
     raw = sys.stdin.buffer.read(MAX_REQUEST_BYTES)
     request = codec.loads(DirectoryRequest, raw, max_bytes=MAX_REQUEST_BYTES)
     sys.stdout.buffer.write(codec.dumps(store(request, Programs())))

@@ -5,12 +5,12 @@ off for up to two minutes, and a reader waits up to 15 s for a keepalive probe. 
 closed during the failure, etcd keeps dialing, and recovers with the first packet that gets through.
 
 Invariants:
-(T1) A connection counts as dead if a keepalive probe gets no response for 5 s. etcd's streams carry
-     heartbeats, so the kernel never probes a working stream.
-(T2) A connection also counts as dead after four retransmissions, which take 7 s at a round trip of
-     250 ms. A packet loss of 2% is very unlikely to cause that.
-(T3) Only connections on etcd's peer port within the mesh are closed. The sysctls `tcp_retries2` and
-     `tcp_rto_max_ms` would affect every program on the host.
+* A connection counts as dead if a keepalive probe gets no response for 5 s. etcd's streams carry
+  heartbeats, so the kernel never probes a working stream.
+* A connection also counts as dead after four retransmissions, which take 7 s at a round trip of 250
+  ms. A packet loss of 2% is very unlikely to cause that.
+* Only connections on etcd's peer port within the mesh are closed. The sysctls `tcp_retries2` and
+  `tcp_rto_max_ms` would affect every program on the host.
 """
 
 import sys

@@ -3,12 +3,12 @@
 keel.mesh.etcdconf renders the content of the files.
 
 Invariants:
-(U1) `start` never waits for etcd, because etcd becomes ready only with a quorum. A start without
-     data may be a bootstrap, so a program's `before_birth` is called before such a start.
-(U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker, so
-     a crash never leaves the data in place without the marker.
-(U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.
-(U4) Data on a disk that is not mounted, or that fails, is never reported as absent.
+* (U1) `start` never waits for etcd, because etcd becomes ready only with a quorum. A start without
+  data may be a bootstrap, so a program's `before_birth` is called before such a start.
+* (U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker,
+  so a crash never leaves the data in place without the marker.
+* (U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.
+* Data on a disk that is not mounted, or that fails, is never reported as absent.
 """
 
 import io
@@ -155,7 +155,7 @@ class EtcdUnit:
             self._proc.run(["ss", "-K", "-H", "-n", "-t", f"( {wanted} )"], check=False)
 
     def data_state(self) -> DataState:
-        self._files.require_mounted(self._paths.etcd_data.parent)  # (U4)
+        self._files.require_mounted(self._paths.etcd_data.parent)
         if not self._files.exists(self._paths.etcd_data):
             return DataState.ABSENT
         # etcd uses the same test to recognize an existing member.

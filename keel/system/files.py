@@ -1,19 +1,19 @@
 """Reads and writes files durably, with the operations of keel.system.disk.
 
 Invariants:
-(F1) A file is replaced as a whole, so a reader sees either the old or the new content. The order
-     is: write a temporary file beside it with the final mode and owner, sync that file, rename it,
-     and sync the directory. `replace_end` and `edit_shared` are the exceptions.
-(F2) Once a call has returned, its change survives a power cut.
-(F3) The name of a temporary file contains the writer's process ID. `names` never lists such a file,
-     and `make_dir` removes the file once that process has exited.
-(F4) Only regular files are read, and never through a symbolic link in the last path component.
-     `read` has a size limit. Only `read_shared` and `edit_shared` follow a link.
-(F5) `edit_shared` writes nothing before the first byte that differs. The order is: check that the
-     file is writable, write the spare copy, write the rest of the new content with blanks up to the
-     old size, sync, cut off the blanks, sync, and remove the copy. A failed write is undone.
-(F6) A directory may be a symbolic link, as to a data disk. Its target is never created, because
-     that disk may not be mounted.
+* (F1) A file is replaced as a whole, so a reader sees either the old or the new content. The order
+  is: write a temporary file beside it with the final mode and owner, sync that file, rename it, and
+  sync the directory. `replace_end` and `edit_shared` are the exceptions.
+* Once a call has returned, its change survives a power cut.
+* (F2) The name of a temporary file contains the writer's process ID. `names` never lists such a
+  file, and `make_dir` removes the file once that process has exited.
+* (F3) Only regular files are read, and never through a symbolic link in the last path component.
+  `read` has a size limit. Only `read_shared` and `edit_shared` follow a link.
+* (F4) `edit_shared` writes nothing before the first byte that differs. The order is: check that the
+  file is writable, write the spare copy, write the rest of the new content with blanks up to the
+  old size, sync, cut off the blanks, sync, and remove the copy. A failed write is undone.
+* A directory may be a symbolic link, as to a data disk. Its target is never created, because that
+  disk may not be mounted.
 """
 
 import errno
@@ -44,7 +44,7 @@ class DurableFiles:
         """Counts writes, removals and renames. A pass reloads its state when the count grows."""
 
     def read(self, path: Path, *, max_bytes: int = 1 << 20) -> bytes | None:
-        """Return the content, or None if the file does not exist (F4)."""
+        """Return the content, or None if the file does not exist (F3)."""
         try:
             return _read(path, max_bytes)
         except FileNotFoundError:
@@ -56,7 +56,7 @@ class DurableFiles:
 
     @contextmanager
     def reading(self, path: Path) -> Iterator[BinaryIO]:
-        """Open a file that is too large for `read`, to be read in pieces (F4)."""
+        """Open a file that is too large for `read`, to be read in pieces (F3)."""
         with disk_errors(path), _open_regular(path, "rb") as file:
             yield file
 
@@ -79,7 +79,7 @@ class DurableFiles:
                 return None
 
     def edit_shared(self, path: Path, old: bytes, new: bytes, *, spare: Path | None) -> bool:
-        """Change the file in place, unless another program has changed it (F5)."""
+        """Change the file in place, unless another program has changed it (F4)."""
         target = Path(os.path.realpath(path))
         with disk_errors(path):
             self._disk.write_at(target, 0, b"")
@@ -175,7 +175,7 @@ class DurableFiles:
 
     def make_dir(self, path: Path, *, mode: int = 0o700, owner: str | None = None) -> None:
         """Create the directory and its missing parents with this mode. An existing directory gets
-        this mode and owner. Abandoned temporary files are removed (F3)."""
+        this mode and owner. Abandoned temporary files are removed (F2)."""
         with disk_errors(path):
             for missing in itertools.filterfalse(os.path.lexists, (*path.parents[::-1], path)):
                 self._disk.mkdir(missing, mode=mode)
@@ -186,7 +186,7 @@ class DurableFiles:
             self._sweep(path)
 
     def names(self, path: Path) -> tuple[str, ...]:
-        """Return the sorted names in a directory, without keel's temporary files (F3)."""
+        """Return the sorted names in a directory, without keel's temporary files (F2)."""
         with disk_errors(path):
             try:
                 names = os.listdir(path)

@@ -1,13 +1,13 @@
 """Delivers alerts by webhook, mail, command or Apprise, and sends the heartbeat.
 
 Invariants:
-(M1) Programs run in transient units, because no mail server would work inside keel's sandbox.
-(M2) Processes that sendmail leaves behind keep running, because some mail servers deliver the
-     message after sendmail exits.
-(M3) No channel waits for another channel. DNS, dead addresses or a very slow response can outlast a
-     library's timeouts. The thread of such a channel is abandoned, and ends with the process.
-(M4) No error quotes a URL or a command's arguments, because they may be secret.
-(M5) A mail's subject may quote other programs. It stays one header, and is shown as it was given.
+* Programs run in transient units, because no mail server would work inside keel's sandbox.
+* Processes that sendmail leaves behind keep running, because some mail servers deliver the message
+  after sendmail exits.
+* (M1) No channel waits for another channel. DNS, dead addresses or a very slow response can outlast
+  a library's timeouts. The thread of such a channel is abandoned, and ends with the process.
+* (M2) No error quotes a URL or a command's arguments, because they may be secret.
+* (M3) A mail's subject may quote other programs. It stays one header, and is shown as it was given.
 """
 
 import json
@@ -57,7 +57,7 @@ class Notifiers:
     def at_once(
         self, sends: Mapping[str, Callable[[], None]], *, timeout_seconds: float
     ) -> Iterator[_Ended]:
-        """Run each delivery in a thread (M3), and yield its result on completion or timeout."""
+        """Run each delivery in a thread (M1), and yield its result on completion or timeout."""
         ended: queue.SimpleQueue[_Ended] = queue.SimpleQueue()
         for name, send in sends.items():
             threading.Thread(target=_send, args=(name, send, ended), daemon=True).start()
@@ -147,7 +147,7 @@ class Notifiers:
 
 
 def _mail_message(to: str, subject: str, text: str) -> bytes:
-    """Write the two headers without EmailMessage, which decodes any `=?...?=` in a value (M5).
+    """Write the two headers without EmailMessage, which decodes any `=?...?=` in a value (M3).
 
     Depending on Python's version, a decoded line break would start a new header, or raise an error.
     """
@@ -186,7 +186,7 @@ def _why_unreachable(error: BaseException) -> str:
 
 
 def _first_in_chain(error: BaseException | None, attribute: str) -> str:
-    """Find a text of the original error. The errors that wrap it quote the URL (M4)."""
+    """Find a text of the original error. The errors that wrap it quote the URL (M2)."""
     while error is not None:
         if isinstance(text := getattr(error, attribute, None), str):
             return text

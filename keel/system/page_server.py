@@ -1,14 +1,16 @@
 """Serves one page on the loopback address.
 
-http.server is not used, because it cannot keep (P4).
+http.server is not used, because it limits neither a connection's duration nor the number of
+connections.
 
 Invariants:
-(P1) The server listens only on 127.0.0.1.
-(P2) A request changes nothing and starts no work. The response is the page that was published last.
-(P3) The Host header must name the loopback. Otherwise any website could read the page through the
-     operator's browser, by resolving its own name to 127.0.0.1 (DNS rebinding).
-(P4) The size of a request, the duration of a connection and the number of connections are limited.
-(P5) A response never repeats any part of the request.
+* The server listens only on 127.0.0.1.
+* A request changes nothing and starts no work. The response is the page that was published last.
+* The Host header must name the loopback. Otherwise any website could read the page through the
+  operator's browser, by resolving its own name to 127.0.0.1 (DNS rebinding).
+* (P1) The size of a request, the duration of a connection and the number of connections are
+  limited.
+* A response never repeats any part of the request.
 """
 
 import os
@@ -53,7 +55,7 @@ _EXPLANATIONS = {
 @contextmanager
 def serve(port: int, first: Page, clock: Clock) -> Iterator[PageServer]:
     try:
-        listening = socket.create_server((LOOPBACK, port))  # P1
+        listening = socket.create_server((LOOPBACK, port))
     except OSError as error:
         raise Refused(
             "page-port",
@@ -93,7 +95,7 @@ class _Server:
                 if self._free_connections.acquire(blocking=False):
                     threading.Thread(target=self._answer, args=(client,), daemon=True).start()
                 else:
-                    client.close()  # P4
+                    client.close()  # There are too many connections.
 
     def _answer(self, client: socket.socket) -> None:
         deadline = Deadline.after(self._clock, CONNECTION_SECONDS)
@@ -106,7 +108,7 @@ class _Server:
             self._free_connections.release()
 
     def _receive(self, client: socket.socket, deadline: Deadline) -> bytes:
-        """Read up to the end of the headers, or up to the size limit (P4)."""
+        """Read up to the end of the headers, or up to the size limit (P1)."""
         request = b""
         while _END_OF_HEAD not in request and len(request) < MAX_REQUEST_BYTES:
             client.settimeout(deadline.timeout(self._clock))
@@ -128,7 +130,8 @@ def _status_for(request: bytes) -> HTTPStatus:
     method, target = parsed.groups()
     headers = (line.lower().partition(b":") for line in header_lines)
     hosts = [value.strip() for name, _, value in headers if name == b"host"]
-    if len(hosts) != 1 or not _LOOPBACK_HOST.fullmatch(hosts[0]):  # P3
+    # Another host name may come from a website that uses DNS rebinding.
+    if len(hosts) != 1 or not _LOOPBACK_HOST.fullmatch(hosts[0]):
         return HTTPStatus.MISDIRECTED_REQUEST
     if method not in (b"GET", b"HEAD"):
         return HTTPStatus.METHOD_NOT_ALLOWED
@@ -142,7 +145,7 @@ def _response(request: bytes, page: Page) -> bytes:
         body = page.html
     else:
         content_type = "text/plain"
-        body = f"{_EXPLANATIONS[status]}\n".encode()  # P5
+        body = f"{_EXPLANATIONS[status]}\n".encode()  # The body repeats no part of the request.
     lines = (
         f"HTTP/1.1 {status.value} {status.phrase}",
         f"Content-Type: {content_type}; charset=utf-8",

@@ -1,14 +1,14 @@
 """Runs other programs.
 
 Invariants:
-(X1) A program runs without a shell, in a fixed environment. Its standard input is /dev/null unless
-     the caller passes input.
-(X2) A program's run time and captured output are limited.
-(X3) When a program exits or times out, its whole process group is killed.
-(X4) Standard input is never logged, so callers pass secrets there. Arguments are logged, and every
-     user can read them with `ps`.
-(X5) A program has its own session, so the terminal's signals reach only keel. Ctrl-C kills the
-     program by (X3), except inside `uninterrupted`.
+* A program runs without a shell, in a fixed environment. Its standard input is /dev/null unless the
+  caller passes input.
+* A program's run time and captured output are limited.
+* When a program exits or times out, its whole process group is killed.
+* Standard input is never logged, so callers pass secrets there. Arguments are logged, and every
+  user can read them with `ps`.
+* A program has its own session, so the terminal's signals reach only keel. Ctrl-C kills the
+  program's process group, except inside `uninterrupted`.
 """
 
 import os

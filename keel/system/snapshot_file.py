@@ -6,13 +6,13 @@ encrypted and a truncated file. Either program would leave an unencrypted copy b
 killed.
 
 Invariants:
-(S1) If the file has a checksum, it is verified before any record is parsed. Every record is parsed
-     before the first key is returned. A bad file raises Refused with the cause.
-(S2) A gzipped snapshot is unpacked into an unnamed file, which disappears with the process.
-     Unpacking leaves RESERVE_BYTES of the disk free.
-(S3) Only the names of the keys are kept in memory. Values are read when they are needed.
-(S4) `read_through` refuses the same records as a restore. It keeps no key in memory, because it
-     runs in units that have a memory limit.
+* If the file has a checksum, it is verified before any record is parsed. Every record is parsed
+  before the first key is returned. A bad file raises Refused with the cause.
+* (S1) A gzipped snapshot is unpacked into an unnamed file, which disappears with the process.
+  Unpacking leaves RESERVE_BYTES of the disk free.
+* Only the names of the keys are kept in memory. Values are read when they are needed.
+* (S2) `read_through` refuses the same records as a restore. It keeps no key in memory, because it
+  runs in units that have a memory limit.
 """
 
 import fcntl
@@ -123,7 +123,7 @@ class SnapshotReader(Struct, frozen=True):
 
     @contextmanager
     def _unpacked(self, source: IO[bytes], name: Path) -> Iterator[IO[bytes]]:
-        """Unpack a gzipped file into an unnamed file (S2)."""
+        """Unpack a gzipped file into an unnamed file (S1)."""
         directory = self.paths.snapshots
         pace = Pace(self.clock)
         self.files.make_dir(directory)
@@ -169,7 +169,7 @@ class SnapshotReader(Struct, frozen=True):
 
 
 def read_through(file: Path, name: Path) -> Iterator[int]:
-    """Parse every record of a plain snapshot (S4). Yields the number of records so far."""
+    """Parse every record of a plain snapshot (S2). Yields the number of records so far."""
     with _errors(name), _open(file, name) as source:
         database = boltdb.Database(source.fileno(), _header(source, name))
         for number, _ in enumerate(chain(_history(database), _leases(database)), 1):

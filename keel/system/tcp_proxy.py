@@ -4,12 +4,12 @@ systemd-socket-proxyd cannot turn off Nagle's algorithm towards the server, and 
 every request that a client writes in two parts (seen in systemd 257).
 
 Invariants:
-(Y1) The number of connections is limited, and each holds at most one chunk for each direction.
-     Further clients wait in the socket's queue.
-(Y2) A connection ends when the server closes it, so the server's timeouts apply to the client.
-(Y3) A connection ends if the client does not answer the server's hello in time. etcd would wait
-     forever, so clients that never finish a TLS handshake would take all places.
-     Fixed in etcd 3.5.33: https://github.com/etcd-io/etcd/pull/22160
+* The number of connections is limited, and each holds at most one chunk for each direction. Further
+  clients wait in the socket's queue.
+* A connection ends when the server closes it, so the server's timeouts apply to the client.
+* (Y1) A connection ends if the client does not answer the server's hello in time. etcd would wait
+  forever, so clients that never finish a TLS handshake would take all places. Fixed in etcd 3.5.33:
+  https://github.com/etcd-io/etcd/pull/22160
 """
 
 import asyncio
@@ -48,7 +48,7 @@ async def _accept(
 
 
 class _Handshake:
-    """Lifts a connection's deadline at the end of its TLS handshake (Y3).
+    """Lifts a connection's deadline at the end of its TLS handshake (Y1).
 
     The proxy sees only the order of the bytes. The client says hello, and the server replies. The
     client's next bytes contain its certificate, and the server closes the connection if the
@@ -78,7 +78,7 @@ async def _connect(client: socket.socket, port: int, handshake_seconds: float) -
             handshake = _Handshake(deadline)
             requests = tasks.create_task(_copy(client, server, handshake.note_client_bytes))
             await _copy(server, client, handshake.note_server_bytes)
-            requests.cancel()  # (Y2)
+            requests.cancel()  # The connection ends when the server closes it.
 
 
 async def _copy(source: socket.socket, target: socket.socket, note: Callable[[], None]) -> None:

@@ -3,13 +3,13 @@
 keel.mesh.channel.worker_api defines the requests.
 
 Invariants:
-(P1) The channel does not wait for a request that has no response. If such a request is lost, the
-     timer's next pass does the work.
-(P2) This socket is the channel's only way to reach systemd.
-(C1) A connection must send one valid request at once. Otherwise the worker closes the connection.
-(C2) Each request that has a response runs in a separate thread. The worker drops such a request if
-     MAX_ANSWERING threads are running.
-(C3) The worker exits after IDLE_SECONDS unless it is needed. systemd starts it again on demand.
+* (P1) The channel does not wait for a request that has no response. If such a request is lost, the
+  timer's next pass does the work.
+* (P2) This socket is the channel's only way to reach systemd.
+* A connection must send one valid request at once. Otherwise the worker closes the connection.
+* Each request that has a response runs in a separate thread. The worker drops such a request if
+  MAX_ANSWERING threads are running.
+* (C3) The worker exits after IDLE_SECONDS unless it is needed. systemd starts it again on demand.
 """
 
 import contextlib

@@ -1,10 +1,10 @@
 """`netns/check` selects scenarios, runs them, and prints a table of the results.
 
 Invariants:
-(C1) Every name in required.txt must be a scenario that passes, and every scenario must be in
-     required.txt. Each scenario is in exactly one suite, so the suites together run all.
-(C2) With KEEL_LEAVE_NOTHING_OUT set, as in CI, a scenario that was left out has failed.
-(C3) The reasons of the failures follow the table, because often only the end of a log is kept.
+* (C1) Every name in required.txt must be a scenario that passes, and every scenario must be in
+  required.txt. Each scenario is in exactly one suite, so the suites together run all.
+* With KEEL_LEAVE_NOTHING_OUT set, as in CI, a scenario that was left out has failed.
+* The reasons of the failures follow the table, because often only the end of a log is kept.
 """
 
 from __future__ import annotations

@@ -3,10 +3,10 @@
 The file system is in a sparse image in the lab's tmpfs, and is mounted through a loop device.
 
 Invariants:
-(D1) The ioctls would stop any file system, also this machine's own. They are sent only through a
-     descriptor whose device is a loop device with the appliance's image.
-(D2) A process that waits for a frozen file system survives SIGKILL, and the kernel never releases
-     such a file system. So a power cut and the end of a lab thaw it, even if the anchor has died.
+* The ioctls would stop any file system, also this machine's own. They are sent only through a
+  descriptor whose device is a loop device with the appliance's image.
+* (D1) A process that waits for a frozen file system survives SIGKILL, and the kernel never releases
+  such a file system. So a power cut and the end of a lab thaw it, even if the anchor has died.
 """
 
 from __future__ import annotations
@@ -121,7 +121,8 @@ class RealDisk:
         directory = self.image.with_name(self.name)
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            if not is_on_image(descriptor, self.image):  # (D1)
+            # The ioctls would also stop this machine's own file system.
+            if not is_on_image(descriptor, self.image):
                 raise NotOnImage(directory)
             fcntl.ioctl(descriptor, request, struct.pack("I", flags))
         finally:
@@ -146,6 +147,6 @@ def is_on_image(descriptor: int, image: Path) -> bool:
 
 
 def thaw_all(lab_group: str) -> None:
-    """Thaw all real disks of a lab, without the help of its anchor (D2)."""
+    """Thaw all real disks of a lab, without the help of its anchor (D1)."""
     private = ["unshare", "--mount", "--propagation", "private"]
     subprocess.run([*private, "sh", "-c", THAW_ALL, "thaw", lab_group], check=True)

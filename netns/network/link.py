@@ -1,13 +1,13 @@
 """The Protocol of both link backends, and the pure logic that delays and drops packets.
 
 Invariants:
-(R1) Each direction has a separate random generator, so traffic in one direction never changes the
-     delays and losses in another.
-(R2) A packet's delay is drawn when the packet enters. Packets leave in order of their arrival time,
-     so jitter reorders them, as with netem.
-(R3) Every packet is counted exactly once: as carried, lost, cut, or too big.
-(R4) With a rate, a packet first waits for the packets before it. It is lost if that would take
-     longer than BUFFER_SECONDS.
+* Each direction has a separate random generator, so traffic in one direction never changes the
+  delays and losses in another.
+* A packet's delay is drawn when the packet enters. Packets leave in order of their arrival time, so
+  jitter reorders them, as with netem.
+* Every packet is counted exactly once: as carried, lost, cut, or too big.
+* With a rate, a packet first waits for the packets before it. It is lost if that would take longer
+  than BUFFER_SECONDS.
 """
 
 from __future__ import annotations

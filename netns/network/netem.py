@@ -9,10 +9,10 @@ appliances:      wan0(a)  wan0(b)  wan0(c)
 Like the backend in user space, this link stands for the internet, and not for an Ethernet.
 
 Invariants:
-(E1) A packet goes to the current owner of its destination address, or is dropped silently. There is
-     no ARP and no neighbor discovery, which would delay first packets and remember old addresses.
-(E2) Delay, loss and the MTU apply to each single packet, and to one direction.
-(E3) After `attach`, nothing reaches an appliance until `shape` has set that direction.
+* (E1) A packet goes to the current owner of its destination address, or is dropped silently. There
+  is no ARP and no neighbor discovery, which would delay first packets and remember old addresses.
+* (E2) Delay, loss and the MTU apply to each single packet, and to one direction.
+* After `attach`, nothing reaches an appliance until `shape` has set that direction.
 """
 
 from __future__ import annotations

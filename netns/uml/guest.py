@@ -4,10 +4,10 @@ The guest's clock is virtual. It advances with each system call, and skips the t
 processes wait. So the host's load changes no timing in the guest, and computing takes no time.
 
 Invariants:
-(G1) The guest has no network. Of this machine's files, it sees only the lab's cache and a copy of
-     the checkout. It can build no image, so the caller builds the images first.
-(G2) No process of the guest outlives the call, even if the caller is killed.
-(G3) The host's clock limits the call, because the clock of a hanging guest may stand still.
+* The guest has no network. Of this machine's files, it sees only the lab's cache and a copy of the
+  checkout. It can build no image, so the caller builds the images first.
+* No process of the guest outlives the call, even if the caller is killed.
+* The host's clock limits the call, because the clock of a hanging guest may stand still.
 """
 
 from __future__ import annotations
@@ -93,7 +93,7 @@ def _environment() -> str:
 
 
 def _boot(directory: Path, seconds: float) -> None:
-    """Run the guest until it has powered off. The sandbox provides G1 and G2."""
+    """Run the guest until it has powered off. The sandbox isolates it, and ends its processes."""
     binds = {
         kernel.directory(): "/kernel",
         directory: str(job.DIRECTORY),

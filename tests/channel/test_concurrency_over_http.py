@@ -1,4 +1,4 @@
-"""Members that use up their limits cannot block the channel for other members (L1, L2).
+"""Members that use up their limits cannot block the channel for other members.
 
 The tests use the real server, the real checks and each kind's limits, over a real socket.
 """

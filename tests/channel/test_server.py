@@ -1,4 +1,4 @@
-"""The server's rules S1 to S5 over a real socket."""
+"""The server's invariants over a real socket."""
 
 import errno
 import http.client

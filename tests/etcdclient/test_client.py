@@ -1,4 +1,4 @@
-"""The client for etcd's gateway (J1 to J5), against answers recorded from real etcd."""
+"""The client for etcd's gateway, against answers recorded from real etcd."""
 
 import gzip
 import json

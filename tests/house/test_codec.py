@@ -1,4 +1,4 @@
-"""The invariants C1 to C4 of keel.codec."""
+"""The invariants of keel.codec."""
 
 from collections.abc import Mapping
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""Ballots leave removed members out of the electorate (V5)."""
+"""Ballots leave removed members out of the electorate."""
 
 from keel.mesh.membership import dsse, members, record_builder
 from keel.mesh.membership.records import BALLOT, VOTE

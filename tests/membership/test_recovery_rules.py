@@ -1,5 +1,6 @@
-"""The resolver's rules S7 to S9. Members have lower-case names, and recovery keys upper-case ones.
+"""The resolver's rules for recovery keys.
 
+Members have lower-case names, and recovery keys upper-case ones.
 Each case is resolved in several orders of arrival."""
 
 from keel.mesh.membership import dsse, record_builder
@@ -50,21 +51,21 @@ OUTVOTE = [
         ),
     },
 )
-def test_s7_the_recovery_key_removes(raws, expected):
+def test_the_recovery_key_removes(raws, expected):
     assert outcome(*ABC, *raws) == (expected, "K")
 
 
-def test_s7_a_removal_stays_valid_when_its_key_is_replaced():
+def test_a_removal_stays_valid_when_its_key_is_replaced():
     assert outcome(*ABC, *F_REPLACED, hands_over("c", "K", "L")) == ("abc", "L")
 
 
-def test_s8_a_member_and_its_own_keys_outvote_the_others_only_without_a_recovery_key():
+def test_a_member_and_its_own_keys_outvote_the_others_only_without_a_recovery_key():
     assert outcome(*ABC, *PUPPETS, *OUTVOTE) == ("cpq", None)
     assert outcome(*ABC, *PUPPETS, *OUTVOTE, K) == ("abcfpq", "K")
 
 
 @cases("history, expected", {"founder-alive": ([K], "abcfpq"), "replaced": (F_REPLACED, "abcpq")})
-def test_s8_a_member_gains_nothing_by_settling_its_votes_in_keys_of_its_own(history, expected):
+def test_a_member_gains_nothing_by_settling_its_votes_in_keys_of_its_own(history, expected):
     own = [
         names_key(author, "Z", after=after, settled=OUTVOTE)
         for author in "cp"
@@ -74,7 +75,7 @@ def test_s8_a_member_gains_nothing_by_settling_its_votes_in_keys_of_its_own(hist
     assert outcome(*ABC, *history, *PUPPETS, *OUTVOTE, *own, *removals) == (expected, "K")
 
 
-def test_s8_the_right_of_a_removed_admitter_does_not_pass_on():
+def test_the_right_of_a_removed_admitter_does_not_pass_on():
     again = [admits("c", "a"), removes("c", "a")]
     assert outcome(*ABC, F_LEFT, *again) == ("bc", None)
     assert outcome(*ABC, *F_REPLACED, *again) == ("abc", "K")
@@ -82,21 +83,21 @@ def test_s8_the_right_of_a_removed_admitter_does_not_pass_on():
     assert record_builder.right_to_remove(held, key("c"), key("a")) is Right.NONE
 
 
-def test_s8_an_admitter_keeps_its_right():
+def test_an_admitter_keeps_its_right():
     assert outcome(*ABC, X, *F_REPLACED, removes("a", "x")) == ("abc", "K")
 
 
-def test_s8_a_removed_member_cannot_undo_a_removal_by_admitting_its_subject_again():
+def test_a_removed_member_cannot_undo_a_removal_by_admitting_its_subject_again():
     assert outcome(*ABC, X, *F_REPLACED, removes("a", "x"), admits("f", "x")) == ("abc", "K")
 
 
-def test_s8_settled_votes_and_removals_stay_valid():
+def test_settled_votes_and_removals_stay_valid():
     inherited = [admits("c", "b"), removes("c", "b")]
     settled = names_key("a", "K", settled=[*F_VOTED_OUT, inherited[1]])
     assert outcome(*ABC, *F_VOTED_OUT, *inherited, settled) == ("ac", "K")
 
 
-def test_s8_only_the_first_key_settles():
+def test_only_the_first_key_settles():
     second = names_key("f", "L", after="K", settled=F_VOTED_OUT)
     assert outcome(*ABC, K, *F_VOTED_OUT, second) == ("abcf", "L")
 
@@ -115,7 +116,7 @@ def test_s8_only_the_first_key_settles():
         "not-a-backdated-key": ([F_LEFT, *PUPPETS], "a"),
     },
 )
-def test_s9_only_the_senior_member_names_a_key(history, senior):
+def test_only_the_senior_member_names_a_key(history, senior):
     held = MESH.roster(*ABC, *history)
     assert record_builder.senior_member(held) == key(senior)
     before, old = outcome(*ABC, *history)
@@ -138,31 +139,31 @@ def built_key(held, author, previous=None):
     return dsse.encode(envelope)
 
 
-def test_s9_any_member_names_a_key_with_the_previous_key():
+def test_any_member_names_a_key_with_the_previous_key():
     assert outcome(*ABC, K, built_key(MESH.roster(*ABC, K), "c", "K")) == ("abcf", "N")
 
 
-def test_s9_the_previous_key_wins_against_the_senior_member():
+def test_the_previous_key_wins_against_the_senior_member():
     handed_over = hands_over("c", "K", "L")
     by_senior = with_lower_hash(lambda n: names_key("f", "M", after="K", n=n), handed_over)
     assert outcome(*ABC, K, by_senior, handed_over) == ("abcf", "L")
 
 
-def test_s9_a_key_without_its_predecessor_does_not_count():
+def test_a_key_without_its_predecessor_does_not_count():
     assert outcome(*ABC, K, hands_over("c", "Z", "L"), names_key("f", "M", after="Z"))[1] == "K"
 
 
-def test_s9_the_chain_never_returns_to_an_earlier_key():
+def test_the_chain_never_returns_to_an_earlier_key():
     assert outcome(*ABC, K, hands_over("c", "K", "L"), hands_over("c", "L", "K"))[1] == "L"
 
 
-def test_s9_the_key_outlives_the_member_that_named_it():
+def test_the_key_outlives_the_member_that_named_it():
     held = MESH.roster(*ABC, K)
     left = record_builder.new_removal(held, pair("f"), key("f"), now=at(20), nonce=nonce())
     assert outcome(*ABC, K, dsse.encode(left)) == ("abc", "K")
 
 
-def test_s9_the_chain_survives_the_replacement_of_every_member():
+def test_the_chain_survives_the_replacement_of_every_member():
     """Each senior member replaces a lost key, and is then removed with the new one."""
     raws = [*ABC, X, Y]
     previous = None

@@ -1,4 +1,4 @@
-"""Which keys are members, with a named case for each of the rules S1 to S6 and V1 to V4."""
+"""Which keys are members, with a named case for each rule about removals and votes."""
 
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import chain, view
@@ -28,29 +28,29 @@ A_AND_B = removes("a", "b", mutual=True), removes("b", "a", mutual=True)
 @cases(
     "raws, expected",
     {
-        "S1-the-founder-alone": ([], "f"),
-        "S1-a-chain": ([A, X, Y], "afxy"),
-        "S1-a-chain-with-a-hole": ([A, Y], "af"),
-        "S1-a-circle": ([admits("x", "z"), admits("z", "x")], "f"),
-        "S3-removed-by-the-admitter": ([A, removes("f", "a")], "f"),
-        "S3-removed-by-itself": ([A, removes("a", "a")], "f"),
-        "S1-the-founder-left": ([A, removes("f", "f", standing=[A])], "a"),
-        "S2-the-founder-left-and-lists-nobody": ([A, removes("f", "f")], ""),
-        "S3-removed-by-mutual-roots": ([A, B, removes("a", "b", mutual=True)], "af"),
-        "S3-no-right": ([A, B, removes("a", "b")], "abf"),
-        "S3-the-admitters-admitter-has-none": ([A, X, removes("f", "x")], "afx"),
-        "S3-the-founder-has-no-admitter": ([A, removes("a", "f")], "af"),
-        "S3-one-sided-roots": (
+        "the-founder-alone": ([], "f"),
+        "a-chain": ([A, X, Y], "afxy"),
+        "a-chain-with-a-hole": ([A, Y], "af"),
+        "a-circle": ([admits("x", "z"), admits("z", "x")], "f"),
+        "removed-by-the-admitter": ([A, removes("f", "a")], "f"),
+        "removed-by-itself": ([A, removes("a", "a")], "f"),
+        "the-founder-left": ([A, removes("f", "f", standing=[A])], "a"),
+        "the-founder-left-and-lists-nobody": ([A, removes("f", "f")], ""),
+        "removed-by-mutual-roots": ([A, B, removes("a", "b", mutual=True)], "af"),
+        "no-right": ([A, B, removes("a", "b")], "abf"),
+        "the-admitters-admitter-has-none": ([A, X, removes("f", "x")], "afx"),
+        "the-founder-has-no-admitter": ([A, removes("a", "f")], "af"),
+        "one-sided-roots": (
             [A, B, MESH.said("a", roots=["b"]), MESH.said("b"), removes("a", "b")],
             "abf",
         ),
-        "S2-its-admissions-fall-unlisted": ([A, X, removes("f", "a")], "f"),
-        "S2-listed-ones-stand": ([A, X, Y, removes("f", "a", standing=[X])], "fxy"),
-        "S2-a-backdated-admission": (
+        "its-admissions-fall-unlisted": ([A, X, removes("f", "a")], "f"),
+        "listed-ones-stand": ([A, X, Y, removes("f", "a", standing=[X])], "fxy"),
+        "a-backdated-admission": (
             [A, X, admits("a", "z"), removes("f", "a", standing=[X])],
             "fx",
         ),
-        "S2-lists-are-united": (
+        "lists-are-united": (
             [
                 A,
                 X,
@@ -60,54 +60,54 @@ A_AND_B = removes("a", "b", mutual=True), removes("b", "a", mutual=True)
             ],
             "fxz",
         ),
-        "S3-a-listed-removal-by-a-removed-signer": (
+        "a-listed-removal-by-a-removed-signer": (
             [A, X, A_REMOVES_X, removes("f", "a", standing=[X, A_REMOVES_X])],
             "f",
         ),
-        "S3-an-unlisted-one-is-void": ([A, X, A_REMOVES_X, removes("f", "a", standing=[X])], "fx"),
-        "S3-who-leaves-lists-its-own-removals": (
+        "an-unlisted-one-is-void": ([A, X, A_REMOVES_X, removes("f", "a", standing=[X])], "fx"),
+        "who-leaves-lists-its-own-removals": (
             [A, X, removes("a", "a", standing=[X, A_REMOVES_X]), A_REMOVES_X],
             "f",
         ),
-        "S4-the-other-admitter-when-the-nearest-is-gone": (
+        "the-other-admitter-when-the-nearest-is-gone": (
             [A, X, admits("b", "x"), B, removes("f", "a"), removes("b", "x")],
             "bf",
         ),
-        "S4-not-the-farther-admitter": ([A, X, Y, admits("a", "y"), removes("x", "y")], "afxy"),
-        "S4-the-nearer-admitter": ([A, X, Y, admits("a", "y"), removes("a", "y")], "afx"),
-        "S4-admitting-again-gives-no-right": ([A, B, admits("b", "a"), removes("b", "a")], "abf"),
-        "S4-admitting-the-founder-gives-no-right": ([A, admits("a", "f"), removes("a", "f")], "af"),
-        "S1-live-while-any-admission-stands": (
+        "not-the-farther-admitter": ([A, X, Y, admits("a", "y"), removes("x", "y")], "afxy"),
+        "the-nearer-admitter": ([A, X, Y, admits("a", "y"), removes("a", "y")], "afx"),
+        "admitting-again-gives-no-right": ([A, B, admits("b", "a"), removes("b", "a")], "abf"),
+        "admitting-the-founder-gives-no-right": ([A, admits("a", "f"), removes("a", "f")], "af"),
+        "live-while-any-admission-stands": (
             [A, X, B, admits("b", "x"), removes("f", "a")],
             "bfx",
         ),
-        "S1-once-removed-never-live-again": (
+        "once-removed-never-live-again": (
             [A, removes("f", "a"), B, admits("b", "a", n=1)],
             "bf",
         ),
-        "S3-a-signer-whose-chain-fell-has-no-say": (
+        "a-signer-whose-chain-fell-has-no-say": (
             [A, X, Y, admits("f", "y"), removes("f", "a"), removes("x", "y")],
             "fy",
         ),
-        "S3-nor-by-mutual-roots": (
+        "nor-by-mutual-roots": (
             [A, X, Y, admits("f", "y"), BY_F, removes("x", "y", mutual=True)],
             "fy",
         ),
-        "S3-nor-has-a-stranger": ([A, B, removes("s", "b", mutual=True)], "abf"),
-        "S4-a-nearer-admitter-whose-chain-fell-stands-in-nobodys-way": (
+        "nor-has-a-stranger": ([A, B, removes("s", "b", mutual=True)], "abf"),
+        "a-nearer-admitter-whose-chain-fell-stands-in-nobodys-way": (
             [A, X, Y, *FARTHER, BY_F, removes("d", "y")],
             "bcdf",
         ),
-        "S4-one-whose-chain-stands-does": ([A, X, Y, *FARTHER, removes("d", "y")], "abcdfxy"),
-        "S4-a-strangers-admission-gives-no-right-and-takes-none": (
+        "one-whose-chain-stands-does": ([A, X, Y, *FARTHER, removes("d", "y")], "abcdfxy"),
+        "a-strangers-admission-gives-no-right-and-takes-none": (
             [A, admits("s", "a"), removes("s", "a"), removes("f", "a")],
             "f",
         ),
-        "S5-of-mutual-removals-the-nearer-ones": (
+        "of-mutual-removals-the-nearer-ones": (
             [A, X, removes("x", "a", mutual=True), removes("a", "x")],
             "af",
         ),
-        "S5-nobody-outruns-the-founder": (
+        "nobody-outruns-the-founder": (
             [A, removes("f", "a"), removes("a", "f", mutual=True)],
             "f",
         ),
@@ -147,30 +147,30 @@ ALL = [A, B, C, D]
 @cases(
     "cast, expected",
     {
-        "V2-two-of-five": ([vote(n, "d", ALL) for n in "ab"], "abcdf"),
-        "V2-three-of-five": ([vote(n, "d", ALL) for n in "abc"], "abcf"),
-        "V2-one-voter-counts-once": (
+        "two-of-five": ([vote(n, "d", ALL) for n in "ab"], "abcdf"),
+        "three-of-five": ([vote(n, "d", ALL) for n in "abc"], "abcf"),
+        "one-voter-counts-once": (
             [vote("a", "d", ALL), *(vote("b", "d", ALL, n=n) for n in range(3))],
             "abcdf",
         ),
-        "V2-the-union-of-electorates": (
+        "the-union-of-electorates": (
             [vote("a", "d", [A, C, D]), *(vote(n, "d", ALL) for n in "bc")],
             "abcf",
         ),
-        "V2-a-small-electorate-does-not-shrink-the-others": (
+        "a-small-electorate-does-not-shrink-the-others": (
             [vote("a", "d", [A, B, D]), vote("b", "d", [A, B, C, D])],
             "abcdf",
         ),
-        "V3-a-union-too-large-for-all-voters": (
+        "a-union-too-large-for-all-voters": (
             [vote("a", "d", [A, B, D]), vote("c", "d", [A, C, D])],
             "abcdf",
         ),
-        "V1-the-voter-is-not-in-it": (
+        "the-voter-is-not-in-it": (
             [vote("a", "d", [B, C, D]), *(vote(n, "d", [B, C, D]) for n in "bc")],
             "abcdf",
         ),
-        "V1-the-subject-is-not-in-it": ([vote(n, "d", [A, B, C]) for n in "abc"], "abcdf"),
-        "V1-an-admission-nobody-knows": ([vote(n, "d", [*ALL, X]) for n in "abc"], "abcdf"),
+        "the-subject-is-not-in-it": ([vote(n, "d", [A, B, C]) for n in "abc"], "abcdf"),
+        "an-admission-nobody-knows": ([vote(n, "d", [*ALL, X]) for n in "abc"], "abcdf"),
     },
 )
 def test_a_member_is_removed_by_the_votes_of_a_majority(cast, expected):

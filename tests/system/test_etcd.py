@@ -1,4 +1,4 @@
-"""etcd's unit and files on a machine (U1 to U3), also after a kill."""
+"""etcd's unit and files on a machine, also after a kill."""
 
 from functools import partial
 from ipaddress import IPv6Address

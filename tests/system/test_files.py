@@ -1,4 +1,4 @@
-"""keel.system.files: rules F1 to F4, on a real directory and on replayed disks."""
+"""The invariants of keel.system.files, on a real directory and on replayed disks."""
 
 import errno
 import os

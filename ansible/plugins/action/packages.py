@@ -4,11 +4,11 @@ Ansible's apt module needs Python on the host, fails if any source is dead, and 
 files that depend on each other's version.
 
 Invariants:
-(P1) No package is removed, and no edited configuration file is replaced.
-(P2) Without `upgrade`, apt is not asked for a package that is installed, because an upgrade may
-     restart a service.
-(P3) An upgrade fails if a source of its packages is dead. It would otherwise report an outdated
-     package as the newest. Any other dead source causes a warning.
+* No package is removed, and no edited configuration file is replaced.
+* Without `upgrade`, apt is not asked for a package that is installed, because an upgrade may
+  restart a service.
+* An upgrade fails if a source of its packages is dead. It would otherwise report an outdated
+  package as the newest. Any other dead source causes a warning.
 """
 
 import re
@@ -29,7 +29,7 @@ OPTIONS = {
     "lock_seconds": {"type": "int", "default": 600},
 }
 ENVIRONMENT = ("env", "DEBIAN_FRONTEND=noninteractive", "LC_ALL=C")
-INSTALL = ("apt-get", "install", "-qy", "--no-remove", "-oDPkg::Options::=--force-confold")  # P1
+INSTALL = ("apt-get", "install", "-qy", "--no-remove", "-oDPkg::Options::=--force-confold")
 # Finishes an interrupted installation. If that needs package files, their installation does it.
 REPAIR = f"""
 if [ -n "$(ls /var/lib/dpkg/updates; dpkg --audit)" ]; then
@@ -49,7 +49,8 @@ class ActionModule(ActionBase):
         _, options = self.validate_argument_spec(OPTIONS)
         self._host_name = self._task.delegate_to or task_vars["inventory_hostname"]
         self._lock_seconds = options["lock_seconds"]
-        names = options["names"] if options["upgrade"] else self._missing(options["names"])  # P2
+        # An upgrade may restart a service.
+        names = options["names"] if options["upgrade"] else self._missing(options["names"])
         if not names or (self._task.check_mode and not options["upgrade"]):
             return {"changed": bool(names), "packages": names}
         install = [*INSTALL, *([] if options["recommends"] else ["--no-install-recommends"])]
@@ -76,7 +77,8 @@ class ActionModule(ActionBase):
         if done.returncode == 0:
             return
         dead = DEAD_SOURCE.findall(done.stdout)
-        for name in (one for one in upgraded if not one.endswith(".deb")):  # P3
+        # A dead source would make an outdated package look like the newest.
+        for name in (one for one in upgraded if not one.endswith(".deb")):
             offers = self._require("apt-cache", "madison", "--", name)
             # keel's pin forbids a package of that name from any other source.
             is_forbidden = "Candidate: (none)" in self._require("apt-cache", "policy", "--", name)

@@ -1,9 +1,9 @@
 """Runs a program of the package keel_postgresql on a host, which need not have that package.
 
 Invariants:
-(P1) The package and `stdin` go through the connection's standard input, and stay in memory. So a
-     check changes nothing on the host, and no secret is in a file or in a command line.
-(P2) The result has only the program's output, and nothing of SSH or of the login shell.
+* The package and `stdin` go through the connection's standard input, and stay in memory. So a check
+  changes nothing on the host, and no secret is in a file or in a command line.
+* (P1) The result has only the program's output, and nothing of SSH or of the login shell.
 """
 
 import io
@@ -69,7 +69,7 @@ def archive() -> bytes:
 
 
 def between_marks(output: str) -> str:
-    """Return the program's output (P2). If Python has not started, all output explains why."""
+    """Return the program's output (P1). If Python has not started, all output explains why."""
     parts = output.split(MARK)
     return (parts[1] if len(parts) > 1 else output).rstrip("\r\n")
 

@@ -1,12 +1,12 @@
 """Runs a keel command on a host, and returns its JSON document.
 
 Invariants:
-(R1) `stdin` goes to the command through the connection's standard input. A module would receive it
-     among its arguments, which Ansible writes to the host's disk unless pipelining is on.
-(R2) A failure shows keel's error and hint, also with `no_log`. Standard output, which may have a
-     token, is never part of that message.
-(R3) Success without keel's document is a failure. A playbook would otherwise take a member for a
-     host without a mesh.
+* `stdin` goes to the command through the connection's standard input. A module would receive it
+  among its arguments, which Ansible writes to the host's disk unless pipelining is on.
+* (R1) A failure shows keel's error and hint, also with `no_log`. Standard output, which may have a
+  token, is never part of that message.
+* Success without keel's document is a failure. A playbook would otherwise take a member for a host
+  without a mesh.
 """
 
 import contextlib
@@ -49,7 +49,8 @@ class ActionModule(ActionBase):
             return {"changed": False, "json": {}, "msg": str(error)}
         document = parse(done["stdout"])
         result = {"changed": not options["read_only"], "rc": done["rc"], "json": document}
-        is_expected = done["rc"] in options["statuses"] and bool(document or done["rc"])  # R3
+        # Success without keel's document is a failure.
+        is_expected = done["rc"] in options["statuses"] and bool(document or done["rc"])
         if is_expected or document.get("rule") in options["refusals"]:
             return result | {"failed": False}  # Ansible would otherwise judge by `rc`.
         message = (
@@ -84,7 +85,7 @@ def parse(output: str) -> dict[str, Any]:
 
 
 def explain(document: dict[str, Any], stderr: str) -> str:
-    """Return the error, or else keel's last notes and the warnings of a status (R2)."""
+    """Return the error, or else keel's last notes and the warnings of a status (R1)."""
     if "summary" in document:
         return f"{document['summary']}. Hint: {document['remedy']}"
     warnings = [f"{one['text']}. Hint: {one['remedy']}." for one in document.get("warnings", ())]

@@ -1,7 +1,7 @@
 """Decides about the database's hosts, from what the role has read on them. Pure.
 
 Invariant:
-(H1) The local port accepts a bridge's network only if no other interface has a part of it.
+* The local port accepts a bridge's network only if no other interface has a part of it.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -35,7 +35,8 @@ def open_bridges(bridges: Mapping[str, str], routes: Sequence[Document]) -> list
     found = []
     for name, address in sorted(bridges.items()):
         interface = IPv4Interface(address)
-        is_elsewhere = any(  # (H1)
+        # Another interface may have a part of the bridge's network.
+        is_elsewhere = any(
             IPv4Network(route["dst"]).subnet_of(interface.network)
             for route in routes
             if route["dst"] != "default" and route.get("dev") != name

@@ -1,10 +1,10 @@
 """Checks the inventory's variables for the database, and derives its settings. Pure.
 
 Invariants:
-(D1) No setting of the inventory lets PostgreSQL acknowledge a commit that only one host has.
-(D2) A setting from `patronictl edit-config` stays, unless the role or the inventory sets it too.
-(D3) `pg_hba` begins with the rules that Patroni needs, so no later rule can stop the replication.
-(D4) No message contains a password.
+* No setting of the inventory lets PostgreSQL acknowledge a commit that only one host has.
+* A setting from `patronictl edit-config` stays, unless the role or the inventory sets it too.
+* `pg_hba` begins with the rules that Patroni needs, so no later rule can stop the replication.
+* No message contains a password.
 """
 
 import re
@@ -121,7 +121,7 @@ def _parameter_mistakes(parameters: object) -> Iterator[str]:
             yield f"postgresql_parameters: {name!r} or its value has an invalid character."
         elif MANAGED_PARAMETER.fullmatch(name):
             yield f"postgresql_parameters: {name} is set by Patroni or by the playbook."
-    for name in unsafe_parameters(parameters):  # (D1)
+    for name in unsafe_parameters(parameters):
         yield f"postgresql_parameters: {name} must stay on, or a failure can lose commits."
 
 
@@ -145,7 +145,7 @@ def _entry_mistakes(
         return
     names = set()
     for number, entry in enumerate(entries, start=1):
-        where = f"{variable}: entry {number}"  # (D4)
+        where = f"{variable}: entry {number}"  # The entry may have a password.
         if not isinstance(entry, Mapping) or set(entry) != {"name", field}:
             yield f"{where} must have exactly the fields name and {field}."
         elif not all(
@@ -197,7 +197,7 @@ def settings_patch(
     """
     record = current.get(RECORD) or {}
     texts = parameter_texts(parameters)
-    dropped = dict.fromkeys(record.get("parameters", ()))  # (D2)
+    dropped = dict.fromkeys(record.get("parameters", ()))  # Only keel's own settings are dropped.
     rules = (current.get("postgresql") or {}).get("pg_hba") or []
     wanted = {
         **settings,
@@ -242,7 +242,8 @@ def _leaves(document: Document, path: str = "") -> Iterator[tuple[str, Any]]:
 def _access_rules(
     rules: Sequence[str], old_prefix: str | None, prefix: str, own_rules: Sequence[str]
 ) -> list[str]:
-    required = [  # (D3)
+    # Patroni's rules come first, so that no later rule can stop the replication.
+    required = [
         "local all postgres peer",
         "local replication replicator scram-sha-256",
         f"host all postgres {prefix} scram-sha-256",

@@ -1,9 +1,9 @@
 """Chooses the major version of PostgreSQL, from what describe-versions has found. Pure.
 
 Invariants:
-(V1) A cluster keeps its version, whatever its hosts' Debian releases offer.
-(V2) A new cluster never gets another version than a usable one that the inventory names, even if
-     that value may be meant for another role. Only an import could correct such a choice.
+* A cluster keeps its version, whatever its hosts' Debian releases offer.
+* A new cluster never gets another version than a usable one that the inventory names, even if that
+  value may be meant for another role. Only an import could correct such a choice.
 """
 
 import re
@@ -44,9 +44,7 @@ def choose_version(
     return {
         "version": version,
         "warning": warning if objection else "",
-        "refusal": f"{refusal} {OTHER_ROLE}"
-        if refusal and is_chosen_by_short_name
-        else refusal,  # (V2)
+        "refusal": f"{refusal} {OTHER_ROLE}" if refusal and is_chosen_by_short_name else refusal,
     }
 
 
@@ -56,7 +54,7 @@ def _objection(wanted: object, clusters: Sequence[int]) -> str:
         return ""
     if not re.fullmatch("[0-9]{2}", str(wanted)) or int(str(wanted)) < OLDEST:
         return f"must be a whole number of at least {OLDEST}. Hint: correct or remove the variable."
-    if clusters and int(str(wanted)) not in clusters:  # (V1)
+    if clusters and int(str(wanted)) not in clusters:
         return (
             f"cannot change the cluster's version, which is {clusters[0]}. "
             f"Hint: remove the variable, or move to a new cluster, as {MANUAL} shows."

@@ -4,11 +4,11 @@ A comment in the file records each setting of the inventory, with a hash of its 
 value counts as written by hand, also in a file of release 0.4.0, which has no such comments.
 
 Invariants:
-(F1) A value that was written by hand stays, or is reported in `replaced` or in `conflicts`. Only
-     MODE and OVERLAY take the inventory's value without a report.
-(F2) A recorded value goes when it leaves the inventory. The settings of LASTING are not recorded.
-(F3) Values are written as JSON, and kept values come from keel's own parser. Ansible has YAML 1.1
-     and keel has YAML 1.2, which disagree on texts such as 0891234.
+* A value that was written by hand stays, or is reported in `replaced` or in `conflicts`. Only MODE
+  and OVERLAY take the inventory's value without a report.
+* A recorded value goes when it leaves the inventory. The settings of LASTING are not recorded.
+* (F1) Values are written as JSON, and kept values come from keel's own parser. Ansible has YAML 1.1
+  and keel has YAML 1.2, which disagree on texts such as 0891234.
 """
 
 import hashlib
@@ -122,7 +122,7 @@ def _key(key: str) -> str:
 
 
 def _json(value: Any) -> str:
-    """YAML does not join JSON's escaped surrogates, and has more line breaks than JSON (F3)."""
+    """YAML does not join JSON's escaped surrogates, and has more line breaks than JSON (F1)."""
     text = json.dumps(value, ensure_ascii=False, sort_keys=True, default=str)
     return re.sub("[\x7f-\x9f\u2028\u2029]", lambda one: f"\\u{ord(one[0]):04x}", text)
 

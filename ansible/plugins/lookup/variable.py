@@ -1,8 +1,8 @@
 """Reads a public variable that has two names. variable.yml has the documentation.
 
 Invariants:
-(V1) If the name with `keel_` is defined, the short name is not even evaluated.
-(V2) An error in the value of that name is never hidden by the short name or by a default.
+* If the name with `keel_` is defined, the short name is not even evaluated.
+* An error in the value of that name is never hidden by the short name or by a default.
 """
 
 from collections.abc import Mapping, Sequence

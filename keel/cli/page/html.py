@@ -1,12 +1,12 @@
 """Renders the status as one self-contained HTML page. Only this module imports jinja2.
 
 Invariants:
-(H1) Names and texts come from other machines, so every value is escaped. No template marks a value
-     as safe, and every attribute is quoted.
-(H2) A character that is not printable is shown as an escape sequence. Such a character could hide
-     or reorder the text of a command.
-(H3) The page has no script and loads nothing. Its Content-Security-Policy allows only the page's
-     own style sheet and icon, in case a template breaks (H1).
+* (H1) Names and texts come from other machines, so every value is escaped. No template marks a
+  value as safe, and every attribute is quoted.
+* A character that is not printable is shown as an escape sequence. Such a character could hide or
+  reorder the text of a command.
+* The page has no script and loads nothing. Its Content-Security-Policy allows only the page's own
+  style sheet and icon, in case a template breaks (H1).
 """
 
 import base64
@@ -94,7 +94,7 @@ def _render(name: str, now: datetime, refresh_seconds: int | None, **values: obj
     templates = _templates()
     style = templates.get_template("page.css").render()
     digest = base64.b64encode(hashlib.sha256(style.encode()).digest()).decode()
-    policy = (  # H3
+    policy = (
         f"default-src 'none'; style-src 'sha256-{digest}'; img-src data:; base-uri 'none';"
         " form-action 'none'"
     )
@@ -108,8 +108,8 @@ def _render(name: str, now: datetime, refresh_seconds: int | None, **values: obj
 def _templates() -> jinja2.Environment:
     templates = jinja2.Environment(
         loader=jinja2.PackageLoader("keel.cli", "page"),
-        autoescape=True,  # H1
-        finalize=_printable,  # H2
+        autoescape=True,  # Names and texts come from other machines.
+        finalize=_printable,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,

@@ -1,10 +1,10 @@
 """The channel's limits: per source address in the server, and per member and kind of message.
 
 Invariants:
-(L1) All slow kinds of message together occupy only a part of the server's threads, even if several
-     members collude.
-(L2) A member has at most one message of each slow kind in progress. So one member cannot keep the
-     other members from being served.
+* All slow kinds of message together occupy only a part of the server's threads, even if several
+  members collude.
+* A member has at most one message of each slow kind in progress. So one member cannot keep the
+  other members from being served.
 """
 
 import threading

@@ -1,11 +1,11 @@
 """Keeps a pass or a command from waiting for the same dead member in each of its steps.
 
 Invariants:
-(Z1) A member is skipped only after it has accepted no connection for PROOF_SECONDS. A slow member
-     is never skipped, because its kernel accepts the connection.
-(Z2) A skipped request fails with the error of the request that has waited.
-(Z3) A ping is always sent, because alerts and replacements take its result as proof.
-(Z4) A member is skipped for at most MEMORY_SECONDS, and not after it has responded to a ping.
+* A member is skipped only after it has accepted no connection for PROOF_SECONDS. A slow member is
+  never skipped, because its kernel accepts the connection.
+* A skipped request fails with the error of the request that has waited.
+* A ping is always sent, because alerts and replacements take its result as proof.
+* A member is skipped for at most MEMORY_SECONDS, and not after it has responded to a ping.
 """
 
 from collections.abc import Mapping

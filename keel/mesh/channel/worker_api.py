@@ -4,7 +4,7 @@ The channel parses input from other machines, so it has few privileges. The work
 privileged work, and takes all of its input from the disk.
 
 Invariants:
-(A1) A request is one fixed word. So no data from another node can reach the worker in a request.
+* A request is one fixed word. So no data from another node can reach the worker in a request.
 """
 
 from enum import StrEnum

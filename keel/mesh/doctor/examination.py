@@ -1,11 +1,11 @@
 """Observes this machine and the mesh through the ports, and passes the facts to the checks.
 
 Invariants:
-(D1) The examination changes nothing. The disk is measured with an unnamed file, and packets are
-     counted with a temporary nftables table that has no verdicts. The only socket that it closes
-     is its own.
-(D2) The examination sends packets only to members of the mesh, and none before a join.
-(D3) An error in one check becomes a finding, and the other checks still run.
+* (D1) The examination changes nothing. The disk is measured with an unnamed file, and packets are
+  counted with a temporary nftables table that has no verdicts. The only socket that it closes is
+  its own.
+* (D2) The examination sends packets only to members of the mesh, and none before a join.
+* An error in one check becomes a finding, and the other checks still run.
 """
 
 from collections.abc import Callable, Iterable
@@ -142,7 +142,7 @@ class _Examination:
         try:
             if result := check():
                 self.checks[topic] = result
-        except KeelError as error:  # D3
+        except KeelError as error:  # The other checks still run.
             self.checks[topic] = findings.of_error(topic, error)
 
     def _explain(self, mesh: MeshReport, etcd: EtcdReport) -> list[Problem]:

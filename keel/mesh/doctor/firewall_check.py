@@ -5,10 +5,10 @@ only to name the chain for the remedy, and to find a certain drop of packets tha
 before a join. A drop before the hook `input` looks like a drop in a router.
 
 Invariants:
-(W1) The result is "ok" only if keel.mesh.doctor.firewall_gaps finds no path without a packet.
-(W2) A finding rests on counted packets that were all lost in a chain of the firewall, or on a rule
-     that certainly drops them. The kernel loses packets for other reasons too, such as a NAT
-     rule. The result is then "unknown", unless the table for connection tracking is full.
+* The result is "ok" only if keel.mesh.doctor.firewall_gaps finds no path without a packet.
+* A finding rests on counted packets that were all lost in a chain of the firewall, or on a rule
+  that certainly drops them. The kernel loses packets for other reasons too, such as a NAT rule. The
+  result is then "unknown", unless the table for connection tracking is full.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -3,10 +3,11 @@
 The result of the firewall check is "ok" only without such a gap.
 
 Invariants:
-(P1) Each member, port and direction needs a packet of its own. A reply does not prove a new
-     connection, because it passes by another rule.
-(P2) A path on which keel cannot send is a gap if a firewall may filter that path. Only WireGuard's
-     port is judged by the rules of nftables, because no member can open a new flow through NAT.
+* Each member, port and direction needs a packet of its own. A reply does not prove a new
+  connection, because it passes by another rule.
+* (P1) A path on which keel cannot send is a gap if a firewall may filter that path. Only
+  WireGuard's port is judged by the rules of nftables, because no member can open a new flow through
+  NAT.
 """
 
 from collections.abc import Iterator
@@ -50,7 +51,7 @@ def gaps(firewall: Firewall, needs: Needs) -> Iterator[str]:
 
 
 def _between_members(needs: Needs) -> Iterator[tuple[str, Flow]]:
-    """Yield the packets of (P1). A port gives a reply only if a service listens there."""
+    """Yield a packet for each member, port and direction. Only an open port can reply."""
     for hook, word in DIRECTIONS.items():
         yield f"{word} UDP packets", udp_kind(needs, hook, None)
     for name, address in needs.members.items():
@@ -74,7 +75,10 @@ def _on_loopback(needs: Needs) -> Iterator[tuple[str, Flow]]:
 
 
 def _untestable(firewall: Firewall, needs: Needs) -> Iterator[str]:
-    """Yield the gaps of (P2). The channel's sandbox keeps the members from calling over IPv4."""
+    """Yield the paths that keel cannot test, and that a firewall may filter (P1).
+
+    The channel's sandbox keeps the members from calling over IPv4.
+    """
     if firewall.has_legacy:
         yield f"cannot read whether iptables-legacy admits new peers to UDP port {needs.udp_port}"
     has_ipv4_filter = any(

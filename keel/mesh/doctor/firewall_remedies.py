@@ -1,8 +1,8 @@
 """Says how to accept some traffic, in the syntax of the firewall that drops it. Pure.
 
 Invariants:
-(R1) A hint names a file for an nftables rule only if that file defines the rule's table. Otherwise
-     nftables would reject the whole file at the next boot, and the server would have no firewall.
+* A hint names a file for an nftables rule only if that file defines the rule's table. Otherwise
+  nftables would reject the whole file at the next boot, and the server would have no firewall.
 """
 
 import re
@@ -93,7 +93,7 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
 def _how_to_save(table: Table) -> str:
     if _belongs_to_iptables(table):
         return SAVE_IPTABLES
-    text = SAVE if table.file else NOT_SAVED  # (R1)
+    text = SAVE if table.file else NOT_SAVED
     return text.format(file=table.file, table=f"{table.family} {table.name}")
 
 

@@ -1,8 +1,8 @@
 """Follows a packet through the output of `nft list ruleset`. Pure.
 
 Invariants:
-(N1) A packet counts as dropped only if no unknown condition could change that. So a rule with an
-     unknown condition is assumed to match if it can accept the packet, and not to match otherwise.
+* A packet counts as dropped only if no unknown condition could change that. So a rule with an
+  unknown condition is assumed to match if it can accept the packet, and not to match otherwise.
 """
 
 import re

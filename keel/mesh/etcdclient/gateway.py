@@ -4,16 +4,16 @@ Debian's gateway differs from upstream's. It writes 64-bit numbers as strings, o
 zero, silently ignores unknown fields in a request, and has two formats for errors.
 
 Invariants:
-(J1) Each call opens a new connection. One deadline covers the call, from connecting to the last
-     byte of the response.
-(J2) Every request has a Grpc-Timeout that is shorter than keel's deadline. Without that header,
-     `member/remove` hangs forever while there is no leader (seen in etcd 3.5.16).
-(J3) Responses have a size limit, and are parsed into the records of keel.ports.etcd. No raw JSON
-     leaves this package.
-(J4) Every failed request raises an EtcdError with a gRPC code. If etcd does not respond, the code
-     is UNAVAILABLE or DEADLINE.
-(J5) Requests to the peer port use the member's certificate, because that port rejects certificates
-     without a subject alternative name.
+* Each call opens a new connection. One deadline covers the call, from connecting to the last byte
+  of the response.
+* Every request has a Grpc-Timeout that is shorter than keel's deadline. Without that header,
+  `member/remove` hangs forever while there is no leader (seen in etcd 3.5.16).
+* Responses have a size limit, and are parsed into the records of keel.ports.etcd. No raw JSON
+  leaves this package.
+* Every failed request raises an EtcdError with a gRPC code. If etcd does not respond, the code is
+  UNAVAILABLE or DEADLINE.
+* Requests to the peer port use the member's certificate, because that port rejects certificates
+  without a subject alternative name.
 """
 
 import ssl

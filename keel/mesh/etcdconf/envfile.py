@@ -5,18 +5,18 @@ etcd keeps only CATCH_UP_ENTRIES writes in memory, because more writes of 50 kB 
 machine with 512 MB.
 
 Invariants:
-(C1) All settings are environment variables. etcd does not start if a flag repeats a variable.
-(C2) These are never set: --listen-client-http-urls (gRPC would skip the CRL),
-     --client-cert-allowed-hostname (it breaks the JSON gateway), cipher suites (etcd rejects them
-     with TLS 1.3), and a wildcard address.
-     The CRL, fixed in 3.5.32: https://github.com/etcd-io/etcd/pull/22021
-     The gateway, seen in 3.5.16: https://github.com/etcd-io/etcd/issues/15755
-(C3) The heartbeat and the TLS settings are the same on every member. So members with different
-     election timeouts work together.
-(C4) No value contains a character that systemd would unquote. So etcd reads what keel wrote.
-(C5) Both checks for corruption are on, in exactly one form. etcd 3.5 knows only the experimental
-     variables, and 3.7 only the feature gates. 3.6 does not start with both forms. It gets the
-     variables, which leaves ETCD_FEATURE_GATES to the operator.
+* All settings are environment variables. etcd does not start if a flag repeats a variable.
+* These are never set: --listen-client-http-urls (gRPC would skip the CRL),
+  --client-cert-allowed-hostname (it breaks the JSON gateway), cipher suites (etcd rejects them with
+  TLS 1.3), and a wildcard address. The CRL, fixed in 3.5.32:
+  https://github.com/etcd-io/etcd/pull/22021 The gateway, seen in 3.5.16:
+  https://github.com/etcd-io/etcd/issues/15755
+* The heartbeat and the TLS settings are the same on every member. So members with different
+  election timeouts work together.
+* No value contains a character that systemd would unquote. So etcd reads what keel wrote.
+* (C1) Both checks for corruption are on, in exactly one form. etcd 3.5 knows only the experimental
+  variables, and 3.7 only the feature gates. 3.6 does not start with both forms. It gets the
+  variables, which leaves ETCD_FEATURE_GATES to the operator.
 """
 
 import re
@@ -157,7 +157,7 @@ def options_of_env(env: bytes) -> Etcd:
 
 
 def needs_feature_gates(etcd_version: str | None, env: bytes) -> bool:
-    """Choose the form of the checks for corruption (C5). Without a version, `env` decides."""
+    """Choose the form of the checks for corruption (C1). Without a version, `env` decides."""
     if version := parse_version(etcd_version or ""):
         return version >= FIRST_WITH_GATES_ONLY
     return bool(_value(env, GATES))
@@ -173,7 +173,7 @@ def _corruption_checks(settings: EtcdSettings) -> dict[str, str]:
 
 
 def _log_in_memory(settings: EtcdSettings) -> dict[str, str]:
-    """The series that needs feature gates has no experimental variables (C5)."""
+    """The series that needs feature gates has no experimental variables (C1)."""
     prefix = "ETCD" if settings.feature_gates else "ETCD_EXPERIMENTAL"
     return {
         "ETCD_SNAPSHOT_COUNT": str(SNAPSHOT_ENTRIES),

@@ -1,16 +1,16 @@
 """Stores the grants and cluster records that this member receives from the signer.
 
 Invariants:
-(W1) Nothing is stored before keel.mesh.etcdmsg.verifygrants has accepted it.
-(W2) Only the first grant sets the trusted roots. No grant replaces a valid revocation list with an
-     older list.
-(W3) The intermediate certificate is the last file that a grant writes. If the write is interrupted,
-     the node has no certificate yet, and stores the whole grant again.
-(W4) A cluster record is on disk before cluster.json refers to it.
-(W5) A cluster record makes a formed member discard its member ID and its data only if the operator
-     has requested a replacement.
-(W6) The root that a token names restricts a first grant only if its sender is not trusted. The
-     root may have been replaced since the token was made, also by this node itself.
+* Nothing is stored before keel.mesh.etcdmsg.verifygrants has accepted it.
+* Only the first grant sets the trusted roots. No grant replaces a valid revocation list with an
+  older list.
+* (W1) The intermediate certificate is the last file that a grant writes. If the write is
+  interrupted, the node has no certificate yet, and stores the whole grant again.
+* A cluster record is on disk before cluster.json refers to it.
+* (W2) A cluster record makes a formed member discard its member ID and its data only if the
+  operator has requested a replacement.
+* The root that a token names restricts a first grant only if its sender is not trusted. The root
+  may have been replaced since the token was made, also by this node itself.
 """
 
 from collections.abc import Iterable
@@ -49,7 +49,8 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     state = State(host)
     current = signer.current_statement(state)
     follows_nobody = current is None or current.ed25519 == node.key
-    pinned = frozenset() if trusted and follows_nobody else files.load_pinned(host)  # (W6)
+    # The token's root may have been replaced since, so it restricts only an untrusted sender.
+    pinned = frozenset() if trusted and follows_nobody else files.load_pinned(host)
     number, key = files.request_key(host)
     checked = check_grant(
         grant,
@@ -68,7 +69,7 @@ def store_grant(host: Host, node: Node, grant: etcdmsg.Grant, *, trusted: bool) 
     if crl is None or crl.number < checked.crl_number:
         host.files.write(host.paths.etcd_crl, grant.crl)
     host.files.write(host.paths.signer_statement, grant.holder)
-    # This file must be written last (W3).
+    # This file must be written last (W1).
     host.files.write(host.paths.intermediate(number) / "cert.pem", certs.pem(checked.intermediate))
     return checked
 
@@ -90,7 +91,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     if checked.statement.epoch > signer.signer_epoch(state):
         host.files.write(host.paths.signer_statement, checked.record.holder)
     host.files.write(host.paths.etcd_record, raw)
-    # A formed member keeps its member ID unless the operator has asked for a replacement (W5).
+    # A formed member keeps its member ID unless the operator has asked for a replacement (W2).
     replaced = checked.record.replaces if replacing or not formed else None
     host.save(host.paths.etcd_cluster, apply_record(cluster, raw, replaced, marker))
     return checked

@@ -1,17 +1,17 @@
 """Verifies the signer's grants and records, and the members' requests to the signer.
 
 Invariants:
-(X1) A grant is accepted only for this mesh, this member's address and signing key, and the key of
-     this member's certificate request. Its certificate must be valid and not revoked.
-(X2) A grant may contain an unknown root only if the sender is trusted. If this node already knows
-     a root, the grant must also contain a known root.
-(X3) A record of the root is parsed only after the signature of a trusted root has been verified.
-(X4) The epoch of the signer's statement never decreases, and one epoch never has two signers.
-(X5) A new cluster record is accepted only if it lists this member, has not expired, and has a
-     higher epoch than the last record. The last accepted record may be repeated at any time.
-(X6) A member accepts no record of an abandoned formation, and no record of another formation than
-     its current one. The cluster ID of a formation never changes.
-(X7) A member's request is accepted only with the signature of the author that the request names.
+* (X1) A grant is accepted only for this mesh, this member's address and signing key, and the key of
+  this member's certificate request. Its certificate must be valid and not revoked.
+* (X2) A grant may contain an unknown root only if the sender is trusted. If this node already knows
+  a root, the grant must also contain a known root.
+* A record of the root is parsed only after the signature of a trusted root has been verified.
+* (X3) The epoch of the signer's statement never decreases, and one epoch never has two signers.
+* (X4) A new cluster record is accepted only if it lists this member, has not expired, and has a
+  higher epoch than the last record. The last accepted record may be repeated at any time.
+* (X5) A member accepts no record of an abandoned formation, and no record of another formation than
+  its current one. The cluster ID of a formation never changes.
+* (X6) A member's request is accepted only with the signature of the author that the request names.
 
 Every failure raises Refused. Most refusals can be sent back to the other node, so their texts say
 "the receiver" instead of "this node".
@@ -145,7 +145,7 @@ def check_grant(
 def check_signer(
     raw: bytes, roots: Sequence[x509.Certificate], *, current: SignerRecord | None = None
 ) -> SignerRecord:
-    """Verify a statement that names the signer. It must not contradict `current` (X4)."""
+    """Verify a statement that names the signer. It must not contradict `current` (X3)."""
     statement = _verify_and_parse(SignerRecord, HOLDER, raw, roots)
     if current and statement.epoch < current.epoch:
         raise Refused(
@@ -187,7 +187,7 @@ def check_record(
     change_pending: bool,
     current: SignerRecord | None,
 ) -> CheckedRecord:
-    """Verify a cluster record, and that this node may act on it (X5, X6)."""
+    """Verify a cluster record, and that this node may act on it (X4, X5)."""
     record = read_record(raw, roots)
     statement = check_signer(record.holder, roots, current=current)
     _check_cluster_id(record, cluster)
@@ -205,7 +205,7 @@ def check_record(
 
 
 def open_request(cls: type[M], kind: str, raw: bytes, mesh: MeshId) -> M:
-    """Verify a member's request for this mesh (X7), and return its content."""
+    """Verify a member's request for this mesh (X6), and return its content."""
     envelope = _decode(kind, raw)
     signers = dsse.signers(envelope)
     if len(signers) != 1:

@@ -1,12 +1,12 @@
 """Encodes and parses the trust file, which lists the roots that etcd trusts.
 
 Invariants:
-(B1) The file contains only roots. With an intermediate in the file, etcd would accept chains that
-     omit the intermediate, and revoking that intermediate would have no effect.
-(B2) The file has one root, or two during a rotation. Two roots are of the same mesh and of
-     different generations.
-(B3) Each set of roots has one encoding, with the newest root first. etcd 3.5.16 silently skips a
-     damaged block, so any other encoding is an error here.
+* The file contains only roots. With an intermediate in the file, etcd would accept chains that omit
+  the intermediate, and revoking that intermediate would have no effect.
+* The file has one root, or two during a rotation. Two roots are of the same mesh and of different
+  generations.
+* Each set of roots has one encoding, with the newest root first. etcd 3.5.16 silently skips a
+  damaged block, so any other encoding is an error here.
 """
 
 import functools

@@ -1,10 +1,10 @@
 """Parses certificates and keys, builds their names, and signs records with a root's key.
 
 Invariants:
-(F1) Input is checked for its size first, and is then parsed completely. So a bad field raises
-     PkiRejected here, and not where the field is first used.
-(F2) PEM is accepted only in the form that keel writes. Any other form counts as damage.
-(F3) Only a root signs records, and only with the key of its own certificate.
+* (F1) Input is checked for its size first, and is then parsed completely. So a bad field raises
+  PkiRejected here, and not where the field is first used.
+* PEM is accepted only in the form that keel writes. Any other form counts as damage.
+* Only a root signs records, and only with the key of its own certificate.
 """
 
 import functools

@@ -1,10 +1,10 @@
 """Builds and verifies the certificate revocation list (CRL).
 
 Invariants:
-(C1) One CRL lists the serials of all roots. etcd reads a single file and compares only serials.
-(C2) A CRL is accepted only if one of the given roots signed it.
-(C3) A CRL never lists a root. etcd would reject only those chains that happen to include the root.
-(C4) A CRL stays in force after its nextUpdate. Its age only causes a warning.
+* One CRL lists the serials of all roots. etcd reads a single file and compares only serials.
+* A CRL is accepted only if one of the given roots signed it.
+* A CRL never lists a root. etcd would reject only those chains that happen to include the root.
+* A CRL stays in force after its nextUpdate. Its age only causes a warning.
 """
 
 import functools
@@ -70,9 +70,7 @@ def new_crl(root: Authority, revoked: Iterable[Revoked], *, number: int, now: da
     now = now.astimezone(UTC).replace(microsecond=0)
     entries = unite(revoked)
     if certs.serial_of(root.certificate) in {entry.serial for entry in entries}:
-        raise PkiRejected(
-            "crl-root", got="the root's serial", expected="only issued serials"
-        )  # (C3)
+        raise PkiRejected("crl-root", got="the root's serial", expected="only issued serials")
     key = certs.load_key(root.key)
     start = max(now - BACKDATED, root.certificate.not_valid_before_utc)  # the clock may be behind
     return (

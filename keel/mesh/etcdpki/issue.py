@@ -3,10 +3,10 @@
 The `openssl` command is not used, because its errors have no types. The tests check against it.
 
 Invariants:
-(I1) Only the key of a request goes into a certificate, and only if that key signed the request.
-(I2) A certificate is valid only while its issuer is valid.
-(I3) An authority signs only while it is valid, and only with the key of its own certificate.
-(I4) Every certificate is checked against the profile before it is returned.
+* Only the key of a request goes into a certificate, and only if that key signed the request.
+* A certificate is valid only while its issuer is valid.
+* An authority signs only while it is valid, and only with the key of its own certificate.
+* Every certificate is checked against the profile before it is returned.
 """
 
 from datetime import UTC, datetime, timedelta

@@ -1,11 +1,11 @@
 """The ledger, grants.jsonl, is the signer's log of signed certificates and of revocations.
 
 Invariants:
-(L1) A line is on disk before its certificate is sent.
-(L2) A revocation is a new line. It changes and removes no earlier line.
-(L3) A key belongs permanently to the first address that the key was certified for.
-(L4) A revocation with a serial covers that certificate. A revocation without a serial covers all
-     earlier certificates of the member, under every root.
+* (L1) A line is on disk before its certificate is sent.
+* A revocation is a new line. It changes and removes no earlier line.
+* (L2) A key belongs permanently to the first address that the key was certified for.
+* A revocation with a serial covers that certificate. A revocation without a serial covers all
+  earlier certificates of the member, under every root.
 """
 
 import contextlib
@@ -177,7 +177,7 @@ def valid_credentials(
 
 
 def owner_of(ledger: Ledger, csr_key: certs.PublicKeyHash) -> IPv6Address | None:
-    """Return the address that the key belongs to, if the key was ever certified (L3)."""
+    """Return the address that the key belongs to, if the key was ever certified (L2)."""
     return next((line.address for line in ledger.lines if line.csr_key == csr_key), None)
 
 

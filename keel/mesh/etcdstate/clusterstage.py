@@ -1,16 +1,16 @@
 """This member's stage in the etcd cluster, and the marker that ties etcd's data to that stage.
 
 Invariants:
-(R1) A member is `idle`, then `starting` in one formation, then `formed`. It returns to `idle` only
-     by abandoning its formation, and from `formed` to `starting` only with a new member ID.
-(R2) A member never starts a formation that it has abandoned. `Cluster` rejects such a value.
-(R3) A member that is not `idle` knows its formation, its cluster record and the cluster ID. While
-     the member stays `formed`, a new record changes neither the formation nor the cluster ID.
-(R4) The attempt number never decreases. A new attempt gets a higher number than the marker on disk,
-     so old data never matches a new attempt.
-(R5) cluster.json is written before the marker. So a marker that is ahead of cluster.json shows that
-     cluster.json is an old copy. Only a reset writes the marker first, and reset.json then exists
-     until both files agree (keel.mesh.etcd.cluster.reset).
+* A member is `idle`, then `starting` in one formation, then `formed`. It returns to `idle` only by
+  abandoning its formation, and from `formed` to `starting` only with a new member ID.
+* A member never starts a formation that it has abandoned. `Cluster` rejects such a value.
+* A member that is not `idle` knows its formation, its cluster record and the cluster ID. While the
+  member stays `formed`, a new record changes neither the formation nor the cluster ID.
+* The attempt number never decreases. A new attempt gets a higher number than the marker on disk, so
+  old data never matches a new attempt.
+* cluster.json is written before the marker. So a marker that is ahead of cluster.json shows that
+  cluster.json is an old copy. Only a reset writes the marker first, and reset.json then exists
+  until both files agree (keel.mesh.etcd.cluster.reset).
 
 The functions only compute new values. keel.mesh.etcdmsg.verifygrants decides which cluster records
 may be applied.

@@ -1,9 +1,8 @@
 """Reads and writes the files in /var/lib/keel/etcd.
 
 Invariants:
-(E1) A `load_` function raises StateCorrupt for a damaged file, and never treats it as empty.
-(E2) The key for a certificate request is never overwritten. So a repeated request uses the same
-     key.
+* A `load_` function raises StateCorrupt for a damaged file, and never treats it as empty.
+* The key for a certificate request is never overwritten. So a repeated request uses the same key.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,11 +1,11 @@
 """Reserves this member for a node that runs `keel mesh etcd form`, so that two nodes cannot race.
 
 Invariants:
-(V1) The reservation is on disk before the request is answered, so it survives a restart.
-(V2) While a reservation is in force, only the same node can renew or release it.
-(V3) A member is reserved only while it is in no cluster, knows no other signer, and has no pending
-     network change. A member that can run etcd is reserved only for itself or for a trust root.
-(V4) A reservation expires after ten minutes, so an interrupted command blocks no member for longer.
+* The reservation is on disk before the request is answered, so it survives a restart.
+* While a reservation is in force, only the same node can renew or release it.
+* A member is reserved only while it is in no cluster, knows no other signer, and has no pending
+  network change. A member that can run etcd is reserved only for itself or for a trust root.
+* A reservation expires after ten minutes, so an interrupted command blocks no member for longer.
 
 The refusals are also read on the node that sent the request. So they name this member.
 """

@@ -1,11 +1,11 @@
 """The server side of the channel: authenticates a request and passes it to its handler.
 
 Invariants:
-(D1) Except for a join, no handler runs before the message is authenticated.
-(D2) A removed or blocked member is treated as an unknown sender.
-(D3) A node whose join is not confirmed may send only a hello, besides the join's own request.
-(D4) A node that knows that it was removed serves no request about etcd. A node that is catching up
-     serves only `reach` and `health` (keel.mesh.node.catch_up).
+* Except for a join, no handler runs before the message is authenticated.
+* (D1) A removed or blocked member is treated as an unknown sender.
+* (D2) A node whose join is not confirmed may send only a hello, besides the join's own request.
+* A node that knows that it was removed serves no request about etcd. A node that is catching up
+  serves only `reach` and `health` (keel.mesh.node.catch_up).
 """
 
 from collections.abc import Callable, Mapping
@@ -98,7 +98,7 @@ def receive(
 
 
 def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKey | None:
-    """Return the key that may send from this address to this path (D2, D3)."""
+    """Return the key that may send from this address to this path (D1, D2)."""
     member = node.view.by_address(source)
     if member is not None and member.key not in node.blocked:
         return member.key

@@ -3,16 +3,15 @@
 The refusals are printed on the joining node. In their texts, "this node" is that node.
 
 Invariants:
-(J1) A sender that fails `authenticate` learns nothing about the cause. A sender that passes it has
-     the invite's secret, and receives the reason for a refusal by `validate`.
-(J2) A request must be signed by the key that it asks to admit.
-(J3) An invite admits one key. Only that key may repeat the request, and only while the invite is
-     open.
-(J4) A new claim cannot use a removed key, or the name or WireGuard key of another member or claim.
-     The one exception is a successor, which may share the name of the member that it replaces.
-     A member that reconnects keeps its name, whichever name it asks for.
-(J5) A request is refused if the two clocks differ by more than MAX_CLOCK_SKEW. The refusal claims
-     nothing, so the token can be used again.
+* A sender that fails `authenticate` learns nothing about the cause. A sender that passes it has the
+  invite's secret, and receives the reason for a refusal by `validate`.
+* (J1) A request must be signed by the key that it asks to admit.
+* An invite admits one key. Only that key may repeat the request, and only while the invite is open.
+* A new claim cannot use a removed key, or the name or WireGuard key of another member or claim. The
+  one exception is a successor, which may share the name of the member that it replaces. A member
+  that reconnects keeps its name, whichever name it asks for.
+* A request is refused if the two clocks differ by more than MAX_CLOCK_SKEW. The refusal claims
+  nothing, so the token can be used again.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -92,7 +91,7 @@ def validate(
 
 
 def _verify_signature(frame: RequestFrame) -> tuple[SigningKey, bytes]:
-    """Return the key and the payload. `_parse` checks that the request names this key (J2)."""
+    """Return the key and the payload. `_parse` checks that the request names this key (J1)."""
     try:
         envelope = dsse.decode(frame.envelope, max_bytes=MAX_REQUEST_BYTES)
         (signature,) = envelope.signatures

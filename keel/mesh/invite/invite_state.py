@@ -1,14 +1,14 @@
 """The state of an invite on the inviter, which is stored in `invites/<id>.json`.
 
 Invariants:
-(I1) An invite goes from unused to claimed to spent. An unused or claimed invite can also be
-     cancelled, or expire. No step is ever reversed, and a claim never passes to another key.
-(I2) The inviter's clock decides whether an invite has expired. The expiry is stored only while that
-     clock is trustworthy. So a clock that runs ahead closes no invite permanently, and a clock that
-     goes back does not reopen a closed invite.
-(I3) A closed invite and its secret are kept for one day, so that a node that comes too late learns
-     why it is refused.
-(I4) At most MAX_OPEN invites are open at the same time.
+* An invite goes from unused to claimed to spent. An unused or claimed invite can also be cancelled,
+  or expire. No step is ever reversed, and a claim never passes to another key.
+* The inviter's clock decides whether an invite has expired. The expiry is stored only while that
+  clock is trustworthy. So a clock that runs ahead closes no invite permanently, and a clock that
+  goes back does not reopen a closed invite.
+* A closed invite and its secret are kept for one day, so that a node that comes too late learns why
+  it is refused.
+* At most MAX_OPEN invites are open at the same time.
 """
 
 from collections.abc import Iterable, Mapping
@@ -26,7 +26,7 @@ from keel.record_types import StateRecord, replace
 from keel.types import Capability, Endpoint, InviteId, MeshId, NodeName, Secret, SigningKey, WgKey
 
 LIFE = timedelta(hours=24)
-REMEMBERED = timedelta(hours=24)  # I3
+REMEMBERED = timedelta(hours=24)  # A node that comes too late still learns why it is refused.
 MAX_OPEN = 16
 
 
@@ -55,7 +55,7 @@ class Claim(StateRecord, frozen=True, kw_only=True):
     enrolment: bytes | None = None
     etcd: EtcdPart = field(default_factory=EtcdPart)
     chain: tuple[bytes, ...] | None = None
-    """The node's earlier admissions (keel.mesh.lifecycle.join_confirmation, C2)."""
+    """The node's earlier admissions (keel.mesh.lifecycle.join_confirmation)."""
 
 
 class Successor(StateRecord, frozen=True, kw_only=True):

@@ -4,12 +4,12 @@ request: magic line, invite ID (16 bytes), nonce (16), MAC (32), DSSE envelope
 answer:  magic line, MAC (32), DSSE envelope
 
 Invariants:
-(M1) Each MAC proves that the sender has the invite's secret. Requests and answers use different
-     keys, so neither can pass for the other.
-(M2) The answer's MAC and its signed body both cover the exact request.
-(M3) The joining node signs the request with the key that is to be admitted. The inviter signs the
-     answer with the key that the token names.
-(M4) Only a refusal with a valid MAC and signature is reported as the inviter's refusal.
+* Each MAC proves that the sender has the invite's secret. Requests and answers use different keys,
+  so neither can pass for the other.
+* The answer's MAC and its signed body both cover the exact request.
+* The joining node signs the request with the key that is to be admitted. The inviter signs the
+  answer with the key that the token names.
+* Only a refusal with a valid MAC and signature is reported as the inviter's refusal.
 """
 
 import hashlib

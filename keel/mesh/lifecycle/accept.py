@@ -4,10 +4,10 @@ The command stores the new node's endpoint in the invite. keel.mesh.wireguard.tu
 endpoint to the invite's peers. The join itself is the same as any other.
 
 Invariants:
-(K1) The endpoint admits no node. A node at that endpoint still needs the token.
-(K2) The endpoint is stored before a peer is changed. So the next sync or boot restores the peers,
-     and this node keeps connecting until the invite is closed.
-(K3) The peer of a member is never changed.
+* The endpoint admits no node. A node at that endpoint still needs the token.
+* (K1) The endpoint is stored before a peer is changed. So the next sync or boot restores the peers,
+  and this node keeps connecting until the invite is closed.
+* The peer of a member is never changed.
 """
 
 from collections.abc import Sequence
@@ -100,7 +100,7 @@ def _check(node: Node, state: InviteState, endpoints: Sequence[Endpoint], now: d
 
 
 def _connect(host: Host, spec: Spec, node: Node, state: InviteState, endpoint: Endpoint) -> None:
-    """Point the invite's peers at the endpoint (K2). The caller holds the lock."""
+    """Point the invite's peers at the endpoint (K1). The caller holds the lock."""
     files.save_invite(host, replace(state, connect_to=endpoint))
     # `bring_up` keeps an endpoint that WireGuard already has. A new peer also sends at once.
     for peer in _peers(host, spec, node, state):
@@ -113,7 +113,8 @@ def _peers(host: Host, spec: Spec, node: Node, state: InviteState) -> list[WgPee
     """Return the invite's temporary peer, and the peer of the node that has claimed the invite."""
     keys = {tunnel.temporary_peer(node, state).key}
     members = {member.wireguard for member in node.view.members}
-    if state.claim is not None and state.claim.wireguard not in members:  # K3
+    # The peer of a member is never changed.
+    if state.claim is not None and state.claim.wireguard not in members:
         keys.add(state.claim.wireguard)
     device = host.wireguard.show(spec.network.wireguard.interface)
     return [peer for peer in (device.peers if device else ()) if peer.key in keys]

@@ -8,9 +8,9 @@ If keel took the old interface over, it would have to maintain unknown peers, ro
 commands, and a restart of wg-quick would undo keel's part.
 
 Invariants:
-(O1) The old interface, its peers, its routes and its configuration file are only read.
-(O2) The spec is the only file that changes. It is replaced in one step, and never on a member.
-(O3) A peer of the old interface gains no access to the mesh. Every node still needs a token.
+* The old interface, its peers, its routes and its configuration file are only read.
+* (O1) The spec is the only file that changes. It is replaced in one step, and never on a member.
+* A peer of the old interface gains no access to the mesh. Every node still needs a token.
 """
 
 from collections.abc import Mapping
@@ -67,7 +67,7 @@ class Usage(Struct, frozen=True, kw_only=True):
 
 
 def prepare(host: Host, name: str) -> Done[Prepared]:
-    """Write the port and the endpoints into the spec of a node that is in no mesh (O2)."""
+    """Write the port and the endpoints into the spec of a node that is in no mesh (O1)."""
     with store.locked(host):
         wanted = spec_file.read_strict(host).network.wireguard
         link, _ = _read_old_interface(host, name, own=wanted.interface)

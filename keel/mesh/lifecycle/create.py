@@ -1,12 +1,12 @@
 """`keel mesh create`: creates a mesh with this node as its first member.
 
 Invariants:
-(C1) A node is in at most one mesh. `create` on a member creates nothing, and it is refused while a
-     join is unfinished.
-(C2) The genesis is stored after the keys and the trust store. A node counts as a member only once
-     it has the genesis, so an interrupted `create` can be run again.
-(C3) The genesis is stored only after the interface has bound its port. So a port that is in use
-     leaves no member behind, and the next `create` takes the port from the spec.
+* A node is in at most one mesh. `create` on a member creates nothing, and it is refused while a
+  join is unfinished.
+* The genesis is stored after the keys and the trust store. A node counts as a member only once it
+  has the genesis, so an interrupted `create` can be run again.
+* (C1) The genesis is stored only after the interface has bound its port. So a port that is in use
+  leaves no member behind, and the next `create` takes the port from the spec.
 """
 
 from keel.errors import KeelError, Refused
@@ -116,7 +116,7 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
 
 
 def _bind_port(host: Host, spec: Spec, identity: Identity) -> None:
-    """Bring up the interface (C3). After a failure, remove the interface and the units."""
+    """Bring up the interface (C1). After a failure, remove the interface and the units."""
     wanted = spec.network.wireguard
     try:
         host.wireguard.raise_interface(

@@ -3,14 +3,14 @@
 keel.mesh.lifecycle.join_confirmation has the last step.
 
 Invariants:
-(A1) The claim is stored first, then the new node's WireGuard peer is added, and only then is the
-     answer sent. So the inviter never forgets a node that it has answered.
-(A2) The admission enters the roster only when the new node confirms its join, or together with a
-     removal (keel.mesh.lifecycle.invite_cancellation). Until then the admission is kept in the
-     claim, and a repeated request gets the same admission.
-(A3) No join fails because of its etcd part.
-(A4) The nonce of an admission is the ID of its invite. So the roster proves that an invite has
-     admitted a key, even after the inviter's disk was restored from an older backup.
+* (A1) The claim is stored first, then the new node's WireGuard peer is added, and only then is the
+  answer sent. So the inviter never forgets a node that it has answered.
+* The admission enters the roster only when the new node confirms its join, or together with a
+  removal (keel.mesh.lifecycle.invite_cancellation). Until then the admission is kept in the claim,
+  and a repeated request gets the same admission.
+* (A2) No join fails because of its etcd part.
+* The nonce of an admission is the ID of its invite. So the roster proves that an invite has
+  admitted a key, even after the inviter's disk was restored from an older backup.
 """
 
 from collections.abc import Sequence
@@ -239,7 +239,7 @@ def due_to_end(
 ) -> tuple[list[InviteState], list[InviteState]]:
     """Return the invites to close as expired, and the invites to delete.
 
-    Both lists are empty while the clock is not trustworthy (keel.mesh.invite.invite_state, I2).
+    Both lists are empty while the clock is not trustworthy (keel.mesh.invite.invite_state).
     """
     now = host.clock.now()
     old = [state for state in invites if invite_state.may_forget(state, now)]
@@ -278,7 +278,8 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
     if invite.claim is not None:
         return
     used = {a.nonce: a.name for a in node.roster.bodies(Admission) if a.admitted_by == node.key}
-    if Nonce(invite.invite) in used:  # A4
+    # The roster proves that the invite was used, even after a restore of this disk.
+    if Nonce(invite.invite) in used:
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     if may_be_used(host, invite):
         units.kick_sync(host)
@@ -308,7 +309,7 @@ def _new_claim(node: Node, request: messages.JoinRequest, now: datetime) -> Clai
         capability=request.capability,
         admitted_by=node.key,
         time=now,
-        nonce=Nonce(request.invite),  # A4
+        nonce=Nonce(request.invite),  # The roster then proves that the invite was used.
     )
     return Claim(
         ed25519=request.ed25519,
@@ -328,7 +329,7 @@ def _etcd_part(
 ) -> messages.EtcdPart:
     """Return the answer's etcd part, which is created once and then kept in the claim.
 
-    If it cannot be created, the part has only a note with the reason (A3).
+    If it cannot be created, the part has only a note with the reason (A2).
     """
     if claim.etcd != messages.EtcdPart():
         return claim.etcd

@@ -7,11 +7,11 @@ A token that only reconnects an existing member leaves no record in the roster. 
 disk is restored within a day accepts such a token again.
 
 Invariants:
-(C1) The new admission enters the roster only if the key is neither a member nor removed.
-(C2) A node that another member has admitted sends that chain of admissions before it confirms.
-     The chain waits in the claim, and enters the roster together with the node's self record. The
-     chain alone would give the node's peer a WireGuard key that the node may have rotated since.
-(C3) Neither a ping nor a link of the chain admits a key, so no timer can overtake the chain.
+* The new admission enters the roster only if the key is neither a member nor removed.
+* (C1) A node that another member has admitted sends that chain of admissions before it confirms.
+  The chain waits in the claim, and enters the roster together with the node's self record. The
+  chain alone would give the node's peer a WireGuard key that the node may have rotated since.
+* Neither a ping nor a link of the chain admits a key, so no timer can overtake the chain.
 """
 
 from keel.errors import KeelError, Refused
@@ -40,7 +40,8 @@ def receive(host: Host, spec: Spec, key: SigningKey, hello: Hello, etcd: EtcdSte
             claim = invite.claim
             if claim is None or claim.ed25519 != key or not open_at(invite, host.clock.now()):
                 continue
-            if not hello.confirms and not node.view.knows(key):  # (C3)
+            # Neither a ping nor a link of the chain admits a key.
+            if not hello.confirms and not node.view.knows(key):
                 _keep_link(host, node, invite, claim, hello.record)
                 return False
             _refuse_lost_name(host, node, invite, claim)
@@ -56,7 +57,7 @@ def receive(host: Host, spec: Spec, key: SigningKey, hello: Hello, etcd: EtcdSte
 def _keep_link(
     host: Host, node: Node, invite: InviteState, claim: Claim, record: bytes | None
 ) -> None:
-    """Keep the record if it is an admission that this node lacks (C2)."""
+    """Keep the record if it is an admission that this node lacks (C1)."""
     chain = claim.chain or ()
     if record is None or record in chain or record in node.roster.raws.values():
         return
@@ -86,7 +87,7 @@ def _refuse_lost_name(host: Host, node: Node, invite: InviteState, claim: Claim)
 def _admit(host: Host, node: Node, claim: Claim, self_record: bytes | None) -> Node:
     own = () if self_record is None else (self_record,)
     node, _ = store.merge_locked(host, node, (*(claim.chain or ()), *own))
-    if not node.view.knows(claim.ed25519):  # (C1)
+    if not node.view.knows(claim.ed25519):
         node, _ = store.merge_locked(host, node, (claim.admission, *own))
     return node
 
@@ -94,7 +95,7 @@ def _admit(host: Host, node: Node, claim: Claim, self_record: bytes | None) -> N
 def _relay_enrolment(host: Host, claim: Claim, etcd: EtcdSteps) -> None:
     try:
         etcd.relay_enrolment(host, claim)
-    except KeelError as error:  # (keel.mesh.lifecycle.inviter, A3)
+    except KeelError as error:  # No join fails because of etcd.
         host.console.say(
             f"cannot forward the certificate request of {claim.name} to the signer:"
             f" {error.summary()}"

@@ -1,4 +1,4 @@
-"""The keys of a node whose join is unfinished (keel.mesh.lifecycle.joiner, N1 and N6).
+"""The keys of a node whose join is unfinished (keel.mesh.lifecycle.joiner).
 
 The first inviter sees the stored keys. Any other inviter sees keys that are derived from the stored
 ones. So no key gets a second admitter, and every inviter recognizes a repeated attempt.

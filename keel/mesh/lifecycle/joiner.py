@@ -8,17 +8,18 @@
 After an interruption, the same command continues. The sync also repeats step 4.
 
 Invariants:
-(N1) The keys are on disk before the first packet is sent, and every later attempt with the same
-     inviter uses them again. So the inviter recognizes a retry, and the node keeps its address.
-(N2) Even the first packet is inside WireGuard.
-(N3) The node accepts only an answer that is signed by the inviter that the token names, has the
-     genesis of the token's mesh, and makes this node a member.
-(N4) The membership is on disk, the genesis last, before the confirmation is sent. The pending join
-     is deleted only after the inviter has answered the confirmation, or at the operator's request.
-     A node that was a member before also deletes it if the inviter is no member.
-(N5) Only one join or leave runs on a host at a time. Two would reconfigure each other's interface.
-(N6) A key gets no second admitter (keel.mesh.lifecycle.join_confirmation). A node that is in the
-     mesh shows the inviter its admission. Any other node has other keys for each inviter.
+* The keys are on disk before the first packet is sent, and every later attempt with the same
+  inviter uses them again. So the inviter recognizes a retry, and the node keeps its address.
+* Even the first packet is inside WireGuard.
+* The node accepts only an answer that is signed by the inviter that the token names, has the
+  genesis of the token's mesh, and makes this node a member.
+* (N1) The membership is on disk, the genesis last, before the confirmation is sent. The pending
+  join is deleted only after the inviter has answered the confirmation, or at the operator's
+  request. A node that was a member before also deletes it if the inviter is no member.
+* (N2) Only one join or leave runs on a host at a time. Two would reconfigure each other's
+  interface.
+* (N3) A key gets no second admitter (keel.mesh.lifecycle.join_confirmation). A node that is in the
+  mesh shows the inviter its admission. Any other node has other keys for each inviter.
 """
 
 import contextlib
@@ -138,19 +139,19 @@ def join(
 
 
 def locked(host: Host) -> AbstractContextManager[None]:
-    """Return the lock that a join or a leave holds from start to end (N5)."""
+    """Return the lock that a join or a leave holds from start to end (N2)."""
     return host.locks.hold(host.paths.join_lock, what="joining or leaving")
 
 
 def confirm(
     host: Host, inviter: SigningKey, etcd: EtcdPart, *, deadline: Deadline, patient: bool = False
 ) -> Joined:
-    """Send a hello to the inviter until it responds, and then delete the pending join (N4).
+    """Send a hello to the inviter until it responds, and then delete the pending join (N1).
 
     With `patient`, a slow inviter may still answer a hello after the deadline.
     """
     node = store.require(host)
-    if node.key in node.view.removed:  # The inviter may have missed that removal (N6).
+    if node.key in node.view.removed:  # The inviter may have missed that removal (N3).
         raise removed.refusal(host)
     member = node.view.by_key(inviter)
     if member is None and node.me is not None and not _is_first_join(host, node.mesh):
@@ -169,7 +170,7 @@ def confirm(
 
 
 def _abandon_reconnection(host: Host, node: Node, inviter: SigningKey) -> Refused:
-    """A member needs no confirmation, and its pending join would stop every sync (N4)."""
+    """A member needs no confirmation, and its pending join would stop every sync (N1)."""
     with store.locked(host):
         host.files.remove(host.paths.pending_join(node.mesh))
     name = node.name_of(inviter)
@@ -186,7 +187,7 @@ def _is_first_join(host: Host, mesh: MeshId) -> bool:
 
 
 def _confirmation(node: Node, inviter: Member) -> Iterator[Hello]:
-    """Yield the hellos that confirm the join (N6)."""
+    """Yield the hellos that confirm the join (N3)."""
     if node.me is not None and node.me.remover != inviter.key:
         _genesis, *admissions = members.chain(node.roster, node.key)
         for admission in admissions:
@@ -346,7 +347,7 @@ def _save_membership(
 
 
 def _keeps_admission(host: Host, before: Node, records: Roster, token: Token) -> bool:
-    """Whether a node that the inviter does not know has another admitter (N6).
+    """Whether a node that the inviter does not know has another admitter (N3).
 
     The node then keeps its name too. An unconfirmed node is refused if its name is taken.
     """

@@ -4,17 +4,17 @@ The other members remove this node from etcd's member list in their next tend. O
 one of two voters does it remove itself, while both voters can still agree.
 
 Invariants:
-(L1) The signer does not leave while the mesh has other members, unless it knows that it was
-     removed. A voter does not leave if etcd would lose its quorum, unless the operator accepts that
-     and repeats the node's name.
-(L2) The removal is stored first, then it is sent, then etcd is stopped, then the interface is taken
-     down, and the mesh's state is moved aside last. So an interrupted leave can be run again, and
-     signs no second removal.
-(L3) Keys, state and etcd's data are moved aside, not deleted.
-(L4) The only possible relay of two members does not leave, unless the operator accepts that too.
-(L5) Open alerts are resolved. If a channel misses that, alerts.json stays in place for the next
-     membership.
-(L6) Every warning comes before the first change, and `preview` gives the same warnings.
+* The signer does not leave while the mesh has other members, unless it knows that it was removed. A
+  voter does not leave if etcd would lose its quorum, unless the operator accepts that and repeats
+  the node's name.
+* (L1) The removal is stored first, then it is sent, then etcd is stopped, then the interface is
+  taken down, and the mesh's state is moved aside last. So an interrupted leave can be run again,
+  and signs no second removal.
+* Keys, state and etcd's data are moved aside, not deleted.
+* The only possible relay of two members does not leave, unless the operator accepts that too.
+* Open alerts are resolved. If a channel misses that, alerts.json stays in place for the next
+  membership.
+* (L2) Every warning comes before the first change, and `preview` gives the same warnings.
 """
 
 from collections.abc import Callable, Iterator
@@ -58,7 +58,7 @@ class Left(Struct, frozen=True, kw_only=True):
 
 
 def preview(host: Host, spec: Spec, consent: Override | None, warn: Warn) -> Plan:
-    """Make the checks of `leave`, give its warnings, and return its steps (L6)."""
+    """Make the checks of `leave`, give its warnings, and return its steps (L2)."""
     try:
         leave(replace(host, dry_run=True), spec, consent=consent, warn=warn)
     except Planned as stop:
@@ -139,7 +139,7 @@ def _leave(host: Host, spec: Spec, resolve_alerts: ResolveAlerts | None) -> Done
 
 def _take_down(host: Host, spec: Spec, node: Node, *, keep_alerts: bool) -> None:
     with store.locked(host):
-        if _is_in_cluster(host):  # etcd must stop while its network is still up (L2)
+        if _is_in_cluster(host):  # etcd must stop while its network is still up (L1)
             host.console.waiting("Stopping etcd")
             host.overlay.stop()
             host.overlay.set_data_aside(host.clock.now().strftime("left-%Y%m%dT%H%M%SZ"))
@@ -195,7 +195,7 @@ def _check_quorum(
 def _check_relayed_pairs(
     host: Host, node: Node, typed: str | None, consent: Override | None, warn: Warn
 ) -> None:
-    """L4. Two members without a path could not even learn of a new relay."""
+    """Two members without a path could not even learn of a new relay."""
     pair = None if node.is_removed else _pair_without_other_relay(host, node)
     if pair is None:
         return
@@ -230,7 +230,7 @@ def _is_in_cluster(host: Host) -> bool:
 
 
 def _move_aside(host: Host, node: Node, *, keep_alerts: bool) -> None:
-    """Move the mesh's state last, because a second run needs it to finish the leave (L2)."""
+    """Move the mesh's state last, because a second run needs it to finish the leave (L1)."""
     stamp = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
     target = host.paths.left / f"{node.mesh}-{stamp}"
     host.files.make_dir(target)
@@ -238,7 +238,8 @@ def _move_aside(host: Host, node: Node, *, keep_alerts: bool) -> None:
     for source in (host.paths.etcd, host.paths.mesh):
         if host.files.exists(source):
             host.files.rename(source, target / source.name)
-    if alerts is not None:  # (L5)
+    # A channel has missed a resolution, so the file stays for the next membership.
+    if alerts is not None:
         host.files.make_dir(host.paths.alerts.parent)
         host.files.write(host.paths.alerts, alerts)
 

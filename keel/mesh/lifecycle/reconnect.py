@@ -4,8 +4,8 @@ Such a member cannot learn of the successor from any other member, and its WireG
 that it does not know. A join with a token gives it both the successor's endpoint and the roster.
 
 Invariants:
-(C1) Such an invite admits only the member that it was created for.
-(C2) A member has at most one such open invite. So the same join prints the same tokens again.
+* Such an invite admits only the member that it was created for.
+* A member has at most one such open invite. So the same join prints the same tokens again.
 """
 
 from collections.abc import Mapping

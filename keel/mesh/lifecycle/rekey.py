@@ -16,21 +16,21 @@ earlier token gets no answer, instead of a refusal. The signing key is never rot
 thief could also sign the record that passes the membership on.
 
 Invariants:
-(K1) The stored self record decides which key this node uses (keel.mesh.node.store, S5). So step 3
-     is one write, and a rotation that stops before that write has interrupted no connection.
-(K2) The old key is kept until every member has responded under the new key, or is removed. So a
-     member that missed the push, and hears no other member, can still be reached.
-(K3) Step 3 requires that every member has the announcement, and that no member with a lower signing
-     key has announced a rotation. So two members never both lack each other's new key. Neither
-     could push to the other then, except by chance.
-(K4) Step 3 waits while a token, an unconfirmed join or a clone depends on the old key. A clone
-     would answer with a newer record that names the old key.
-(K5) Only the process that holds the rotation's lock gives the interface the key that is not in use.
-     Every sync takes that lock first, and continues an open rotation.
-(K6) The command starts a sync before step 2, which then waits for the lock. If the command is
-     killed during a push, that sync ends the push on time. So the kill causes no election in etcd.
-(K7) If etcd has a short election timeout, a leader transfers the leadership before step 3, and
-     before it repeats step 4.
+* The stored self record decides which key this node uses (keel.mesh.node.store). So step 3 is one
+  write, and a rotation that stops before that write has interrupted no connection.
+* (K1) The old key is kept until every member has responded under the new key, or is removed. So a
+  member that missed the push, and hears no other member, can still be reached.
+* Step 3 requires that every member has the announcement, and that no member with a lower signing
+  key has announced a rotation. So two members never both lack each other's new key. Neither could
+  push to the other then, except by chance.
+* (K2) Step 3 waits while a token, an unconfirmed join or a clone depends on the old key. A clone
+  would answer with a newer record that names the old key.
+* (K3) Only the process that holds the rotation's lock gives the interface the key that is not in
+  use. Every sync takes that lock first, and continues an open rotation.
+* (K4) The command starts a sync before step 2, which then waits for the lock. If the command is
+  killed during a push, that sync ends the push on time. So the kill causes no election in etcd.
+* If etcd has a short election timeout, a leader transfers the leadership before step 3, and before
+  it repeats step 4.
 """
 
 import math
@@ -87,7 +87,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
     successor = election_timeout.successor_for_pause(host, node) if host.dry_run else None
     host.begin(_plan(spec, node, successor.display if successor else ""))
     if is_new or catch_up.is_behind(host):
-        # systemd starts no second sync while one is running, so wait for that one to end (K6).
+        # systemd starts no second sync while one is running, so wait for that one to end (K4).
         host.console.waiting("Synchronizing with the other members")
         host.units.start(SYNC_UNIT)
     obstacle = None
@@ -130,7 +130,7 @@ def _locked(host: Host) -> AbstractContextManager[None]:
 
 
 def _start_standby(host: Host) -> None:
-    """Start a sync (K6). Before the first push, wait until that sync has loaded its code."""
+    """Start a sync (K4). Before the first push, wait until that sync has loaded its code."""
     host.files.remove(host.paths.rekey_standby)
     units.kick_sync(host)
     if store.require(host).uses_next_key:
@@ -154,7 +154,7 @@ def _check_may_begin(host: Host, node: Node) -> None:
 
 
 def _local_obstacle(host: Host, node: Node) -> Obstacle | None:
-    """Return what forbids step 3, as far as this node's own state shows it (K4)."""
+    """Return what forbids step 3, as far as this node's own state shows it (K2)."""
     now = host.clock.now()
     if (node.me and len(node.me.self_hashes) > 1) or clone_watch.is_cloned(host, node):
         return policy.CLONED
@@ -235,7 +235,7 @@ def _sign_new_key(host: Host, spec: Spec, rotation: KeyRotation) -> Obstacle | N
         with _interface_key(host, spec, rotation.new):
             _exchange(host, spec, others, policy.LONG_PUSH_SECONDS, "Trying the new key with")
     node = store.require(host)
-    if policy.earlier_rotation(node.view, node.key) is None:  # (K7) It is this node's turn.
+    if policy.earlier_rotation(node.view, node.key) is None:  # It is this node's turn.
         election_timeout.hand_over_before_pause(host, node)
     with store.locked_node(host) as node:
         if node.uses_next_key:
@@ -274,7 +274,7 @@ def _push(host: Host, spec: Spec, rotation: KeyRotation, seconds: float) -> None
 
 
 def _take_over_push(host: Host, spec: Spec, rotation: KeyRotation) -> None:
-    """Finish step 4 after a kill. Some members may already be waiting for the new key (K6)."""
+    """Finish step 4 after a kill. Some members may already be waiting for the new key (K4)."""
     push_ends = _progress(host).push_ends
     if push_ends is None:
         _push(host, spec, rotation, policy.PUSH_SECONDS)
@@ -294,7 +294,7 @@ def _confirm(host: Host, spec: Spec) -> bool:
 
 
 def _erase_old_key(host: Host) -> Obstacle | None:
-    """Take step 6 if every member has confirmed the new key, even a blocked member (K2)."""
+    """Take step 6 if every member has confirmed the new key, even a blocked member (K1)."""
     with store.locked_node(host) as node:
         if not node.uses_next_key:
             return policy.CLONED
@@ -343,7 +343,7 @@ def _exchange(
 
 @contextmanager
 def _interface_key(host: Host, spec: Spec, pair: WgPair) -> Iterator[None]:
-    """Give the interface this key for a while, and afterwards the key that is in use (K5)."""
+    """Give the interface this key for a while, and afterwards the key that is in use (K3)."""
     try:
         with store.locked(host):
             _set_key(host, spec, pair)

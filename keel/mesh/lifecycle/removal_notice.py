@@ -1,15 +1,15 @@
 """Sends a running member its own removal. Otherwise that member would take the others for dead.
 
-The removal is signed only after the member's peer was dropped (keel.mesh.lifecycle.remove, V1). So
+The removal is signed only after the member's peer was dropped (keel.mesh.lifecycle.remove). So
 the peer returns for this notice.
 
 Invariants:
-(T1) A stolen or lost member gets no tunnel back. A member that was blocked earlier gets one only in
-     a removal with the recovery key, because only there can the operator declare a theft.
-(T2) The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
-(T3) The notice precedes the message to the other members, because one of them may be the relay.
-(T4) The member counts as notified only once it has all of this node's records, because a removal
-     means nothing without the records that authorize it, such as that of the recovery key.
+* (T1) A stolen or lost member gets no tunnel back. A member that was blocked earlier gets one only
+  in a removal with the recovery key, because only there can the operator declare a theft.
+* The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
+* The notice precedes the message to the other members, because one of them may be the relay.
+* (T2) The member counts as notified only once it has all of this node's records, because a removal
+  means nothing without the records that authorize it, such as that of the recovery key.
 """
 
 from contextlib import suppress
@@ -61,12 +61,12 @@ def send(host: Host, spec: Spec, node: Node, member: Member, endpoint: Endpoint)
     except KeelError:
         return False
     finally:
-        with suppress(KeelError), store.locked_node(host) as current:  # (T2)
+        with suppress(KeelError), store.locked_node(host) as current:
             tunnel.update_peers(host, spec, current)
 
 
 def _deliver(host: Host, node: Node, member: Member, records: tuple[bytes, ...]) -> bool:
-    """Send the removal, and then the records that the member still lacks (T4)."""
+    """Send the removal, and then the records that the member still lacks (T2)."""
     host.console.waiting(f"Notifying {member.display}")
     deadline, digest = Deadline.after(host.clock, NOTICE_SECONDS), roster.digest(node.roster)
     sent: set[bytes] = set()

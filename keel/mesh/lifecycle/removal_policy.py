@@ -1,14 +1,14 @@
 """Decides whether `keel mesh remove` removes a member, votes on it, or only blocks it. Pure.
 
 Invariants:
-(R1) A node signs a removal only if it has the right to: it admitted the member, or the two are
-     trust roots of each other. A node removes itself only with `keel mesh leave`.
-(R2) Without that right, the command blocks the member on this node. With --vote or --lost it also
-     casts a vote. In a mesh with a recovery key, a vote is refused, because it would not count.
-(R3) A signer that responds is neither removed nor blocked, because no other member can issue, renew
-     or revoke certificates. A lost signer is removed only by votes, so that no single member
-     decides that. The recovery key is exempt from R1 and R3: it may remove any other member.
-(R4) --lost is refused for a member that responds.
+* A node signs a removal only if it has the right to: it admitted the member, or the two are trust
+  roots of each other. A node removes itself only with `keel mesh leave`.
+* Without that right, the command blocks the member on this node. With --vote or --lost it also
+  casts a vote. In a mesh with a recovery key, a vote is refused, because it would not count.
+* A signer that responds is neither removed nor blocked, because no other member can issue, renew or
+  revoke certificates. A lost signer is removed only by votes, so that no single member decides
+  that. The recovery key may remove any other member, even the signer.
+* --lost is refused for a member that responds.
 """
 
 from enum import StrEnum

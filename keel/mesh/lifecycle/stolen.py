@@ -4,15 +4,15 @@ An ordinary removal protects the quorum and the paths between the members. The s
 needed for both, so this removal protects neither, and names the commands that repair them.
 
 Invariants:
-(T1) The removal is stored at once, and is no pending network change. So nothing undoes it. If the
-     command is killed, the next sync drops the peer and passes the removal on.
-(T2) The stolen member cannot prevent the removal, and can delay it by LAST_CALL_SECONDS at most.
-(T3) A member that is already removed gets no second removal, because that record would make the
-     thief's admissions since the first removal count (keel.mesh.membership.resolver, S2).
-(T4) The next commands name the stolen member with digits of its key, because its successor gets the
-     same name. While that successor is new, the plain name is refused.
-(T5) A member that has received the removal sends the operator back to the member that made it.
-     Replacements on two members would add two successors.
+* (T1) The removal is stored at once, and is no pending network change. So nothing undoes it. If the
+  command is killed, the next sync drops the peer and passes the removal on.
+* The stolen member cannot prevent the removal, and can delay it by LAST_CALL_SECONDS at most.
+* A member that is already removed gets no second removal, because that record would make the
+  thief's admissions since the first removal count (keel.mesh.membership.resolver).
+* The next commands name the stolen member with digits of its key, because its successor gets the
+  same name. While that successor is new, the plain name is refused.
+* (T2) A member that has received the removal sends the operator back to the member that made it.
+  Replacements on two members would add two successors.
 """
 
 from collections.abc import Iterator, Sequence
@@ -129,7 +129,8 @@ def _find(host: Host, node: Node, text: str) -> SigningKey:
         )
     line = succession.of(node.view, key)
     is_new = host.clock.now() - member.admission.time < LIFE
-    if line.predecessors and text == line.name and is_new:  # T4
+    # The name could mean the stolen member or its successor.
+    if line.predecessors and text == line.name and is_new:
         old, new = succession.of(node.view, line.predecessors[-1]).exact_name, line.exact_name
         raise Refused(
             "member-ambiguous",
@@ -162,7 +163,8 @@ def _lock_out(
 ) -> tuple[bytes, ...]:
     """Store the removal and drop the peer (T1). Return the records to send."""
     with store.locked_node(host) as node:
-        if subject not in node.view.removed:  # T3
+        # A second removal would make the thief's later admissions count.
+        if subject not in node.view.removed:
             own, now = node.identity.signing, host.clock.now()
             signed = record_builder.new_key_removal(node.roster, own, recovery, subject, now=now)
             last_paths.note_relay(host, subject, dependents)
@@ -212,7 +214,7 @@ def _enforce(
 
 
 def _begun_on(node: Node, subject: SigningKey) -> str:
-    """Return the other member on which the operator has made the removal, or "" (T5)."""
+    """Return the other member on which the operator has made the removal, or "" (T2)."""
     bodies = (node.roster.entries[record].body for record in node.view.removed[subject])
     authors = {body.ed25519 for body in bodies if isinstance(body, KeyRemoval)}
     if node.key in authors:
@@ -227,7 +229,8 @@ def _next_commands(
     node = state.node
     line = succession.of(node.view, subject)
     name = line.name
-    exact = f"{name}~{subject[:4]}" if line.exact_name == name else line.exact_name  # T4
+    # The successor gets the same name, so digits of the key tell the two apart.
+    exact = f"{name}~{subject[:4]}" if line.exact_name == name else line.exact_name
     authors = {node.roster.entries[record].signer for record in node.view.removed[subject]}
     for other in sorted(untold, key=lambda member: member.display):
         if other.key not in authors:

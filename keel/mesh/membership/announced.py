@@ -4,9 +4,9 @@ A member announces a setting as a word in `versions` of its self record. A new s
 row in `SETTINGS`: the sync then announces it, and `keel spec apply` announces a changed value.
 
 Invariants:
-(A1) A word has no secret. Of a list of destinations, it says only that the list is not empty.
-(A2) A spec that cannot be read neither withdraws nor changes a word.
-(A3) A member without etcd announces no copies. It may have the setting, but takes no snapshots.
+* (A1) A word has no secret. Of a list of destinations, it says only that the list is not empty.
+* (A2) A spec that cannot be read neither withdraws nor changes a word.
+* A member without etcd announces no copies. It may have the setting, but takes no snapshots.
 """
 
 from collections.abc import Callable, Sequence
@@ -100,10 +100,10 @@ def words_for(spec: Spec, last: Sequence[str], *, has_etcd: bool = True) -> tupl
     """Return the words for the spec that is in force. `last` has the words announced so far."""
     words = []
     for setting in SETTINGS:
-        if setting is COPIES and not has_etcd:  # (A3)
+        if setting is COPIES and not has_etcd:  # A member without etcd takes no snapshots.
             continue
         is_in_state = isinstance(setting, Value) and setting.is_network_change
-        is_unknown = spec.unread and not is_in_state  # (A2)
+        is_unknown = spec.unread and not is_in_state  # A spec that cannot be read changes nothing.
         words.append(setting.word_in(last) if is_unknown else setting.word_for(spec))
     return tuple(filter(None, words))
 

@@ -1,6 +1,6 @@
 """Spells `keel mesh replace` and `keel mesh remove` for every hint. Pure.
 
-The functions take keys, and write exact names (keel.mesh.membership.succession, U2). A plain name
+The functions take keys, and write exact names (keel.mesh.membership.succession). A plain name
 that two machines have had could mean the dead machine on one member, and its successor on another.
 """
 

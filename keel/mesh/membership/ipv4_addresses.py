@@ -3,11 +3,11 @@
 The range is a /16, because the hashes would often collide in a smaller range.
 
 Invariants:
-(A1) An address is a hash of the mesh's ID, the range and the member's name. So a new machine gets
-     the address of the member that it replaces, and another range ends a collision.
-(A2) An address that the names of two members give belongs to neither of them, whatever they
-     announce. So no member can take the address of another member.
-(A3) Two members use IPv4 with each other only if both have an address in the same range.
+* An address is a hash of the mesh's ID, the range and the member's name. So a new machine gets the
+  address of the member that it replaces, and another range ends a collision.
+* (A1) An address that the names of two members give belongs to neither of them, whatever they
+  announce. So no member can take the address of another member.
+* (A2) Two members use IPv4 with each other only if both have an address in the same range.
 """
 
 import hashlib
@@ -28,7 +28,7 @@ def address_of(mesh: MeshId, network: IPv4Network, name: NodeName) -> IPv4Addres
 
 
 def claims(mesh: MeshId, view: View, network: IPv4Network) -> Mapping[IPv4Address, list[Member]]:
-    """Return the members whose names give each address, whether they use IPv4 or not (A2)."""
+    """Return the members whose names give each address, whether they use IPv4 or not (A1)."""
     found: dict[IPv4Address, list[Member]] = {}
     for member in view.members:
         for address in {address_of(mesh, network, name) for name in member.names}:
@@ -39,7 +39,7 @@ def claims(mesh: MeshId, view: View, network: IPv4Network) -> Mapping[IPv4Addres
 def usable(
     mesh: MeshId, view: View, own: SigningKey, network: IPv4Network | None
 ) -> Mapping[SigningKey, IPv4Address]:
-    """Return the addresses that the member `own` uses in its range, including its own (A3)."""
+    """Return the addresses that the member `own` uses in its range, including its own (A2)."""
     if network is None:
         return {}
     claimed = claims(mesh, view, network)

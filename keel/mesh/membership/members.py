@@ -3,15 +3,15 @@
 Nodes with equal rosters compute equal members.
 
 Invariants:
-(N1) A member's properties come from its self record with the highest counter, or from its admission
-     if it has no self record yet. If two self records have that counter, the one with the lower
-     hash is used, and the warning `clone` is raised.
-(N2) If two members claim the same WireGuard key, the member that had the key first keeps it
-     (`_claim_rank`). The other one stays a member, without a WireGuard key. Every join creates a
-     new key, so honest members never collide.
-(N3) If two members have the same name, both stay members and are shown as name~hex. A member has
-     every name that one of its admitters gave it. So admitting a member again under another name
-     does not free the first name.
+* A member's properties come from its self record with the highest counter, or from its admission if
+  it has no self record yet. If two self records have that counter, the one with the lower hash is
+  used, and the warning `clone` is raised.
+* (N1) If two members claim the same WireGuard key, the member that had the key first keeps it
+  (`_claim_rank`). The other one stays a member, without a WireGuard key. Every join creates a new
+  key, so honest members never collide.
+* (N2) If two members have the same name, both stay members and are shown as name~hex. A member has
+  every name that one of its admitters gave it. So admitting a member again under another name does
+  not free the first name.
 """
 
 import re
@@ -58,8 +58,8 @@ class Member(Struct, frozen=True, kw_only=True):
     names: frozenset[NodeName]
     remover: SigningKey | None  # the admitter that may remove this member
     distance: int  # the number of admissions between the founder and this member
-    display: str = ""  # the name to show: the plain name, or name~hex (N3)
-    wireguard: WgKey | None = None  # None while another member owns the claimed key (N2)
+    display: str = ""  # the name to show: the plain name, or name~hex (N2)
+    wireguard: WgKey | None = None  # None while another member owns the claimed key (N1)
 
     @property
     def name(self) -> NodeName:
@@ -148,7 +148,7 @@ class View(Struct, frozen=True, kw_only=True):
         return tuple(member for member in self.members if name in member.names)
 
     def has_own_name(self, member: Member) -> bool:
-        """Whether no other member has this member's name (N3)."""
+        """Whether no other member has this member's name (N2)."""
         return self.named(member.name) == (member,)
 
 
@@ -302,12 +302,12 @@ def _live_members(roster: Roster, resolution: Resolution) -> Iterator[Member]:
 
 
 def _claim_rank(member: Member) -> tuple[object, ...]:
-    """Rank a member's claim to its WireGuard key. The lowest rank wins (N2).
+    """Rank a member's claim to its WireGuard key. The lowest rank wins (N1).
 
     A key in an admission ranks before a key in a self record, because another member attests it. An
     admitter can write any time into an admission, so times are compared only between admissions by
     the same admitter. As a result, a member can take the key in an admission only if it could
-    remove that member anyway (keel.mesh.membership.resolver, S4). A rotated key is in no admission,
+    remove that member anyway (keel.mesh.membership.resolver). A rotated key is in no admission,
     so any member can take it.
     """
     admission = member.admission

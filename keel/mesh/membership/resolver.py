@@ -3,29 +3,29 @@
 The result does not depend on the order in which the records arrived.
 
 Invariants:
-(S1) A key is *rooted* if a chain of standing admissions leads to it from the founder. A key is
-     *live*, and thus a member, if it is rooted and no removal counts against it.
-(S2) An admission or a removal *stands* if its author is rooted and not removed. A record of a
-     removed author stands only if at least one record that removed the author lists it as standing.
-(S3) A removal *counts* if it stands, and its author is the subject or the subject's admitter. It
-     also counts if it stands and proves that author and subject are trust roots of each other.
-(S4) If a key has several admitters that are not removed, only the one nearest to the founder may
-     remove it. At equal distance, the lower key may. Otherwise any member could remove any other
-     member by admitting it again.
-(S5) Removals are ordered by their author's distance from the founder, and then by hash. The first
-     removal that counts is applied, and the search starts again. So if two members remove each
-     other, the one nearer to the founder stays. The distance ignores removals, because the order
-     would otherwise depend on its own result.
-(S6) A majority of votes is applied before all removals. Otherwise a founder that was voted out
-     could remove the voters. Which keys may vote is decided once, without regard to votes.
-(S7) A removal that a recovery key has signed is applied before everything else.
-(S8) In a mesh with a recovery key, only the votes that the first key lists as settled count. The
-     right of a removed admitter does not pass to the next admitter (S4), except for settled
-     removals. So a member's own records cannot remove a member that is as near to the founder.
-(S9) The recovery keys form a chain. A key follows the previous key if that key has signed it, or if
-     its author is the *senior* member according to the earlier keys. The senior member is the live
-     member nearest to the founder, and among those the one that was admitted first. Of several
-     candidates, one that the previous key has signed wins, and then that of the more senior author.
+* (S1) A key is *rooted* if a chain of standing admissions leads to it from the founder. A key is
+  *live*, and thus a member, if it is rooted and no removal counts against it.
+* (S2) An admission or a removal *stands* if its author is rooted and not removed. A record of a
+  removed author stands only if at least one record that removed the author lists it as standing.
+* A removal *counts* if it stands, and its author is the subject or the subject's admitter. It also
+  counts if it stands and proves that author and subject are trust roots of each other.
+* (S3) If a key has several admitters that are not removed, only the one nearest to the founder may
+  remove it. At equal distance, the lower key may. Otherwise any member could remove any other
+  member by admitting it again.
+* (S4) Removals are ordered by their author's distance from the founder, and then by hash. The first
+  removal that counts is applied, and the search starts again. So if two members remove each other,
+  the one nearer to the founder stays. The distance ignores removals, because the order would
+  otherwise depend on its own result.
+* (S5) A majority of votes is applied before all removals. Otherwise a founder that was voted out
+  could remove the voters. Which keys may vote is decided once, without regard to votes.
+* (S6) A removal that a recovery key has signed is applied before everything else.
+* (S7) In a mesh with a recovery key, only the votes that the first key lists as settled count. The
+  right of a removed admitter does not pass to the next admitter (S3), except for settled removals.
+  So a member's own records cannot remove a member that is as near to the founder.
+* (S8) The recovery keys form a chain. A key follows the previous key if that key has signed it, or
+  if its author is the *senior* member according to the earlier keys. The senior member is the live
+  member nearest to the founder, and among those the one that was admitted first. Of several
+  candidates, one that the previous key has signed wins, and then that of the more senior author.
 
 SECURITY.md says what a stolen member can do under these rules.
 """
@@ -47,7 +47,7 @@ Seniority = tuple[int, list[tuple[datetime, RecordHash]]]
 
 
 class Recovery(Struct, frozen=True):
-    """The recovery keys, oldest first (S9). `settled` is None in a mesh without one (S8)."""
+    """The recovery keys, oldest first (S8). `settled` is None in a mesh without one (S7)."""
 
     keys: tuple[RecoveryKey, ...] = ()
     settled: frozenset[RecordHash] | None = None
@@ -76,7 +76,8 @@ class Resolution:
                 self._by_subject[entry.body.ed25519].append(entry)
             elif isinstance(entry.body, Removal):
                 removals.append((entry, entry.body))
-            elif isinstance(entry.body, KeyRemoval) and entry.body.key in recovery_keys:  # S7
+            # The recovery key's removals are applied before everything else (S6).
+            elif isinstance(entry.body, KeyRemoval) and entry.body.key in recovery_keys:
                 self._note_removed(entry, entry.body)
         self._find_rooted()
         self._apply(sorted(removals, key=lambda pair: self._distance[pair[0].signer]))
@@ -107,7 +108,7 @@ class Resolution:
     def remover(
         self, key: SigningKey, *, removal: VerifiedRecord | None = None
     ) -> SigningKey | None:
-        """Return the admitter that may remove the key (S4, S8).
+        """Return the admitter that may remove the key (S3, S7).
 
         The author of a standing `removal` is a candidate even if it has been removed since.
         """
@@ -125,7 +126,7 @@ class Resolution:
         return next((by for by in candidates if by == author or by not in self.removed), None)
 
     def seniority(self, key: SigningKey) -> Seniority:
-        """Rank a rooted key (S9). A member can only admit keys that rank behind its own."""
+        """Rank a rooted key (S8). A member can only admit keys that rank behind its own."""
         chain = self.chain(key)
         return len(chain), [(entry.admission.time, entry.record) for entry in chain]
 
@@ -147,7 +148,8 @@ class Resolution:
                     queue.append(entry.admission.ed25519)
 
     def _apply(self, removals: list[tuple[VerifiedRecord, Removal]]) -> None:
-        while first := next((pair for pair in removals if self._counts(*pair)), None):  # S5
+        # The search starts again after each removal (S4).
+        while first := next((pair for pair in removals if self._counts(*pair)), None):
             removals.remove(first)
             entry, removal = first
             self._note_removed(entry, removal)
@@ -174,7 +176,7 @@ def resolve(roster: Roster) -> Resolution:
 
 
 def _resolve_with(roster: Roster, recovery: Recovery) -> Resolution:
-    """Count the votes (S6). Each removal may shrink the electorate of ballots, so count again."""
+    """Count the votes (S5). Each removal may shrink the electorate of ballots, so count again."""
     without_votes = Resolution(roster, {}, recovery)
     removed = set(without_votes.removed)
     while True:
@@ -186,7 +188,7 @@ def _resolve_with(roster: Roster, recovery: Recovery) -> Resolution:
 
 
 def _next_key(roster: Roster, recovery: Recovery) -> RecoveryKey | None:
-    """Return the key that follows the given ones (S9)."""
+    """Return the key that follows the given ones (S8)."""
     known = [record.key for record in recovery.keys]
     previous = known[-1] if known else None
     by_senior: list[tuple[Seniority, RecoveryKey]] = []
@@ -207,5 +209,5 @@ def _next_key(roster: Roster, recovery: Recovery) -> RecoveryKey | None:
 
 
 def _settled(recovery: Recovery, successor: RecoveryKey) -> frozenset[RecordHash]:
-    """Only the first key settles anything (S8)."""
+    """Only the first key settles anything (S7)."""
     return frozenset(successor.settled) if recovery.settled is None else recovery.settled

@@ -1,16 +1,16 @@
 """The roster: the mesh's records that this node has, and how received records are merged into it.
 
 Invariants:
-(R1) A merge is a union. A record is never deleted because another member lacks it. Records are
-     kept as the bytes that were received.
-(R2) Superseded records are dropped. Of a member's self records, only those with the highest counter
-     are kept; two of them are the proof of a clone. Of CRLs and the signer's records, the newest
-     few are kept.
-(R3) A record is dropped if no chain of admissions leads to its author. If the author is a member,
-     a later exchange brings the record again, after the author's admission.
-(R4) Each kind is limited per author and in total. Which records are dropped depends only on the
-     records, so all nodes keep the same ones. A member that floods the roster, directly or through
-     keys that it admitted, displaces its own records first (keel.mesh.membership.flood_ranking).
+* A merge is a union. A record is never deleted because another member lacks it. Records are kept as
+  the bytes that were received.
+* Superseded records are dropped. Of a member's self records, only those with the highest counter
+  are kept; two of them are the proof of a clone. Of CRLs and the signer's records, the newest few
+  are kept.
+* (R1) A record is dropped if no chain of admissions leads to its author. If the author is a member,
+  a later exchange brings the record again, after the author's admission.
+* Each kind is limited per author and in total. Which records are dropped depends only on the
+  records, so all nodes keep the same ones. A member that floods the roster, directly or through
+  keys that it admitted, displaces its own records first (keel.mesh.membership.flood_ranking).
 """
 
 import hashlib
@@ -124,7 +124,7 @@ def offered(roster: Roster) -> tuple[RecordHash, ...]:
 def missing(roster: Roster, theirs: Collection[RecordHash]) -> tuple[bytes, ...]:
     """Return the records that are not in `theirs`.
 
-    Admissions come first, from the founder outward, so that any prefix can be merged (R3).
+    Admissions come first, from the founder outward, so that any prefix can be merged (R1).
     """
     known = set(theirs)
     return tuple(entry.raw for entry in _in_order(roster) if entry.record not in known)
@@ -138,7 +138,7 @@ def _in_order(roster: Roster) -> list[VerifiedRecord]:
 
 
 def _prune(founding: Founding, entries: Sequence[VerifiedRecord]) -> Roster:
-    """Return a roster of the records that the invariants allow to keep (R2 to R4)."""
+    """Return a roster of the records that the invariants allow  to keep."""
     admissions = [entry for entry in entries if entry.kind == ADMISSION]
     while True:  # dropping an admission also drops the admissions that depend on it
         distance = _distances(founding.genesis.ed25519, admissions)

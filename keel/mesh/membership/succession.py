@@ -5,8 +5,8 @@ removed. No record links the two, so every node derives the order from the roste
 only advice and names, and never who is a member.
 
 Invariants:
-(U1) A removed machine precedes every member. Otherwise the earlier admission comes first.
-(U2) An exact name stands for one machine, among the members and the removed machines alike.
+* A removed machine precedes every member. Otherwise the earlier admission comes first.
+* (U1) An exact name stands for one machine, among the members and the removed machines alike.
 """
 
 from msgspec import Struct
@@ -23,7 +23,7 @@ class Succession(Struct, frozen=True, kw_only=True):
 
     name: NodeName
     exact_name: str
-    """The plain name if no other machine ever had that name, and otherwise name~hex (U2)."""
+    """The plain name if no other machine ever had that name, and otherwise name~hex (U1)."""
     predecessors: tuple[SigningKey, ...] = ()
     """The earlier machines, whether removed or not."""
     successors: tuple[Member, ...] = ()
@@ -41,7 +41,7 @@ def of(view: View, key: SigningKey) -> Succession:
     name = admission.name
     current = sorted(view.named(name), key=lambda one: (one.admission.time, one.key))
     former = sorted((one.time, one.ed25519) for one in view.former.values() if one.name == name)
-    line = [*(gone for _, gone in former), *(one.key for one in current)]  # U1
+    line = [*(gone for _, gone in former), *(one.key for one in current)]
     place = line.index(key)
     return Succession(
         name=name,

@@ -4,12 +4,12 @@ A trust root is a member from which this node accepts an etcd root certificate t
 yet, and the requests of `keel mesh etcd form`. Most other requests are accepted from any member.
 
 Invariants:
-(T1) Trust never decides which keys are members. Only the roster does.
-(T2) A new node's first trust root is its inviter. All other trust roots are added by the operator.
-(T3) Only trust roots that the operator added are published in the self record. So only those can be
-     mutual, and give two members the right to remove each other.
-(T4) A block is local. The blocked member is not a WireGuard peer of this node and is not trusted,
-     and the block is not sent to any other member.
+* Trust never decides which keys are members. Only the roster does.
+* A new node's first trust root is its inviter. All other trust roots are added by the operator.
+* Only trust roots that the operator added are published in the self record. So only those can be
+  mutual, and give two members the right to remove each other.
+* A block is local. The blocked member is not a WireGuard peer of this node and is not trusted, and
+  the block is not sent to any other member.
 """
 
 from datetime import datetime

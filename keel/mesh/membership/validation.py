@@ -1,14 +1,14 @@
 """Validates a single record before it enters a roster.
 
 Invariants:
-(C1) The size of a record is checked before it is parsed, and its Ed25519 signatures are verified
-     before its body is parsed.
-(C2) A record of a known kind belongs to this mesh, and is signed by the author that its body names.
-     Any further signature is one that the record requires: a recovery key's, or a root's.
-(C3) An admission gives a key the address that is derived from that key. No key admits itself,
-     except the founder's in the genesis.
-(C4) A record of an unknown kind is checked only for size, form and signatures. It is kept unread,
-     so that a mesh can be upgraded one node at a time.
+* The size of a record is checked before it is parsed, and its Ed25519 signatures are verified
+  before its body is parsed.
+* A record of a known kind belongs to this mesh, and is signed by the author that its body names.
+  Any further signature is one that the record requires: a recovery key's, or a root's.
+* An admission gives a key the address that is derived from that key. No key admits itself, except
+  the founder's in the genesis.
+* A record of an unknown kind is checked only for size, form and signatures. It is kept unread, so
+  that a mesh can be upgraded one node at a time.
 """
 
 import functools

@@ -1,16 +1,16 @@
 """Counts the votes to remove a member.
 
 Invariants:
-(V1) A vote is valid if its electorate lists only standing admissions. The electorate must include
-     the voter, the subject, and the whole chain from the founder to each listed key.
-(V2) The votes on a subject are a majority if, for some set of them, the voters are more than half
-     of the union of their electorates.
-(V3) Such sets are searched within each electorate, and within the union of every two electorates.
-     Further votes only add sets, so a majority is never lost. A majority that needs three different
-     electorates is not found until the members vote again.
-(V4) A vote stays valid after its voter was removed, as long as the voter's admission stands.
-(V5) A ballot is a vote that also names departed members. Those that are in fact removed do not
-     count in its electorate.
+* (V1) A vote is valid if its electorate lists only standing admissions. The electorate must include
+  the voter, the subject, and the whole chain from the founder to each listed key.
+* The votes on a subject are a majority if, for some set of them, the voters are more than half of
+  the union of their electorates.
+* (V2) Such sets are searched within each electorate, and within the union of every two electorates.
+  Further votes only add sets, so a majority is never lost. A majority that needs three different
+  electorates is not found until the members vote again.
+* A vote stays valid after its voter was removed, as long as the voter's admission stands.
+* (V3) A ballot is a vote that also names departed members. Those that are in fact removed do not
+  count in its electorate.
 """
 
 from collections import defaultdict
@@ -44,7 +44,7 @@ class _ValidVote(Struct, frozen=True):
     """A valid vote, with sets of keys as bit masks.
 
     The masks are for speed. A hostile member can send hundreds of electorates, and each of them is
-    compared with the union of every two (V3).
+    compared with the union of every two (V2).
     """
 
     record: RecordHash
@@ -62,7 +62,7 @@ def count(
 ) -> dict[SigningKey, Tally]:
     """Return the tally for each key that has a valid vote against it (V1).
 
-    `removed` are the keys that are known to be removed (V5). With `only`, other votes are ignored.
+    `removed` are the keys that are known to be removed (V3). With `only`, other votes are ignored.
     """
     founder = roster.founding.genesis.ed25519
     genesis = roster.founding.record

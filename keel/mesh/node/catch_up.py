@@ -1,11 +1,11 @@
 """Keeps a node that was offline from accepting requests of a member that was removed in that time.
 
 Invariants:
-(C1) After a boot, or after a sync that reached no member, a node refuses requests about etcd until
-     it has exchanged rosters with one member. The node still answers `reach` and `health`, whose
-     answers do not depend on a current roster.
-(C2) Pings and records are always accepted. A ping changes no permission, and a record has its own
-     signature.
+* After a boot, or after a sync that reached no member, a node refuses requests about etcd until it
+  has exchanged rosters with one member. The node still answers `reach` and `health`, whose answers
+  do not depend on a current roster.
+* Pings and records are always accepted. A ping changes no permission, and a record has its own
+  signature.
 """
 
 from keel.errors import PeerError, Refused

@@ -4,15 +4,15 @@ Only one machine may sign a node's self records. So each boot signs a record, an
 it has signed.
 
 Invariants:
-(W1) A self record of this node is foreign if this boot did not sign it, its time is not before this
-     boot's first record, and its counter is not below that of this boot's last record.
-(W2) A machine answers a foreign record with two records that have the same counter. Every member
-     that has both shows the warning `clone`, even if it runs an earlier release
-     (keel.mesh.membership.members, N1).
-(W3) The other machine finds those two records foreign, and answers in the same way. After
-     QUIET_SECONDS without such an answer, a single record clears the warning.
-(W4) The note is written before its records. So after a crash, a record of this machine never looks
-     foreign.
+* (W1) A self record of this node is foreign if this boot did not sign it, its time is not before
+  this boot's first record, and its counter is not below that of this boot's last record.
+* A machine answers a foreign record with two records that have the same counter. Every member that
+  has both shows the warning `clone`, even if it runs an earlier release
+  (keel.mesh.membership.members).
+* The other machine finds those two records foreign, and answers in the same way. After
+  QUIET_SECONDS without such an answer, a single record clears the warning.
+* (W2) The note is written before its records. So after a crash, a record of this machine never
+  looks foreign.
 """
 
 from collections.abc import Sequence
@@ -77,7 +77,7 @@ def needs_record(host: Host, node: Node, signed: Signed | None, last: SelfRecord
 
 
 def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> None:
-    """Note records that are about to be stored (W4). The caller holds the lock."""
+    """Note records that are about to be stored (W2). The caller holds the lock."""
     before = load(host, node)
     now = host.clock.monotonic()
     foreign_at = before.foreign_at if before else None

@@ -1,9 +1,9 @@
 """Finds out whether the disks with keel's state and with etcd's data can be used. Read-only.
 
 Invariants:
-(K1) A link to a disk that is not mounted never counts as a new node or as lost data, because the
-     advice for those states would replace what is still on that disk.
-(K2) No test writes. A write would block on a hanging disk, and fail in a monitor's sandbox.
+* A link to a disk that is not mounted never counts as a new node or as lost data, because the
+  advice for those states would replace what is still on that disk.
+* (K1) No test writes. A write would block on a hanging disk, and fail in a monitor's sandbox.
 """
 
 from pathlib import Path
@@ -17,9 +17,10 @@ def directories(host: Host) -> tuple[Path, Path]:
 
 
 def fault(host: Host, directory: Path) -> KeelError | None:
-    """Return why the directory accepts no write, apart from a lack of free bytes (K2)."""
+    """Return why the directory accepts no write, apart from a lack of free bytes (K1)."""
     try:
-        host.files.require_mounted(directory)  # (K1)
+        # A disk that is not mounted must not look like lost data.
+        host.files.require_mounted(directory)
         if host.files.exists(directory):
             host.machine.check_file_system(directory)
     except (DiskTrouble, Refused) as error:

@@ -9,8 +9,8 @@ keel.system.tcp_proxy passes each connection to [::1]. TLS still ends in etcd, w
 neither another setting nor a restart when an address or a bridge comes or goes.
 
 Invariants:
-(X1) The socket runs only with the addresses in its drop-in: it stops before that file changes.
-(X2) A node without the drop-in and without an address asks systemd nothing.
+* The socket runs only with the addresses in its drop-in: it stops before that file changes.
+* A node without the drop-in and without an address asks systemd nothing.
 """
 
 from ipaddress import IPv4Address, IPv6Address

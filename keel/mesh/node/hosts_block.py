@@ -7,17 +7,17 @@ HAProxy, use only the first address.
 The file belongs to the operator. It is handled as bytes, because its encoding is unknown.
 
 Invariants:
-(H1) Only keel's lines change: the two markers, and the lines between them that have the form of an
-     entry. Next to a marker whose partner is missing, only the adjacent entries are keel's lines.
-(H2) Adding the block and removing it again gives the same bytes as before.
-(H3) A name is one DNS label (keel.types.parse_name). So a member gets no name with a dot, except
-     in the domain keel.
-(H4) keel adds no name that the operator's lines have. It adds no short name that means this
-     machine, that the system reserves, or that a resolver could read as an IPv4 address.
-(H5) A name that two members have points to neither of them.
-(H6) A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
-(H7) NAME.ipv4.keel has a line of its own. Release 0.5.0 treats a line with that name as the
-     operator's. If that line also had NAME.keel, release 0.5.0 would no longer write that name.
+* (H1) Only keel's lines change: the two markers, and the lines between them that have the form of
+  an entry. Next to a marker whose partner is missing, only the adjacent entries are keel's lines.
+* (H2) Adding the block and removing it again gives the same bytes as before.
+* A name is one DNS label (keel.types.parse_name). So a member gets no name with a dot, except in
+  the domain keel.
+* (H3) keel adds no name that the operator's lines have. It adds no short name that means this
+  machine, that the system reserves, or that a resolver could read as an IPv4 address.
+* (H4) A name that two members have points to neither of them.
+* A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
+* (H5) NAME.ipv4.keel has a line of its own. Release 0.5.0 treats a line with that name as the
+  operator's. If that line also had NAME.keel, release 0.5.0 would no longer write that name.
 """
 
 import re
@@ -46,7 +46,7 @@ _ENTRY = rb"(?:%b)[ \t]+%b" % (_ADDRESS, _NAMES.encode())
 
 
 def addresses_of(view: View) -> Addresses:
-    """Return the address for each name that only one member has (H5)."""
+    """Return the address for each name that only one member has (H4)."""
     return {member.name: member.address for member in view.members if view.has_own_name(member)}
 
 
@@ -163,7 +163,7 @@ def _is_remnant(rest: bytes, previous: bytes, addresses: Addresses, ipv4: Ipv4Ad
 def _entries(
     addresses: Addresses, ipv4: Ipv4Addresses, others: bytes, hostname: str, *, short_names: bool
 ) -> Iterator[bytes]:
-    """Yield a line for each address, without the names that (H4) excludes."""
+    """Yield a line for each address, without the names that are taken or reserved (H3)."""
     taken = _names_in(others, addresses)
     for name, address in sorted(addresses.items()):
         if f"{name}.{NAME_DOMAIN}" not in taken:
@@ -182,7 +182,8 @@ def _entry(name: NodeName, address: IPv4Address | IPv6Address, *, short: bool) -
 
 
 def _ipv4_only_entry(name: NodeName, address: IPv4Address) -> bytes:
-    return f"{address} {name}.{_IPV4_DOMAIN}".encode()  # (H7)
+    # Release 0.5.0 needs this name on a line of its own (H5).
+    return f"{address} {name}.{_IPV4_DOMAIN}".encode()
 
 
 def _names_in(content: bytes, addresses: Addresses) -> set[str]:

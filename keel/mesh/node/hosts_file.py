@@ -1,14 +1,14 @@
 """Keeps the members' names in /etc/hosts. keel.mesh.node.hosts_block computes the content.
 
 Invariants:
-(F1) The file is written only if keel's block is outdated, and only in place. So it may be a
-     symbolic link or a bind mount, and it keeps its owner, its mode and its labels.
-(F2) A missing file is not created.
-(F3) A problem with the file stops no command and no pass. It is logged once, and becomes a warning.
-(F4) The block is written under the lock, from the state on the disk. So a pass that is still
-     running after `keel mesh leave` does not write the block again.
-(F5) The block has no short names on a machine whose DNS server serves the file. The server's
-     clients would get a mesh address, which they cannot reach, instead of a member's LAN address.
+* The file is written only if keel's block is outdated, and only in place. So it may be a symbolic
+  link or a bind mount, and it keeps its owner, its mode and its labels.
+* A missing file is not created.
+* A problem with the file stops no command and no pass. It is logged once, and becomes a warning.
+* The block is written under the lock, from the state on the disk. So a pass that is still running
+  after `keel mesh leave` does not write the block again.
+* (F1) The block has no short names on a machine whose DNS server serves the file. The server's
+  clients would get a mesh address, which they cannot reach, instead of a member's LAN address.
 """
 
 import codecs
@@ -127,7 +127,7 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
     """Return the file's current content and its wanted content."""
     old = host.files.read_shared(host.paths.hosts, max_bytes=MAX_BYTES)
     if old is None:
-        return b"", b""  # (F2)
+        return b"", b""  # A missing file is not created.
     wanted = _wanted(spec, node)
     if wanted and old.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise StateCorrupt(host.paths.hosts, "is encoded in UTF-16, which no resolver reads")
@@ -137,7 +137,7 @@ def _contents(host: Host, spec: Spec, node: Node | None) -> tuple[bytes, bytes]:
 
 
 def _is_served(host: Host) -> bool:
-    """An enabled service counts (F5), because at boot keel writes the file before the server runs.
+    """An enabled service counts (F1), because at boot keel writes the file before the server runs.
 
     A package that was removed without its configuration leaves a dangling link.
     """

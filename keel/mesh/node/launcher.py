@@ -4,10 +4,10 @@ Each command runs in a transient unit outside keel's sandbox, because it may nee
 network.
 
 Invariants:
-(L1) The command receives its arguments as they were written. systemd expands neither `$` nor `%`.
-(L2) The command runs as root with root's HOME and umask 077, regardless of how keel was started.
-(L3) The status is 0 only if the command itself exited with 0. It is never 0 after a signal.
-(L4) The journal shows the unit's description instead of the arguments, which may be secret.
+* The command receives its arguments as they were written. systemd expands neither `$` nor `%`.
+* The command runs as root with root's HOME and umask 077, regardless of how keel was started.
+* (L1) The status is 0 only if the command itself exited with 0. It is never 0 after a signal.
+* The journal shows the unit's description instead of the arguments, which may be secret.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ _PROPERTIES = (
     "User=root",  # systemd sets HOME, USER, LOGNAME and SHELL only if a user is named.
     "UMask=0077",
     "IgnoreSIGPIPE=no",  # Pipelines must end as they do in a shell.
-    "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited",  # systemd counts SIGTERM as success (L3).
+    "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited",  # systemd counts SIGTERM as success (L1).
 )
 
 

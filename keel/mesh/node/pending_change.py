@@ -3,13 +3,13 @@
 keel.mesh.wireguard.commit_confirm makes, confirms and undoes the change.
 
 Invariants:
-(P1) The file overrides the rest of the state. The member that is being removed has no peer, and the
-     new settings are in force. So deleting the file undoes the change, wherever a command died.
-(P2) The witnesses are the members that responded to a full-size ping just before the change. The
-     member that is being removed is not a witness. More than half of them must respond again.
-(P3) Only the operator can confirm a change that has no witnesses, or that affects an SSH session. A
-     removal affects the sessions from that member. New settings affect all sessions in the mesh,
-     and those from the old and the new IPv4 range.
+* The file overrides the rest of the state. The member that is being removed has no peer, and the
+  new settings are in force. So deleting the file undoes the change, wherever a command died.
+* (P1) The witnesses are the members that responded to a full-size ping just before the change. The
+  member that is being removed is not a witness. More than half of them must respond again.
+* Only the operator can confirm a change that has no witnesses, or that affects an SSH session. A
+  removal affects the sessions from that member. New settings affect all sessions in the mesh, and
+  those from the old and the new IPv4 range.
 """
 
 from collections.abc import Collection
@@ -134,7 +134,7 @@ def begin(
 
 
 def suffices(pending: PendingChange, answered: Collection[SigningKey]) -> bool:
-    """Whether enough witnesses have responded to confirm the change (P2)."""
+    """Whether enough witnesses have responded to confirm the change (P1)."""
     return is_majority(len(set(pending.witnesses) & set(answered)), of=len(pending.witnesses))
 
 

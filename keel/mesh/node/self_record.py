@@ -1,11 +1,11 @@
 """Keeps this node's self record consistent with its spec, its keys and its trust roots.
 
 Invariants:
-(R1) A new self record has a higher counter than the newest known one, and no lower disk age.
-(R2) A node that is catching up signs no record. Its disk may come from a backup, so its next
-     counter may already be in use. The exception is the answer to a clone, because the clone may be
-     what keeps this node from catching up.
-(R3) A node never publishes a WireGuard key that belongs to another member.
+* A new self record has a higher counter than the newest known one, and no lower disk age.
+* (R1) A node that is catching up signs no record. Its disk may come from a backup, so its next
+  counter may already be in use. The exception is the answer to a clone, because the clone may be
+  what keeps this node from catching up.
+* (R2) A node never publishes a WireGuard key that belongs to another member.
 """
 
 from datetime import timedelta
@@ -46,7 +46,7 @@ def own_endpoints(host: Host, spec: Spec) -> tuple[Endpoint, ...]:
 
 
 def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | None:
-    """Return the next self record, if one is needed and may be signed (R2, R3)."""
+    """Return the next self record, if one is needed and may be signed (R1, R2)."""
     me = node.me
     signed = clone_watch.load(host, node)
     is_behind = catch_up.is_behind(host)

@@ -1,14 +1,14 @@
 """Loads and stores this node's state of the mesh, below /var/lib/keel/mesh.
 
 Invariants:
-(S1) `genesis` is written last. So a node is in a mesh with all of its state, or not at all.
-(S2) A key is created only where there is none. So an interrupted command continues with the keys
-     that it has created.
-(S3) A record is deleted only after the record that replaces it is written.
-(S4) A required file that is missing or does not parse raises StateCorrupt, and is never read as an
-     empty default. A roster without a genesis is corrupt, unless a join is in progress.
-(S5) During a rotation of the WireGuard key, the node uses the next key exactly if its stored self
-     record names that key (keel.mesh.lifecycle.rekey).
+* (S1) `genesis` is written last. So a node is in a mesh with all of its state, or not at all.
+* (S2) A key is created only where there is none. So an interrupted command continues with the keys
+  that it has created.
+* (S3) A record is deleted only after the record that replaces it is written.
+* A required file that is missing or does not parse raises StateCorrupt, and is never read as an
+  empty default. A roster without a genesis is corrupt, unless a join is in progress.
+* (S4) During a rotation of the WireGuard key, the node uses the next key exactly if its stored self
+  record names that key (keel.mesh.lifecycle.rekey).
 """
 
 import base64
@@ -69,7 +69,7 @@ def load(host: Host) -> Node | None:
     genesis = host.files.read(paths.genesis)
     if genesis is None:
         for directory in data_disk.directories(host):
-            host.files.require_mounted(directory)  # (keel.mesh.node.data_disk, K1)
+            host.files.require_mounted(directory)  # Otherwise the node would look new.
         if host.files.names(paths.roster) and not host.files.names(paths.pending_joins):
             raise StateCorrupt(paths.genesis, missing)
         return None
@@ -104,7 +104,7 @@ def with_roster(node: Node, records: Roster) -> Node:
 
 
 def _with_key_in_use(node: Node) -> Node:
-    """Choose between the two keys of a rotation (S5)."""
+    """Choose between the two keys of a rotation (S4)."""
     rotation = node.key_rotation
     if rotation is None:
         return node

@@ -10,9 +10,9 @@ covers policy routing and the larger packets that this node relays. Fragments of
 the batches too, which costs only speed.
 
 Invariants:
-(B1) A new interface sends no batches (keel.system.wireguard), because a join has no path finder.
-(B2) The first check after a fragment stops the batches, also if the fragment is older than this
-     process.
+* (B1) A new interface sends no batches (keel.system.wireguard), because a join has no path finder.
+* The first check after a fragment stops the batches, also if the fragment is older than this
+  process.
 """
 
 from keel.ports import Deadline, Host

@@ -1,9 +1,9 @@
 """Lists the endpoints at which a member might be reachable without a relay.
 
 Invariants:
-(E1) No listed endpoint is unspecified, a loopback, broadcast, multicast or link-local address, an
-     address in the mesh, or a relay address. So no record and no hint can direct the tunnel into
-     itself.
+* No listed endpoint is unspecified, a loopback, broadcast, multicast or link-local address, an
+  address in the mesh, or a relay address. So no record and no hint can direct the tunnel into
+  itself.
 """
 
 from collections.abc import Mapping

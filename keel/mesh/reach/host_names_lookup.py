@@ -4,10 +4,10 @@ getent does the lookup. It uses the machine's usual sources, and unlike a librar
 stopped after a timeout.
 
 Invariants:
-(D1) A failed lookup keeps the last addresses of the name.
-(D2) Only addresses are stored and published, so WireGuard never resolves a name. No stored address
-     is a loopback, multicast or link-local address, an address in the mesh, or a relay address.
-(D3) An answer is only a hint. WireGuard authenticates the member at whichever address is tried.
+* (D1) A failed lookup keeps the last addresses of the name.
+* Only addresses are stored and published, so WireGuard never resolves a name. No stored address is
+  a loopback, multicast or link-local address, an address in the mesh, or a relay address.
+* An answer is only a hint. WireGuard authenticates the member at whichever address is tried.
 """
 
 from collections.abc import Collection, Iterator, Mapping

@@ -6,14 +6,14 @@ find each other. The same holds for global IPv6 addresses behind routers that ad
 once a prefix has changed. Without such a member, silence says nothing about the other end.
 
 Invariants:
-(L1) A member's last path changes only when the member responds, or when its relay is removed as
-     stolen (`note_relay`). So the path outlasts a reboot and the removal of the relay, and a member
-     that joined later never counts as a way to the member.
-(L2) The last path has no time. So an idle mesh never writes it.
-(L3) A member behind NAT that has never reached the successor of a relay may still be waiting for
-     the old relay. So the successor's own public address does not count as a way to that member.
-(L4) No member is unreachable because of itself. If the way to its last relay needs the member, the
-     member counts as down. Otherwise the hints for the two would point at each other.
+* (L1) A member's last path changes only when the member responds, or when its relay is removed as
+  stolen (`note_relay`). So the path outlasts a reboot and the removal of the relay, and a member
+  that joined later never counts as a way to the member.
+* The last path has no time. So an idle mesh never writes it.
+* (L2) A member behind NAT that has never reached the successor of a relay may still be waiting for
+  the old relay. So the successor's own public address does not count as a way to that member.
+* (L3) No member is unreachable because of itself. If the way to its last relay needs the member,
+  the member counts as down. Otherwise the hints for the two would point at each other.
 """
 
 from collections.abc import Collection, Mapping
@@ -56,7 +56,7 @@ def unreachable(
 
 
 def _needs_itself(key: SigningKey, lost: Mapping[SigningKey, LastPath]) -> bool:
-    """Return whether the lost path to a member needs that member, through other members (L4)."""
+    """Return whether the lost path to a member needs that member, through other members (L3)."""
     needed: set[SigningKey] = set()
     pending = list(lost[key].needs)
     while pending:
@@ -103,7 +103,8 @@ def _direct(node: Node, hints: Hints, member: Member, source: Endpoint | None) -
         return LastPath(needs=tuple(sorted(ways_in)))
     place = succession.of(node.view, node.key)
     predecessors = {*place.predecessors, *(other.key for other in place.namesakes)}
-    if source is None and predecessors and member.key not in predecessors:  # L3
+    # The member may still be waiting for the old relay (L2).
+    if source is None and predecessors and member.key not in predecessors:
         return LastPath(needs=tuple(sorted((ways_in - {node.key}) | predecessors)))
     return LastPath()
 

@@ -4,14 +4,14 @@ The path finder runs in the channel's process, because a timer's pass would be t
 expensive. keel.mesh.reach.path_policy makes the decisions.
 
 Invariants:
-(F1) The path finder changes nothing but the source port (keel.mesh.reach.spare_port), the batches
-     (keel.mesh.reach.batches) and the endpoints of existing peers, if necessary by renewing a peer.
-     It holds the lock and reads the peers again before it changes one, because `wg set` would add
-     a peer that was just removed.
-(F2) A removed or blocked member has no peer. So it is neither chosen as a relay, nor can it use
-     this node as one.
-(F3) While all paths are direct, a check runs one program and reads nothing from the disk. The
-     batches need a second program once a minute, and after fragments.
+* (F1) The path finder changes nothing but the source port (keel.mesh.reach.spare_port), the batches
+  (keel.mesh.reach.batches) and the endpoints of existing peers, if necessary by renewing a peer. It
+  holds the lock and reads the peers again before it changes one, because `wg set` would add a peer
+  that was just removed.
+* A removed or blocked member has no peer. So it is neither chosen as a relay, nor can it use this
+  node as one.
+* While all paths are direct, a check runs one program and reads nothing from the disk. The batches
+  need a second program once a minute, and after fragments.
 """
 
 import contextlib

@@ -15,13 +15,13 @@ An earlier sign comes from the peer itself, which repeats a handshake every five
 heard nothing for 15 seconds. Such a peer is *doubtful*, and is one-way if it also fails a test.
 
 Invariants:
-(P1) The endpoint of a peer that is heard directly is never changed, unless the peer is one-way. So
-     no hint of another member can break a working direct path.
-(P2) A silent peer keeps its last working endpoint while it has a session. If no relay is available,
-     it keeps that endpoint for three minutes. So a repaired link works again immediately.
-(P3) A relayed peer keeps its relay between probes.
-(P4) Only a one-way peer is renewed. So no working session is ended. The age of a session is
-     counted in checks for this purpose, because the clock may be set.
+* (P1) The endpoint of a peer that is heard directly is never changed, unless the peer is one-way.
+  So no hint of another member can break a working direct path.
+* (P2) A silent peer keeps its last working endpoint while it has a session. If no relay is
+  available, it keeps that endpoint for three minutes. So a repaired link works again immediately.
+* A relayed peer keeps its relay between probes.
+* Only a one-way peer is renewed. So no working session is ended. The age of a session is counted in
+  checks for this purpose, because the clock may be set.
 """
 
 from collections.abc import Iterable, Sequence

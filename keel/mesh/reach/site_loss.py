@@ -3,9 +3,9 @@
 A site of one member is left out, because the fault tolerance already describes its loss.
 
 Invariants:
-(L1) The cure takes votes away only if every site then has less than half of the votes. So at least
-     three voters remain.
-(L2) The cure never takes the signer's vote, because the signer cannot leave.
+* The cure takes votes away only if every site then has less than half of the votes. So at least
+  three voters remain.
+* The cure never takes the signer's vote, because the signer cannot leave.
 """
 
 from collections.abc import Iterator, Sequence
@@ -79,7 +79,7 @@ def _change(layout: Layout, site: Site) -> Remedy:
             "make the UDP port of a member at another site reachable (docs/network.md)"
         )
     with_voters = sum(bool(other.keys & layout.voters) for other in layout.sites)
-    if with_voters < NEEDED_SITES:  # (L1)
+    if with_voters < NEEDED_SITES:
         return Remedy.of(
             f"add {missing} {'voter' if missing == 1 else 'voters'} elsewhere, so that at least"
             " three sites have voters and none has half of them (docs/members.md)",

@@ -1,12 +1,12 @@
 """Groups the members into sites, which are the machines that can fail together. Pure.
 
 Invariants:
-(S1) Members with the same `node.site` share a site. Members with different ones never do.
-(S2) The other members share a site if they are heard from one public address. A private address
-     says nothing, because many networks use the same one.
-(S3) Such members belong to a named site if it is the only named site at their address. So a new
-     machine at a named site counts for that site before anyone has edited its spec.
-(S4) A site is only a basis for advice. It never decides who votes.
+* Members with the same `node.site` share a site. Members with different ones never do.
+* The other members share a site if they are heard from one public address. A private address says
+  nothing, because many networks use the same one.
+* Such members belong to a named site if it is the only named site at their address. So a new
+  machine at a named site counts for that site before anyone has edited its spec.
+* A site is only a basis for advice. It never decides who votes.
 """
 
 from collections import defaultdict
@@ -60,7 +60,7 @@ def group(members: Collection[Member], addresses: Addresses) -> tuple[Site, ...]
     groups: list[tuple[str | None, list[Member]]] = []
     for neighbors, own in _by_address([m for m in members if not stated[m.key]], addresses):
         names = {name for key, name in stated.items() if name and own & addresses.get(key, set())}
-        if len(names) == 1:  # (S3)
+        if len(names) == 1:  # The members at this address belong to its only named site.
             named[names.pop()] += neighbors
         else:
             groups.append((None, neighbors))

@@ -7,11 +7,11 @@ In a *trial*, nftables translates WireGuard's source port for a few seconds. An 
 responds keeps the spare port until the router has forgotten the old flow.
 
 Invariants:
-(S1) WireGuard keeps listening on its own port, so a forwarded port keeps working. A packet that
-     arrives on that port ends the translation for its sender.
-(S2) Only packets to advertised public endpoints are translated. Those endpoints accept any source
-     port, so a trial does not delay the return after an ordinary outage.
-(S3) The kernel ends every translation by a timeout, even if keel is killed.
+* WireGuard keeps listening on its own port, so a forwarded port keeps working. A packet that
+  arrives on that port ends the translation for its sender.
+* Only packets to advertised public endpoints are translated. Those endpoints accept any source
+  port, so a trial does not delay the return after an ordinary outage.
+* (S1) The kernel ends every translation by a timeout, even if keel is killed.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -128,7 +128,7 @@ def rules(endpoints: Iterable[Endpoint], *, port: int, spare: int) -> str:
 
 
 def delete_table(host: Host) -> None:
-    """A failure does no harm (S3)."""
+    """A failure does no harm (S1)."""
     host.proc.run(("nft", "-f", "-"), stdin=DELETE_TABLE.encode(), check=False)
 
 

@@ -12,12 +12,13 @@ spare relay. A relayed path causes no warning, because an alert that the operato
 hide other alerts.
 
 Invariants:
-(T1) The result depends only on the reports and on the serving voters. So members that receive the
-     same answers compute the same result.
-(T2) If both ends report a path, the worse report counts. So a member that lies can lower the result
-     at most as far as its own failure would, and cannot hide what the other end reports.
-(T3) A path that neither end reports counts as direct, but never as part of a relayed path.
-(T4) The result is exact for up to nine serving voters. For more, it may be too low, never too high.
+* The result depends only on the reports and on the serving voters. So members that receive the same
+  answers compute the same result.
+* (T1) If both ends report a path, the worse report counts. So a member that lies can lower the
+  result at most as far as its own failure would, and cannot hide what the other end reports.
+* A path that neither end reports counts as direct, but never as part of a relayed path.
+* (T2) The result is exact for up to nine serving voters. For more, it may be too low, never too
+  high.
 """
 
 from collections import Counter
@@ -60,7 +61,7 @@ class Topology(Struct, frozen=True, kw_only=True):
     can_relay: Keys
 
     def link(self, one: SigningKey, other: SigningKey) -> Link:
-        """Return the worse of the two reports (T2). The order of the arguments has no effect."""
+        """Return the worse of the two reports (T1). The order of the arguments has no effect."""
         first, second = sorted((one, other))
         claims = [
             self.reports[reporter].get(peer) or MemberPath(member=peer, kind=PathKind.NONE)
@@ -88,7 +89,7 @@ class Tolerance(Struct, frozen=True, kw_only=True):
     """`failures` is the fault tolerance. It is also 0 if no quorum reaches each other.
 
     `limited_by` is a smallest set of members whose failure leaves no working quorum.
-    It is None if direct paths would give the same number, or if the number is not exact (T4).
+    It is None if direct paths would give the same number, or if the number is not exact (T2).
     """
 
     failures: int

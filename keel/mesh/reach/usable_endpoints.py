@@ -13,7 +13,7 @@ def published_endpoints(node: Node, member: Member) -> tuple[Endpoint, ...]:
 
 
 def is_usable(node: Node, endpoint: Endpoint) -> bool:
-    """Whether the endpoint may be a member's direct endpoint (keel.mesh.reach.endpoints, E1)."""
+    """Whether the endpoint may be a member's direct endpoint (keel.mesh.reach.endpoints)."""
     return not endpoint.is_special() and endpoint.host not in node.prefix
 
 

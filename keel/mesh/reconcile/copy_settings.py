@@ -3,11 +3,11 @@
 keel.spec.sharing decides what is copied.
 
 Invariants:
-(C1) Only a command on this node copies a setting into its spec. No message and no pass does that.
-(C2) All changes are written at once, and only if `keel spec apply` accepts the result. They are
-     exactly the changes that the operator was shown.
-(C3) The spec is applied even if it needed no change. So the same command completes a run that was
-     killed between writing and applying.
+* Only a command on this node copies a setting into its spec. No message and no pass does that.
+* All changes are written at once, and only if `keel spec apply` accepts the result. They are
+  exactly the changes that the operator was shown.
+* (C1) The spec is applied even if it needed no change. So the same command completes a run that was
+  killed between writing and applying.
 """
 
 from collections.abc import Sequence
@@ -70,7 +70,7 @@ def propose(host: Host, source: Member, *, exact: bool = False) -> Proposal:
 
 
 def copy(host: Host, proposal: Proposal) -> Done[apply.Applied]:
-    """Write the changes, and apply the spec (C3)."""
+    """Write the changes, and apply the spec (C1)."""
     host.begin(proposal.plan)
     has_changes = bool(proposal.comparison.changes)
     if has_changes:

@@ -4,9 +4,9 @@ Such a member gets the same intermediate certificate as a voter. So renewal, rev
 root work in the same way, also with a signer of an earlier release.
 
 Invariants:
-(C1) The member requests its first certificate only when a command needs it. A member that never
-     uses etcd has no key for etcd, and does not depend on the signer.
-(C2) The first root comes from a trust root of this node, as it does in a join.
+* The member requests its first certificate only when a command needs it. A member that never uses
+  etcd has no key for etcd, and does not depend on the signer.
+* The first root comes from a trust root of this node, as it does in a join.
 """
 
 from keel.errors import Refused, after_change
@@ -54,7 +54,7 @@ def _enrol(state: State) -> None:
     host.console.waiting("Requesting this node's certificate from the signer")
     trusted = [member for member in store.others(node) if may_ask(node.trust, member.key)]
     signer = signer_member(state)
-    if signer not in trusted:  # (C2)
+    if signer not in trusted:  # The first root must come from a trust root, as in a join.
         answers = rpc.bodies(health_probe.ask(host, node, trusted)).values()
         if root := next((answer.root for answer in answers if answer.root), None):
             host.files.make_dir(host.paths.etcd)

@@ -1,11 +1,11 @@
 """Observes a node, and makes the one plan that leads from that node to its spec. Read-only.
 
 Invariants:
-(D1) `keel diff` shows the plan's differences, and `keel spec apply` takes its steps. Every step has
-     a difference, so `apply` changes nothing while `diff` is empty. Like any sync, it may still
-     update the self record and the spec's cache.
-(D2) The status names the differences that only `apply` removes, and the settings that have an
-     obstacle. It finds them in the same way as `keel diff`.
+* `keel diff` shows the plan's differences, and `keel spec apply` takes its steps. Every step has a
+  difference, so `apply` changes nothing while `diff` is empty. Like any sync, it may still update
+  the self record and the spec's cache.
+* (D1) The status names the differences that only `apply` removes, and the settings that have an
+  obstacle. It finds them in the same way as `keel diff`.
 """
 
 from msgspec import Struct
@@ -105,7 +105,7 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
 
 
 def with_unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> MeshReport:
-    """Add the settings that wait for `apply` to the status (D2). This starts no program."""
+    """Add the settings that wait for `apply` to the status (D1). This starts no program."""
     try:
         return replace(mesh, unapplied=_unapplied(state, mesh, etcd))
     except KeelError:

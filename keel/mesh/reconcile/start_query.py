@@ -3,14 +3,14 @@
 The cluster may need this start for its quorum, so a dead member must not delay it for long.
 
 Invariants:
-(Q1) The first request goes to all members at once, and each has PROBE_SECONDS to respond. A fast
-     answer never ends that wait, because only a slow member may know a reason for a refusal.
-(Q2) Further requests go only to the members that did not let that time pass. So silent members cost
-     one timeout together. Only a node that gets no answer at all tries again, for ASK_SECONDS.
-(Q3) After a boot or an outage, the node first exchanges rosters, because any member may have the
-     record of a reset. If that fails on this node, the other checks are still made.
-(Q4) The start is refused if the roster or an answer shows that a reset has replaced this node's
-     cluster. If no member answers in time, only this node's own roster can show a restored disk.
+* The first request goes to all members at once, and each has PROBE_SECONDS to respond. A fast
+  answer never ends that wait, because only a slow member may know a reason for a refusal.
+* Further requests go only to the members that did not let that time pass. So silent members cost
+  one timeout together. Only a node that gets no answer at all tries again, for ASK_SECONDS.
+* (Q1) After a boot or an outage, the node first exchanges rosters, because any member may have the
+  record of a reset. If that fails on this node, the other checks are still made.
+* The start is refused if the roster or an answer shows that a reset has replaced this node's
+  cluster. If no member answers in time, only this node's own roster can show a restored disk.
 """
 
 import contextlib
@@ -105,7 +105,7 @@ def _sync_and_probe(host: Host, members: Collection[Member]) -> Replies:
 
 
 def _exchange_rosters(host: Host, members: Collection[Member]) -> Mapping[str, KeelError]:
-    """Return the errors by member name (Q3)."""
+    """Return the errors by member name (Q1)."""
     from keel.mesh.reconcile import sync  # Slow to import, and only needed after a boot.
 
     def exchange() -> Mapping[str, KeelError]:

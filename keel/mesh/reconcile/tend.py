@@ -4,14 +4,14 @@ keel.mesh.node.tend_steps declares the steps. While a change is in progress, a f
 the pass.
 
 Invariants:
-(P1) At most one pass runs at a time. A pass may be killed at any point, and the next one continues.
-(P2) A step that fails does not stop the later steps, even if the cause is a bug.
-(P3) A step's failure stays in failures.json until that step succeeds, or no longer runs.
-(P4) A node that knows that it was removed runs no step except the cleanup and the alerts.
-(P5) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
-     Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
-(P6) The steps share one wait for a dead member (keel.mesh.channel.silence). Only the alerts wait
-     again, because they need proof that the member is down.
+* At most one pass runs at a time. A pass may be killed at any point, and the next one continues.
+* A step that fails does not stop the later steps, even if the cause is a bug.
+* (P1) A step's failure stays in failures.json until that step succeeds, or no longer runs.
+* A node that knows that it was removed runs no step except the cleanup and the alerts.
+* (P2) A step that has timed out on this machine is repeated within seconds, for FAST_RETRY_FOR.
+  Otherwise one timeout on a slow machine would delay a change until the etcd timer's next run.
+* The steps share one wait for a dead member (keel.mesh.channel.silence). Only the alerts wait
+  again, because they need proof that the member is down.
 """
 
 import traceback
@@ -87,7 +87,7 @@ class Pass:
         return self.host.units.state(ETCD_UNIT)
 
     def run(self, step: TendStep) -> StepResult:
-        """Run one step, and record or clear its failure (P3)."""
+        """Run one step, and record or clear its failure (P1)."""
         name = step.name
         try:
             result = run_with_repair(self.host, lambda: self._call(step))
@@ -110,13 +110,13 @@ class Pass:
         return replace(result, name=name)
 
     def keep_only_failures_of(self, steps: tuple[TendStep, ...]) -> None:
-        """No pass would clear the failure of a step that this node no longer runs (P3)."""
+        """No pass would clear the failure of a step that this node no longer runs (P1)."""
         stored = {failure.subject for failure in self.failures.entries}
         for name in stored - {step.name for step in steps}:
             self._record(name, None)
 
     def _timed_out_lately(self, step: str) -> bool:
-        """Whether the fast timer should repeat a failed step (P5)."""
+        """Whether the fast timer should repeat a failed step (P2)."""
         now = self.host.clock.now()
         return any(
             failure.subject == step and abs(now - failure.since) < FAST_RETRY_FOR
@@ -133,7 +133,7 @@ class Pass:
             return ACTIONS[step](self)
         except KeelError:
             raise
-        except Exception as bug:  # (P2) The message is left out, because it might quote a secret.
+        except Exception as bug:  # The message is left out, because it might quote a secret.
             last = traceback.extract_tb(bug.__traceback__)[-1]
             raise Internal(f"{type(bug).__name__} at {last.filename}:{last.lineno}") from bug
 

@@ -2,24 +2,25 @@
 
 The rules extend the table of keel.mesh.wireguard.firewall. Here, a mesh address is an address in
 the mesh's prefix or in the IPv4 range. Bridges are listed by name, because a bridge may be the LAN.
-Because of (B5), the members need no routes to containers, and can all use the same subnet.
+Because a container uses its member's address, the members need no routes to containers, and can all
+use the same subnet.
 
 Invariants:
-(B1) A node with neither setting has no rules. Only a listed bridge needs connection tracking.
-(B2) A packet from a mesh address arrives only on the mesh's interface or the loopback. A packet to
-     a mesh address may also arrive on a listed bridge. Both are checked before any translation, so
-     a port that is published at a mesh address is closed to the LAN.
-(B3) A packet to the IPv4 range never leaves the host unencrypted.
-(B4) The mesh's interface forwards only from and to the listed bridges, whoever has turned
-     forwarding on. A bridge reaches only mesh addresses there, and so no relay address.
-(B5) A container has its member's address, on other members and on its own member. It reaches
-     neither the channel nor etcd's peer port of any member.
-(B6) WireGuard sends nothing to the IPv4 range, so no packet circles there, and fragments are safe.
-(B7) The proxy's port for bridges is closed to the other members, so it is no way around an
-     operator's rule for etcd's client port.
-(B8) A blocked packet is rejected, so that its sender does not wait, only if the packet comes from
-     this machine, from a bridge or from the mesh. A packet from any other network, or with a forged
-     mesh address as its source, gets no answer.
+* A node with neither setting has no rules. Only a listed bridge needs connection tracking.
+* A packet from a mesh address arrives only on the mesh's interface or the loopback. A packet to a
+  mesh address may also arrive on a listed bridge. Both are checked before any translation, so a
+  port that is published at a mesh address is closed to the LAN.
+* A packet to the IPv4 range never leaves the host unencrypted.
+* The mesh's interface forwards only from and to the listed bridges, whoever has turned forwarding
+  on. A bridge reaches only mesh addresses there, and so no relay address.
+* (B1) A container has its member's address, on other members and on its own member. It reaches
+  neither the channel nor etcd's peer port of any member.
+* WireGuard sends nothing to the IPv4 range, so no packet circles there, and fragments are safe.
+* The proxy's port for bridges is closed to the other members, so it is no way around an operator's
+  rule for etcd's client port.
+* (B2) A blocked packet is rejected, so that its sender does not wait, only if the packet comes from
+  this machine, from a bridge or from the mesh. A packet from any other network, or with a forged
+  mesh address as its source, gets no answer.
 """
 
 from collections.abc import Iterable, Iterator
@@ -43,7 +44,7 @@ REJECTIONS = """\
 insert rule inet keel access_blocked reject with icmpx type admin-prohibited
 insert rule inet keel access_blocked meta l4proto tcp reject with tcp reset
 """
-"""These rules (B8) are loaded separately, because a kernel may not support `reject`. Such a kernel
+"""These rules (B2) are loaded separately, because a kernel may not support `reject`. Such a kernel
 drops the packets instead."""
 
 
@@ -59,7 +60,7 @@ class Access(Struct, frozen=True, kw_only=True):
 
     @property
     def has_rules(self) -> bool:
-        return bool(self.ipv4_range or self.bridges)  # (B1)
+        return bool(self.ipv4_range or self.bridges)
 
     @property
     def networks(self) -> Iterator[tuple[str, IPv4Network | IPv6Network]]:
@@ -102,22 +103,25 @@ def _exceptions(access: Access) -> Iterator[str]:
 
 def _arrivals(access: Access) -> Iterator[str]:
     own = (access.interface, "lo")
-    for ip, network in access.networks:  # (B2)
+    # A mesh address is accepted only on the mesh's interface, the loopback or a listed bridge.
+    for ip, network in access.networks:
         yield f"iifname != {_names(*own)} {ip} saddr {network} counter drop"
         from_outside = f"iifname != {_names(*own, *access.bridges)} {ip} daddr {network}"
-        yield f'{from_outside} meta iifkind "bridge" {_BLOCK}'  # (B8)
+        # A sender on a bridge gets a rejection, so that it does not wait.
+        yield f'{from_outside} meta iifkind "bridge" {_BLOCK}'
         yield f"{from_outside} counter drop"
-    if access.bridges:  # (B5) These two services have no IPv4 address.
+    if access.bridges:  # These two services have no IPv4 address.
         services = f"ip6 daddr {access.prefix} tcp dport {{ {PEER_PORT}, {CHANNEL_PORT} }}"
         yield f"iifname {_names(*access.bridges)} {services} {_BLOCK}"
-    if access.bridges and access.has_etcd_proxy:  # (B7)
+    # The proxy's port for bridges is closed to the other members.
+    if access.bridges and access.has_etcd_proxy:
         proxy = f"ip6 daddr {access.address} tcp dport {BRIDGE_PORT}"
         yield f"iifname {_names(access.interface)} {proxy} {_BLOCK}"
 
 
 def _forward(access: Access) -> Iterator[str]:
     mesh = _names(access.interface)
-    if access.bridges:  # (B4)
+    if access.bridges:  # The mesh's interface forwards only from and to the listed bridges.
         bridges = _names(*access.bridges)
         for ip, network in access.networks:
             yield f"iifname {bridges} oifname {mesh} {ip} daddr {network} accept"
@@ -125,18 +129,20 @@ def _forward(access: Access) -> Iterator[str]:
     yield f"iifname {mesh} {_BLOCK}"
     yield f"oifname {mesh} counter drop"
     if access.ipv4_range:
-        yield f"ip daddr {access.ipv4_range} counter drop"  # (B3)
+        # A packet to the IPv4 range never leaves the host unencrypted.
+        yield f"ip daddr {access.ipv4_range} counter drop"
 
 
 def _output(access: Access) -> Iterator[str]:
     if access.ipv4_range:
         to_range = f"ip daddr {access.ipv4_range}"
-        yield f"oifname != {_names(access.interface, 'lo')} {to_range} {_BLOCK}"  # (B3)
-        yield f"{to_range} udp sport {access.port} counter drop"  # (B6)
+        yield f"oifname != {_names(access.interface, 'lo')} {to_range} {_BLOCK}"
+        # WireGuard sends nothing to the IPv4 range, so no packet circles there.
+        yield f"{to_range} udp sport {access.port} counter drop"
 
 
 def _translations(access: Access) -> Iterator[str]:
-    """Yield the chains that give a container its member's address (B5)."""
+    """Yield the chains that give a container its member's address (B1)."""
     if not access.bridges:
         return
     bridges = f"iifname {_names(*access.bridges)}"

@@ -1,14 +1,14 @@
 """Makes network changes that are undone unless they are confirmed (keel.mesh.node.pending_change).
 
 Invariants:
-(N1) The undo timer is started first, then the change is stored, and then it is applied. So an
-     unconfirmed change is undone wherever this process dies.
-(N2) A reboot loses the timer. So `keel mesh up` and the sync undo a change that has no timer,
-     before they set any peer.
-(N3) A change whose file cannot be read is undone like any other.
-(N4) A confirmation writes its result into the state before it deletes the file. The confirmation
-     and the undo both hold the lock, so the first of them decides.
-(N5) At most one change is pending. The lock is never held while members are pinged.
+* (N1) The undo timer is started first, then the change is stored, and then it is applied. So an
+  unconfirmed change is undone wherever this process dies.
+* (N2) A reboot loses the timer. So `keel mesh up` and the sync undo a change that has no timer,
+  before they set any peer.
+* A change whose file cannot be read is undone like any other.
+* (N3) A confirmation writes its result into the state before it deletes the file. The confirmation
+  and the undo both hold the lock, so the first of them decides.
+* At most one change is pending. The lock is never held while members are pinged.
 """
 
 import contextlib
@@ -159,7 +159,7 @@ def _remedy_after_undo(node: Node, pending: PendingChange) -> str:
 
 @contextlib.contextmanager
 def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]:
-    """Hold the lock while the body makes the change permanent, and then stop the timer (N4).
+    """Hold the lock while the body makes the change permanent, and then stop the timer (N3).
 
     Raises Refused if the change was undone first.
     """

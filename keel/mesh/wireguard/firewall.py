@@ -1,23 +1,23 @@
 """Renders the nftables tables `inet keel` and `netdev keel`. Pure.
 
 Invariants:
-(F1) Packets from or to a mesh address use only the mesh's interface, or the loopback. On another
-     interface they are forged, or would leave the host unencrypted.
-(F2) The temporary address of an invite reaches only this node's channel, gets only the channel's
-     answers, and is never forwarded.
-(F3) All other traffic is left to the machine's own firewall, which may also drop packets that this
-     table accepts.
-(F4) IPv4 on the mesh's interface reaches only this node's WireGuard port, and only at this node's
-     relay address. That address is not reachable through any other interface.
-(F5) A relay sends a packet back into the mesh's interface only, and only if the packet comes from a
-     member's own relay address. So it relays no packet that another relay has forwarded.
-(F6) A packet that circles between relays grows with every round, and is dropped as soon as it needs
-     fragments. Fragments would multiply.
-(F7) A forwarded packet reaches neither the channel nor etcd's peer port, whatever the spec says.
-     Another program's masquerading would give that packet this member's address.
+* (F1) Packets from or to a mesh address use only the mesh's interface, or the loopback. On another
+  interface they are forged, or would leave the host unencrypted.
+* The temporary address of an invite reaches only this node's channel, gets only the channel's
+  answers, and is never forwarded.
+* All other traffic is left to the machine's own firewall, which may also drop packets that this
+  table accepts.
+* (F2) IPv4 on the mesh's interface reaches only this node's WireGuard port, and only at this node's
+  relay address. That address is not reachable through any other interface.
+* A relay sends a packet back into the mesh's interface only, and only if the packet comes from a
+  member's own relay address. So it relays no packet that another relay has forwarded.
+* (F3) A packet that circles between relays grows with every round, and is dropped as soon as it
+  needs fragments. Fragments would multiply.
+* A forwarded packet reaches neither the channel nor etcd's peer port, whatever the spec says.
+  Another program's masquerading would give that packet this member's address.
 
-keel.mesh.wireguard.access_rules has the only exceptions: to (F1) for the bridges in the spec, and
-to (F4) for this node's address in the IPv4 range.
+keel.mesh.wireguard.access_rules has the only exceptions: for the bridges in the spec (F1), and for
+this node's address in the IPv4 range (F2).
 """
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
@@ -85,8 +85,9 @@ counter fwd to "{interface}"
 }}
 """
 
-# This rule keeps (F6) without the table above. It drops only the sizes that a circling packet has
-# when it first becomes too large. A larger size is a batch of packets from wireguard-go.
+# This rule stops circling packets without the table above (F3). It drops only the sizes that a
+# circling packet has when it first becomes too large. A larger size is a batch of packets from
+# wireguard-go.
 _LOOP_RULES = """\
 table inet keel {{
   chain loops {{

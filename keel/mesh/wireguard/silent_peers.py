@@ -4,9 +4,9 @@ Before etcd serves, it compares its data with each member in turn, and waits abo
 each dead member. No setting shortens that wait. So nftables refuses those connections at once.
 
 Invariants:
-(P1) Only new connections to the peer port of a silent member are refused.
-(P2) Any packet from that member ends the refusal. So a member that runs is still compared.
-(P3) The kernel ends the refusal by a timeout, even if keel is killed.
+* Only new connections to the peer port of a silent member are refused.
+* Any packet from that member ends the refusal. So a member that runs is still compared.
+* The kernel ends the refusal by a timeout, even if keel is killed.
 """
 
 from collections.abc import Collection

@@ -3,17 +3,17 @@
 Every step is idempotent. The steps run at boot, after every change and in every sync.
 
 Invariants:
-(U1) `bring_up` loads the firewall before it sets any peer that the firewall restricts.
-(U2) The peers follow from the roster, the blocks, a pending removal and the invites alone. Any
-     other peer is removed.
-(U3) A node that is joining has no endpoint until it has confirmed its join, unless the operator has
-     named one with `keel mesh accept`.
-(U4) No two peers have the same key or address, and no peer has this node's key. A member takes
-     precedence over a joining node, and a joining node over an invite's temporary peer.
-(U5) A peer that WireGuard rejects does not keep the other peers from being set.
-(U6) A node whose WireGuard key belongs to another member has no peers.
-(U7) A member may send relayed packets only with its own number.
-(U8) A member may send from one address in the IPv4 range, which this node derives itself.
+* `bring_up` loads the firewall before it sets any peer that the firewall restricts.
+* The peers follow from the roster, the blocks, a pending removal and the invites alone. Any other
+  peer is removed.
+* A node that is joining has no endpoint until it has confirmed its join, unless the operator has
+  named one with `keel mesh accept`.
+* (U1) No two peers have the same key or address, and no peer has this node's key. A member takes
+  precedence over a joining node, and a joining node over an invite's temporary peer.
+* (U2) A peer that WireGuard rejects does not keep the other peers from being set.
+* (U3) A node whose WireGuard key belongs to another member has no peers.
+* A member may send relayed packets only with its own number.
+* A member may send from one address in the IPv4 range, which this node derives itself.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -230,7 +230,7 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
 
 
 def _change_peers(host: Host, node: Node, device: WgDevice, peers: Iterable[WgPeer]) -> None:
-    """Add, change and remove peers. An error is only logged (U5)."""
+    """Add, change and remove peers. An error is only logged (U2)."""
     changes = wgconf.plan_peers(_with_hints(host, node, peers), device.peers)
     for change in changes:
         with _logging_failure(host, device):
@@ -273,16 +273,17 @@ def _with_hints(host: Host, node: Node, peers: Iterable[WgPeer]) -> Iterator[WgP
 
 
 def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tuple[WgPeer, ...]:
-    """Return the peers for the members, the joining nodes and the invites (U4)."""
+    """Return the peers for the members, the joining nodes and the invites (U1)."""
     if node.wireguard_key_owner is not None:
-        return ()  # Every handshake would take a tunnel away from the key's owner (U6).
+        return ()  # Every handshake would take a tunnel away from the key's owner (U3).
     keepalive = spec.network.wireguard.keepalive
     numbers = relay_addresses.numbers(node.roster)
     ipv4 = _ipv4_addresses(spec, node)
 
     def ipv4_networks(member: Member) -> Iterator[IPv4Network]:
-        yield from relay_addresses.allowed_networks(numbers[member.key])  # (U7)
-        if member.key in ipv4:  # (U8)
+        # A member may send relayed packets only with its own number.
+        yield from relay_addresses.allowed_networks(numbers[member.key])
+        if member.key in ipv4:
             yield IPv4Network(ipv4[member.key])
 
     candidates = [
@@ -296,7 +297,7 @@ def wanted_peers(spec: Spec, node: Node, invites: Invites, now: datetime) -> tup
         for member in store.others(node)
         if member.wireguard is not None
     ]
-    # (U3) A joining node cannot respond before it has switched to its own key, and handshakes from
+    # A joining node cannot respond before it has switched to its own key, and handshakes from
     # both ends at once delay each other.
     for invite in invites:
         if (

@@ -1,12 +1,12 @@
 """Parses the output of `wg` and `ip`, and plans the changes to an interface's peers. Pure.
 
 Invariants:
-(G1) A peer has exactly one allowed IPv6 address, a /128. Otherwise it has only its relay networks
-     and its IPv4 address.
-(G2) Removals come first. So no step takes an address away from another peer.
-(G3) A peer that is correct is not touched, and keeps its session.
-(G4) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
-     moves. A member's new key inherits the endpoint of its old key.
+* A peer has exactly one allowed IPv6 address, a /128. Otherwise it has only its relay networks and
+  its IPv4 address.
+* Removals come first. So no step takes an address away from another peer.
+* A peer that is correct is not touched, and keeps its session.
+* (G1) A plan never replaces an endpoint that WireGuard knows, because WireGuard follows a peer that
+  moves. A member's new key inherits the endpoint of its old key.
 """
 
 import json
@@ -130,7 +130,7 @@ def plan_peers(wanted: Iterable[WgPeer], current: Iterable[WgPeerState]) -> tupl
 
 
 def _inherited_endpoint(peer: WgPeer, obsolete: Iterable[WgPeerState]) -> Endpoint | None:
-    """Prefer the endpoint of the peer that had this address, which was the same member (G4)."""
+    """Prefer the endpoint of the peer that had this address, which was the same member (G1)."""
     known = (state.endpoint for state in obsolete if _allowed(peer) in state.allowed)
     return next(known, None) or peer.endpoint
 

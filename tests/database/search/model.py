@@ -253,7 +253,7 @@ def _of_standby(state: State, index: int, safeguards: Safeguards) -> Events:
     if is_diverged:
         yield "is rewound", copied
     others = (one for place, one in enumerate(state.hosts) if place != index)
-    # (R2) in repair/policy.py
+    # As in repair/policy.py, data is given up only if another standby has the primary's log.
     if state.left.repairs and Host(source.log, Role.STANDBY, state.lock) in others:
         emptied = state.with_host(index, Host((), Role.OFF))
         yield "gives up its data for a repair", emptied.spending("repairs")

@@ -41,7 +41,7 @@ READS_ONLY = ("keel mesh status", "keel mesh doctor", "journalctl", "keel mesh r
 DOCTOR = ("fix_earlier_findings", "examine_there", "check_udp")
 """These rows apply only while the doctor runs."""
 NO_DATA = ("restore_own_key", "join_with_new_keys", "examine_there")
-"""The exceptions to N4."""
+"""No program follows these remedies, so their remarks may name commands that change something."""
 
 
 def scene(function):

@@ -118,7 +118,7 @@ def test_killed_before_any_effect_the_command_completes_when_it_is_run_again(tmp
         has_sent = recipient_at(world, "b") and recipient_at(world, "c")
         node.new_life()
         if recipient_at(world, "a"):
-            recovery_key.unlock(node.host, world.loaded("a"), file)  # K2
+            recovery_key.unlock(node.host, world.loaded("a"), file)
         world.net.clock.after(2.0, world.settle)
         run(world, "a", line)
         assert len(world.loaded("b").roster.bodies(RecoveryKey)) == 1

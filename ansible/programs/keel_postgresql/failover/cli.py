@@ -46,7 +46,8 @@ def keep_hosts(host: Host, names: Collection[str]) -> None:
         return
     shown = ", ".join(sorted(gone))
     primary = find_healthy(host, config)
-    if primary is None or not primary.current_standbys() & (known.hosts - gone):  # (L2)
+    # A host leaves the list only after a standby that stays has all of the primary's log.
+    if primary is None or not primary.current_standbys() & (known.hosts - gone):
         raise Failure(f"A promotion still waits for {shown}, until a standby has caught up.")
     record.remove_hosts(host, config, gone)
     host.say(f"A promotion no longer waits for {shown}.")

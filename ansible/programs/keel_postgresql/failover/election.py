@@ -50,7 +50,8 @@ def complete_record(host: Host, config: Config, status: Document) -> None:
         record.note_promotion(host, config, own)
     elif last and last != own and keys.has_lock(host, config):
         # Patroni 4.0.7 renews an expired lock without a look at the history, if its cache is old.
-        record.note_promotion(host, config, own, passed_over=known.hosts - {config.name})  # (L4)
+        # Any other host may have confirmed the commits of a later primary.
+        record.note_promotion(host, config, own, passed_over=known.hosts - {config.name})
         host.say(
             f"This primary has taken the lock back after the promotion of {last.name}. The other"
             " hosts keep their data, which may have commits that this primary lacks."

@@ -3,13 +3,13 @@
 The record is a part of Patroni's settings in etcd, which Patroni stores and ignores.
 
 Invariants:
-(L1) The list has every host that may have the only second copy of a commit. A new host enters the
-     list after its copy, and before its server starts.
-(L2) A host leaves the list only after a standby that stays has received all of the primary's log.
-(L3) A host that was passed over may have commits that the primary lacks, even on a timeline with
-     the same number. It takes no part in a promotion, and its data is not deleted.
-(L4) A former primary that takes the lock back passes over all other hosts, because any of them may
-     have confirmed its successor's commits. They keep their data even before that is recorded.
+* The list has every host that may have the only second copy of a commit. A new host enters the list
+  after its copy, and before its server starts.
+* (L1) A host leaves the list only after a standby that stays has received all of the primary's log.
+* (L2) A host that was passed over may have commits that the primary lacks, even on a timeline with
+  the same number. It takes no part in a promotion, and its data is not deleted.
+* (L3) A former primary that takes the lock back passes over all other hosts, because any of them
+  may have confirmed its successor's commits. They keep their data even before that is recorded.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ class Record:
         return self.last.timeline > primary.timeline or primary.name in self.passed_over
 
     def must_keep_data(self, standby: str, primary: Promotion) -> bool:
-        """(L3), (L4). Observe the primary first, so that the record is not older."""
+        """Whether a primary has passed over the standby (L2, L3).
+
+        Observe the primary first, so that the record is not older.
+        """
         return standby in self.passed_over or self.is_former(primary)
 
     def foresee(
@@ -125,12 +128,15 @@ def add_hosts(host: Host, config: Config, current: Record, names: Collection[str
 
 
 def remove_hosts(host: Host, config: Config, names: Collection[str]) -> None:
-    """The list must be stored, and the caller keeps (L2). Raises Failure."""
+    """The list must be stored, and a standby that stays must have the whole log (L1).
+
+    Raises Failure.
+    """
     _change(host, config, {HOSTS: dict.fromkeys(names)})
 
 
 def note_return(host: Host, config: Config, current: Record) -> None:
-    """This host has no log beyond the primary's history any more (L3). Raises Failure."""
+    """This host has no log beyond the primary's history any more (L2). Raises Failure."""
     if config.name in current.passed_over:
         protect_old_data(host)
         _change(host, config, {PASSED_OVER: {config.name: None}})

@@ -107,15 +107,16 @@ def decide(survey: Survey) -> Verdict:
     ahead = [one.name for one in survey.others if one.position > own.position]
     behind = [one for one in survey.others if one.position <= own.position]
     yields = Verdict(Answer.NO, f"the log of {' and '.join(ahead)} is ahead")
-    if (last := survey.last) and _may_exist(last, own, behind):  # (F3)
+    # A later timeline may have commits that this host lacks (F3).
+    if (last := survey.last) and _may_exist(last, own, behind):
         reason = f"{last.name} may have commits of timeline {last.timeline}, and has not reported"
         return yields if ahead else Verdict(Answer.NOT_YET, reason)
     witnesses, needed = survey.witnesses, survey.hosts - 1
-    if len(witnesses) >= needed:  # (F1)
+    if len(witnesses) >= needed:  # One of these hosts has each acknowledged commit (F1).
         return Verdict(Answer.YES, f"it has all the log of {' and '.join(witnesses)}")
     if ahead and 1 + len(behind) < needed:
         return yields
-    if survey.was_primary and not ahead:  # (F4)
+    if survey.was_primary and not ahead:  # Nobody has been promoted since (F4).
         return Verdict(Answer.YES, "it was the last primary")
     return Verdict(
         Answer.NOT_YET,
@@ -134,7 +135,8 @@ def foresee(
 ) -> None:
     """Raise Impasse if the guard will allow none of these hosts, even once all of them report.
 
-    `timelines` has None for a timeline that is not known. `may_lead_alone` admits (F4).
+    `timelines` has None for a timeline that is not known. With `may_lead_alone`, the last primary
+    needs no other host (F4).
     """
     newest = last.timeline if last else 1
     reports = [

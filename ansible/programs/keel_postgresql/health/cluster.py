@@ -9,13 +9,14 @@
 Prints one line, and exits like a Monitoring Plugin.
 
 Invariants:
-(H1) The checks get their hosts from the inventory, because Patroni's list forgets a dead host.
-     They do not need etcd, because commits continue without it.
-(H2) A standby counts only if it responds now, and the primary sends to it now. Patroni's list
-     shows a dead host as streaming until its key expires.
-(H3) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no other.
-(H4) No gate approves a switchover that the guard would refuse for a lack of hosts.
-(H5) No hint offers to drop the data of a host that a primary has passed over.
+* The checks get their hosts from the inventory, because Patroni's list forgets a dead host. They do
+  not need etcd, because commits continue without it.
+* (H1) A standby counts only if it responds now, and the primary sends to it now. Patroni's list
+  shows a dead host as streaming until its key expires.
+* (H2) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no
+  other.
+* No gate approves a switchover that the guard would refuse for a lack of hosts.
+* No hint offers to drop the data of a host that a primary has passed over.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def repair_hint(names: Collection[str]) -> str:
 
 
 def broken_standby(name: str, status: Status) -> Problem:
-    if status.get(MUST_KEEP_DATA):  # (H5)
+    if status.get(MUST_KEEP_DATA):
         return Problem(
             WARNING,
             f"{name} {BROKEN}, and may have commits that the primary lacks",
@@ -95,7 +96,7 @@ def broken_standby(name: str, status: Status) -> Problem:
 
 
 def standby_problem(name: str, status: Status, primary: Status) -> Problem | None:
-    """Return why this host is no working standby (H2)."""
+    """Return why this host is no working standby (H1)."""
     if not status:
         hint = (
             "start each machine that is off. On a machine that runs, use"
@@ -154,7 +155,7 @@ def check_standbys(cluster: Cluster) -> str:
 
 
 def working_hosts(cluster: Cluster, quorum: Collection[str]) -> set[str]:
-    """Return the primary, and the standbys that confirm commits and could take over (H3)."""
+    """Return the primary, and the standbys that confirm commits and could take over (H2)."""
     check_primary(cluster)
     primary = find_primary(cluster)
     rows = cluster[primary].get("replication", [])
@@ -176,7 +177,10 @@ def running_timelines(cluster: Cluster) -> dict[str, int | None]:
 
 
 def require_switchover(cluster: Cluster, known: Record, primary: str) -> None:
-    """(H4). After a switchover, the former primary reports as a standby."""
+    """Refuse a switchover that the guard would refuse for a lack of hosts.
+
+    After a switchover, the former primary reports as a standby.
+    """
     try:
         known.foresee(dict.fromkeys(running_timelines(cluster)))
     except Impasse as impasse:
@@ -260,7 +264,8 @@ def require_election(host: Host, cluster: Cluster) -> None:
 
 def run_check(host: Host, question: str, names: Sequence[str]) -> str:
     check = {"primary": check_primary, "standbys": check_standbys}[question]
-    cluster = ask_all(host, {name: f"{name}.keel" for name in names})  # H1
+    # Patroni's list forgets a dead host, so the names come from the inventory.
+    cluster = ask_all(host, {name: f"{name}.keel" for name in names})
     try:
         require_election(host, cluster)
         return check(cluster)

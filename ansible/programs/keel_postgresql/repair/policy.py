@@ -1,12 +1,12 @@
 """Decides how to repair a standby that does not stream. Pure.
 
 Invariants:
-(R1) A standby counts as stuck only while it has made no progress under one healthy primary.
-(R2) The old data is given up only if another standby has all that the primary has, or if that data
-     is an unfinished copy. Otherwise it stays beside the new copy. It also stays if a primary
-     has passed over this host, because that primary may lack commits.
-(R3) A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
-     Patroni itself repeats a transfer that fails, at the pace of transfer.py.
+* (R1) A standby counts as stuck only while it has made no progress under one healthy primary.
+* The old data is given up only if another standby has all that the primary has, or if that data is
+  an unfinished copy. Otherwise it stays beside the new copy. It also stays if a primary has passed
+  over this host, because that primary may lack commits.
+* A host asks for at most MAX_COPIES copies. A copy stops counting only while the host works.
+  Patroni itself repeats a transfer that fails, at the pace of transfer.py.
 """
 
 from __future__ import annotations
@@ -79,13 +79,13 @@ def keeps_old_data(
     room: Room, *, copies: int, can_link: bool, is_redundant: bool, is_passed_over: bool = False
 ) -> bool:
     """Return whether the old data stays beside a new copy. Raises Refusal."""
-    if copies >= MAX_COPIES:  # (R3)
+    if copies >= MAX_COPIES:
         raise Refusal(f"this host has already needed {copies} copies")
     needed = room.new_data + room.total // 20  # etcd may share the disk.
     if room.free + room.old_data < needed:
         text = f"a copy needs {needed // MB} MB, and the disk has no room for that"
         raise Refusal(text, "make room")
-    if is_redundant and not is_passed_over:  # (R2)
+    if is_redundant and not is_passed_over:
         return False
     if not can_link or room.free < needed:
         why = "no other standby streams"

@@ -5,9 +5,9 @@ directory `sockets` replaces the port. The exit status is EX_TEMPFAIL if the pri
 available.
 
 Invariants:
-(O1) Nothing is dropped.
-(O2) The server gets only a password's hash, and does not log the statement with that hash.
-(O3) Every name is quoted, and every value is a parameter.
+* Nothing is dropped.
+* (O1) The server gets only a password's hash, and does not log the statement with that hash.
+* Every name is quoted, and every value is a parameter.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ def database_changes(session: Session, databases: Entries, users: Entries) -> It
 
 
 def connect(host: Host, request: Mapping[str, Any]) -> AbstractContextManager[Session]:
-    """Return a connection of the superuser that is fit for passwords (O2)."""
+    """Return a connection of the superuser that is fit for passwords (O1)."""
     if "sockets" in request:
         address = {"host": str(request["sockets"])}
     else:

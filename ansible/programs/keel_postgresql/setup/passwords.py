@@ -4,9 +4,9 @@ Arguments: how many seconds to wait for a primary, and `--dry-run` to change not
 On the primary, the output is the line `primary`, and a line for each change.
 
 Invariants:
-(W1) The change needs neither a password nor a standby, because a wrong password locks the standbys
-     out. So it uses the local socket, and its commit waits only for this host's disk.
-(W2) The server gets only the hashes, and does not log them.
+* The change needs neither a password nor a standby, because a wrong password locks the standbys
+  out. So it uses the local socket, and its commit waits only for this host's disk.
+* The server gets only the hashes, and does not log them.
 """
 
 from __future__ import annotations
@@ -32,13 +32,15 @@ def correct(host: Host, session: Session, account: patroni.Account, *, dry_run: 
         if is_admitted and is_hash_of(stored, account.password):
             return
         if not dry_run:
-            hashed = session.hash_password(account.user, account.password)  # (W2)
+            # The server gets only the hash.
+            hashed = session.hash_password(account.user, account.password)
             session.query(f"alter user {sql.identifier(account.user)} {RIGHTS} password %s", hashed)
         host.say(f"new password for {account.user}")
 
 
 def correct_if_primary(host: Host, config: patroni.Config, *, dry_run: bool) -> bool:
-    address = {"host": str(host.layout.sockets), "user": "postgres", "dbname": "postgres"}  # (W1)
+    # The local socket needs no password.
+    address = {"host": str(host.layout.sockets), "user": "postgres", "dbname": "postgres"}
     # A server that is down is no primary. The playbook's next wait reports that host.
     with (
         suppress(SqlError),

@@ -45,7 +45,7 @@ class System:
     # --- Programs
 
     def run(self, *argv: str | Path, **options: Any) -> Done:
-        from . import children  # (S4)
+        from . import children  # This import is slow (S4).
 
         return children.run(self.layout, *argv, **options)
 
@@ -77,12 +77,12 @@ class System:
     def connect(
         self, *, seconds: float | None = 20, **address: str
     ) -> AbstractContextManager[Session]:
-        from . import sessions  # (S3)
+        from . import sessions  # psycopg2 may not be installed yet (S3).
 
         return sessions.connect(seconds=seconds, **address)
 
     def parse_address(self, text: str) -> dict[str, str]:
-        import psycopg2  # (S3)
+        import psycopg2  # It may not be installed yet (S3).
 
         try:
             return dict(psycopg2.extensions.parse_dsn(text))
@@ -99,7 +99,7 @@ class System:
         account: str = "",
         seconds: float,
     ) -> Reply:
-        from base64 import b64encode  # (S4)
+        from base64 import b64encode  # This import is slow (S4).
         from http.client import HTTPConnection
 
         token = b64encode(account.encode()).decode()
@@ -121,7 +121,7 @@ class System:
         return _exchange(connection, "POST", path, body, {})
 
     def read_yaml(self, path: Path) -> Any:
-        import yaml  # (S3)
+        import yaml  # It may not be installed yet (S3).
 
         try:
             return yaml.load(path.read_text(), yaml.CSafeLoader)
@@ -141,7 +141,7 @@ class System:
         )
 
     def give_to_postgres(self, path: Path, *, only_group: bool = False) -> None:
-        import shutil  # (S4)
+        import shutil  # This import is slow (S4).
 
         shutil.chown(path, group="postgres")
         if not only_group:
@@ -184,7 +184,7 @@ class System:
         return sys.stdin.buffer.read().decode()
 
     def ask_password(self, prompt: str) -> str:
-        import getpass  # (S4)
+        import getpass  # This import is slow (S4).
 
         line = getpass.getpass(prompt) if sys.stdin.isatty() else sys.stdin.readline(MB)
         return line.rstrip("\r\n")

@@ -1,7 +1,7 @@
 """Starts programs.
 
 Invariant:
-(S1) A program of `run` or `stream` dies with this process, even after SIGKILL.
+* A program of `run` or `stream` dies with this process, even after SIGKILL.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ def _start(
     is_server: bool = False,
     more: Mapping[str, str] | None = None,
 ) -> subprocess.Popen[bytes]:
-    options = [] if is_server else ["--pdeathsig=KILL"]  # (S1)
+    options = [] if is_server else ["--pdeathsig=KILL"]
     if os.getuid() == 0 and not as_root:
         options += ["--reuid=postgres", "--regid=postgres", "--init-groups"]
     path = f"{layout.bin}:/usr/bin:/usr/sbin"

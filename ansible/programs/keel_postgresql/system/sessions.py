@@ -1,8 +1,8 @@
 """Connects to PostgreSQL.
 
 Invariant:
-(S2) A statement that exceeds its time is never canceled, because PostgreSQL reports a canceled
-     commit as a success. The connection is closed instead.
+* A statement that exceeds its time is never canceled, because PostgreSQL reports a canceled commit
+  as a success. The connection is closed instead.
 """
 
 from __future__ import annotations
@@ -58,7 +58,9 @@ class _Session:
             yield
             return
         with socket.socket(fileno=os.dup(self._connection.fileno())) as twin:
-            timer = threading.Timer(self._seconds, _cut, [twin])  # (S2)
+            # PostgreSQL reports a canceled commit as a success, so the connection is closed
+            # instead.
+            timer = threading.Timer(self._seconds, _cut, [twin])
             timer.start()
             try:
                 yield

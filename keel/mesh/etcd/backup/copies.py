@@ -1,18 +1,18 @@
 """Copies the newest snapshot to the destinations in the spec's backup.copies.
 
 Invariants:
-(C1) If backup.recipient is set, or the mesh has a recovery key, only encrypted files leave this
-     machine. keel never stores the private key.
-(C2) Every failure is recorded for its destination. So the failure causes a warning and a retry.
-(C3) At a command destination, only the daily snapshot reuses a name. Any other snapshot may have
-     been taken after a mistake, and must not replace a good copy.
-(C4) Copies have a separate lock, so a slow copy never delays a new snapshot.
-(C5) A snapshot's checksum is verified before the copy, so a damaged snapshot never replaces or
-     prunes a good copy.
-(C6) The copies of unreadable snapshots are a separate series, so they never replace or prune the
-     copy of a readable snapshot. The operator sees the difference in the name.
-(C7) A copy that takes too long counts as failed while it still runs, because a process that waits
-     for a hanging share can report nothing.
+* (C1) If backup.recipient is set, or the mesh has a recovery key, only encrypted files leave this
+  machine. keel never stores the private key.
+* (C2) Every failure is recorded for its destination. So the failure causes a warning and a retry.
+* (C3) At a command destination, only the daily snapshot reuses a name. Any other snapshot may have
+  been taken after a mistake, and must not replace a good copy.
+* Copies have a separate lock, so a slow copy never delays a new snapshot.
+* A snapshot's checksum is verified before the copy, so a damaged snapshot never replaces or prunes
+  a good copy.
+* The copies of unreadable snapshots are a separate series, so they never replace or prune the copy
+  of a readable snapshot. The operator sees the difference in the name.
+* (C4) A copy that takes too long counts as failed while it still runs, because a process that waits
+  for a hanging share can report nothing.
 """
 
 import hashlib
@@ -176,7 +176,7 @@ def load(host: Host) -> Copies:
 
 
 def load_with_overdue(host: Host) -> Copies:
-    """Like `load`, but an overdue attempt replaces the last one at its destination (C7)."""
+    """Like `load`, but an overdue attempt replaces the last one at its destination (C4)."""
     running = store.load_hint(host, Running, host.paths.running_copy)
     if running is None or host.clock.monotonic() < running.overdue_at:
         return load(host)
@@ -274,7 +274,7 @@ def _series(host: Host, node: Node, taken: datetime) -> Series:
     note = snapshots.load_note(host, taken)
     digits = copy_names.ID_DIGITS
     cluster = id_text(note.cluster_id)[:digits] if note else "unknown"
-    if note and note.problem:  # C6
+    if note and note.problem:  # Such a copy must never replace a readable one.
         cluster += copy_names.UNREADABLE
     return Series(node=node.name, mesh=node.mesh[:digits], cluster=cluster)
 
@@ -282,7 +282,8 @@ def _series(host: Host, node: Node, taken: datetime) -> Series:
 def _prepare(host: Host, wanted: Backup, taken: datetime) -> tuple[Path, str]:
     """Return the file to send (C1), and the problem if that file is not usable."""
     plain = snapshots.path(host, taken)
-    if not host.snapshots.sync_and_verify(plain):  # C5
+    # A damaged snapshot must never replace a good copy.
+    if not host.snapshots.sync_and_verify(plain):
         return plain, f"{plain} is damaged. Run `keel mesh etcd backup now` to take a new snapshot"
     if wanted.recipient is None:
         return plain, ""
@@ -291,7 +292,7 @@ def _prepare(host: Host, wanted: Backup, taken: datetime) -> tuple[Path, str]:
     try:
         encryption.encrypt(host, plain, wanted.recipient, encrypted)
     except KeelError as error:
-        host.files.remove(encrypted)  # the file may fill the disk, and C2 needs free space
+        host.files.remove(encrypted)  # Recording the failure needs the space (C2).
         remedy = error.remedy()
         return encrypted, f"{error.summary()}. {remedy[:1].upper()}{remedy[1:]}"
     return encrypted, ""

@@ -3,12 +3,12 @@
 This module is pure.
 
 Invariants:
-(N1) A name contains the node, the mesh and the etcd cluster. So a new mesh, or a new cluster in the
-     same mesh, never replaces a copy that the operator is about to restore.
-(N2) A node prunes only its own copies of the same mesh and cluster. It never prunes the copy that
-     it has just written.
-(N3) keel 0.2 named its copies NODE-WEEKDAY.db. Such a file may belong to any mesh, so keel never
-     deletes it.
+* A name contains the node, the mesh and the etcd cluster. So a new mesh, or a new cluster in the
+  same mesh, never replaces a copy that the operator is about to restore.
+* (N1) A node prunes only its own copies of the same mesh and cluster. It never prunes the copy that
+  it has just written.
+* (N2) keel 0.2 named its copies NODE-WEEKDAY.db. Such a file may belong to any mesh, so keel never
+  deletes it.
 """
 
 import contextlib
@@ -48,7 +48,7 @@ class Series(Struct, frozen=True, kw_only=True):
         return f"{self}-{taken:%A}{suffix}".lower()
 
     def surplus(self, names: Iterable[str], written: str, keep: int) -> list[str]:
-        """The copies that exceed `keep`, chosen by the rule for local snapshots (N2). Copies of the
+        """The copies that exceed `keep`, chosen by the rule for local snapshots (N1). Copies of the
         same snapshot in different formats count as one copy."""
         times = self._times((written, *sorted(names, reverse=True)))
         kept = [retention.Snapshot(taken=t, size_bytes=0) for t in dict.fromkeys(times.values())]
@@ -64,7 +64,7 @@ class Series(Struct, frozen=True, kw_only=True):
         return old_formats.is_weekday_copy(name, self.node, rf"{_SUFFIX}\.part")
 
     def unencrypted(self, names: Iterable[str]) -> tuple[str, ...]:
-        """Shell patterns for this node's unencrypted copies, including those of keel 0.2 (N3)."""
+        """Shell patterns for this node's unencrypted copies, including those of keel 0.2 (N2)."""
         patterns = set()
         for name in names:
             if re.fullmatch(rf"{self._any_cluster()}\.db", name):

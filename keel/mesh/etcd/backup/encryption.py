@@ -3,9 +3,9 @@
 The recipient decides the format of a new copy. The first line of an existing copy shows its format.
 
 Invariants:
-(E1) No message quotes any part of a private key.
-(E2) keel passes a private key to `age` on standard input, never as an argument.
-(E3) A decrypted file has mode 0600, and gets its final name only when it is complete.
+* (E1) No message quotes any part of a private key.
+* keel passes a private key to `age` on standard input, never as an argument.
+* (E2) A decrypted file has mode 0600, and gets its final name only when it is complete.
 """
 
 import base64
@@ -119,7 +119,7 @@ def _short(recipient: str) -> str:
 
 
 def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
-    """Decrypt a copy into the new file `to` (E3).
+    """Decrypt a copy into the new file `to` (E2).
 
     Raises BadValue if `key` is not a private key for the copy's format. Raises BadSignature if the
     copy is damaged, or was encrypted for another key.
@@ -247,7 +247,7 @@ def _why_not_decrypted(
 
 
 def _run_age(host: Host, options: Sequence[str], file: Path, to: Path, stdin: bytes = b"") -> None:
-    host.files.write(to, b"")  # age keeps the mode of an existing file (E3)
+    host.files.write(to, b"")  # age keeps the mode of an existing file (E2)
     _run(host, ("age", *options, f"--output={to}", "--", str(file)), stdin=stdin)
 
 

@@ -5,8 +5,8 @@ between a title and a signature. So keel drops every character that cannot be a 
 finds the key by its markers and its length.
 
 Invariants:
-(T1) No character of a key is guessed. An age key counts only if its checksum matches.
-(T2) The time is proportional to the length of the text.
+* No character of a key is guessed. An age key counts only if its checksum matches.
+* The time is proportional to the length of the text.
 """
 
 import base64

@@ -4,21 +4,22 @@ keel writes the differences into the running cluster. So no member stops, watche
 events, no revision is used twice, and the snapshot may come from another cluster.
 
 Invariants:
-(R1) A restore compares all keys and runs all checks before its first write. A dry run runs the same
-     comparison and the same checks.
-(R2) Before the first write, the cluster's data is saved in a snapshot that undoes the restore. That
-     snapshot is protected from deletion and recorded on disk, and its name is printed. If keel
-     cannot read that snapshot, the restore writes only with --without-undo.
-(R3) A key that has a lease, in the snapshot or in the cluster, is changed only with --leased-keys.
-(R4) Running the command again completes an interrupted restore. The source file is protected from
-     pruning until a restore completes.
-(R5) The restore does not delete a key that was created after the snapshot of R2, because no
-     snapshot has that key. The exception is a restore that runs until etcd compacts the compared
-     revision: the remaining keys are then compared at the newest revision.
-(R6) Only one restore runs on a member at a time.
-(R7) With --prefix, no other key changes. With --only-missing, no existing key changes: etcd checks
-     that in the transaction, because a program may create the key after the comparison.
-(R8) Keys with a protected prefix do not change (keel.mesh.etcd.backup.restore_protection).
+* (R1) A restore compares all keys and runs all checks before its first write. A dry run runs the
+  same comparison and the same checks.
+* Before the first write, the cluster's data is saved in a snapshot that undoes the restore. That
+  snapshot is protected from deletion and recorded on disk, and its name is printed. If keel cannot
+  read that snapshot, the restore writes only with --without-undo.
+* (R2) A key that has a lease, in the snapshot or in the cluster, is changed only with
+  --leased-keys.
+* Running the command again completes an interrupted restore. The source file is protected from
+  pruning until a restore completes.
+* (R3) The restore does not delete a key that was created after its own snapshot, because no
+  snapshot has that key. The exception is a restore that runs until etcd compacts the compared
+  revision: the remaining keys are then compared at the newest revision.
+* (R4) Only one restore runs on a member at a time.
+* (R5) With --prefix, no other key changes. With --only-missing, no existing key changes: etcd
+  checks that in the transaction, because a program may create the key after the comparison.
+* (R6) Keys with a protected prefix do not change (keel.mesh.etcd.backup.restore_protection).
 
 The order of the steps keeps these invariants: check, confirm, protect the source file, read the
 cluster's revision, take the snapshot, record it, write, and remove the record.
@@ -191,7 +192,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
         host.files.make_dir(host.paths.snapshots)
         protected = snapshots.protected(host)
         snapshots.protect(host, {*protected, request.file.name})
-        # Keys that are created after this revision stay, because `current` may lack them (R5).
+        # Keys that are created after this revision stay, because `current` may lack them (R3).
         revision = host.etcd_at(LOCALHOST).count_keys().revision
         # An interrupted restore needs a new snapshot too, because programs may have written since.
         current = snapshots.path(host, snapshots.take(host))
@@ -287,7 +288,7 @@ def _check(
 def _compare(
     host: Host, request: Request, snapshot: SnapshotContent, revision: int, what: str
 ) -> Iterator[Change]:
-    """Yield the differences within the request's scope (R7)."""
+    """Yield the differences within the request's scope (R5)."""
     etcd, scope = host.etcd_at(LOCALHOST), request.scope
     keys = read_all(etcd, revision, prefix=scope.prefix, or_newer=True)
     live = etcd.read_range(*prefix_range(scope.prefix), limit=0, revision=0)
@@ -302,7 +303,7 @@ def _batches(order: Order, changes: Iterator[Change], survey: Survey) -> Iterato
 
 
 def _wanted(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:
-    """Yield the changes to write (R3, R8). `survey` also counts the skipped changes."""
+    """Yield the changes to write (R2, R6). `survey` also counts the skipped changes."""
     for change in changes:
         if prefix := order.protection.against(change):
             survey.protected[prefix] += 1
@@ -315,7 +316,7 @@ def _wanted(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator
 
 @contextmanager
 def _opened(host: Host, request: Request) -> Iterator[tuple[SnapshotContent, Declared]]:
-    """Take the restore lock (R6), and open the snapshot. Yields the keys with the request's prefix,
+    """Take the restore lock (R4), and open the snapshot. Yields the keys with the request's prefix,
     and the snapshot's declarations of protected prefixes."""
     file = request.file
     with ExitStack() as stack:

@@ -105,7 +105,7 @@ def require(host: Host, node: Node, demand: Demand) -> None:
         name = _name(node, address)
         if database is not None:
             _require_quota(name, database, demand.growth_bytes)
-        elif address in online:  # (K3) All members have the same data.
+        elif address in online:  # All members have the same data.
             own = host.etcd_at(LOCALHOST).status()
             estimate = Database(status=own, quota_bytes=_announced_quota(node, address))
             _require_quota(name, estimate, demand.growth_bytes)

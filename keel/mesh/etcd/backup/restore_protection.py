@@ -7,11 +7,12 @@ A program declares such keys in etcd, so that every member and every snapshot ha
 the value of each key below DECLARATIONS is a protected prefix. An empty value protects nothing.
 
 Invariants:
-(P1) A restore changes no key with a protected prefix, unless its --prefix begins with that prefix.
-(P2) No restore changes or deletes a declaration, whatever its options are.
-(P3) A declaration that only the snapshot has counts too, and is recreated like any missing key,
-     because the cluster may be new, or may have lost all its keys.
-(P4) The playbook's prefix is always protected, because older installations have declared nothing.
+* (P1) A restore changes no key with a protected prefix, unless its --prefix begins with that
+  prefix.
+* No restore changes or deletes a declaration, whatever its options are.
+* A declaration that only the snapshot has counts too, and is recreated like any missing key,
+  because the cluster may be new, or may have lost all its keys.
+* The playbook's prefix is always protected, because older installations have declared nothing.
 """
 
 from __future__ import annotations
@@ -64,5 +65,6 @@ class Protection:
     def against(self, change: Change) -> bytes | None:
         """Return the prefix that forbids the change, or None if the restore may make it."""
         if change.key.startswith(DECLARATIONS):
-            return None if change.now is None else DECLARATIONS  # P2, P3
+            # A restore only recreates a missing declaration.
+            return None if change.now is None else DECLARATIONS
         return self.prefix_of(change.key)

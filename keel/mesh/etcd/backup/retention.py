@@ -1,8 +1,8 @@
 """Decides which snapshots are kept, and when the next snapshot is due. This module is pure.
 
 Invariants:
-(Q1) The newest snapshot is never chosen for deletion, even if it alone exceeds a limit.
-(Q2) If deleting old snapshots would not free enough space for a new snapshot, none is chosen.
+* The newest snapshot is never chosen for deletion, even if it alone exceeds a limit.
+* If deleting old snapshots would not free enough space for a new snapshot, none is chosen.
 """
 
 from collections.abc import Collection, Sequence

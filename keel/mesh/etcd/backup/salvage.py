@@ -4,11 +4,11 @@ etcd's own tools lose the entries that a survivor acknowledged but never saw com
 commits the log to its end, and has a private etcd apply the log.
 
 Invariants:
-(V1) The member's data is only read. Every change is made in a working copy.
-(V2) A voter's snapshot has every entry of the voter's log. A learner's snapshot has only the
-     learner's database, because keel cannot commit a learner's log.
-(V3) The new cluster's revision is REVISION_BUMP above the snapshot's revision, and all earlier
-     revisions are marked as compacted. So no client misses the reset.
+* (V1) The member's data is only read. Every change is made in a working copy.
+* A voter's snapshot has every entry of the voter's log. A learner's snapshot has only the learner's
+  database, because keel cannot commit a learner's log.
+* (V2) The new cluster's revision is REVISION_BUMP above the snapshot's revision, and all earlier
+  revisions are marked as compacted. So no client misses the reset.
 """
 
 from collections.abc import Iterator
@@ -30,7 +30,7 @@ from keel.types import EtcdClusterId
 _LOG = "member/wal"
 _DATABASE = "member/snap/db"
 REVISION_BUMP = 1_000_000_000
-"""Raises the revision above any revision that a client can have seen (V3)."""
+"""Raises the revision above any revision that a client can have seen (V2)."""
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
@@ -67,7 +67,7 @@ def salvage(host: Host) -> tuple[Path, snapshots.SnapshotNote]:
         with _working_copy(host, host.paths.etcd_data) as work:
             log, last = _read_log(host, work / _LOG)
             keys = None
-            if log.member in log.voters:  # V2
+            if log.member in log.voters:  # keel cannot commit a learner's log.
                 _require_crl(host)
                 host.files.replace_end(work / _LOG / last, log.end, raft_log.commit_record(log))
                 host.console.waiting("Applying etcd's log to the copy of the data")

@@ -1,19 +1,19 @@
 """Takes snapshots of the local etcd, stores them on disk, and deletes old snapshots.
 
 Invariants:
-(S1) A snapshot gets its final name only when it is complete, verified and durable.
-(S2) The newest snapshot is never deleted before a new snapshot has its final name. Only a
-     refused command deletes the snapshot that it has added.
-(S3) A snapshot that a restore needs, or that undoes the last restore, is never deleted.
-(S4) Pruning never deletes the newest snapshot of an earlier cluster, because the operator may be
-     about to restore it.
-(S5) Nothing is pruned while etcd has a corruption alarm, because a new snapshot may be corrupt.
-(S6) A file that the operator stores in the directory is never deleted, unless it has the name of a
-     snapshot, of a snapshot's note or of one of keel's temporary files.
-(S7) Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
-(S8) Every new snapshot is read as a restore would read it, before it gets its final name. If only
-     etcdutl can read the snapshot, it is kept with the problem in its note, and the cluster's last
-     readable snapshot is not deleted.
+* A snapshot gets its final name only when it is complete, verified and durable.
+* (S1) The newest snapshot is never deleted before a new snapshot has its final name. Only a refused
+  command deletes the snapshot that it has added.
+* (S2) A snapshot that a restore needs, or that undoes the last restore, is never deleted.
+* (S3) Pruning never deletes the newest snapshot of an earlier cluster, because the operator may be
+  about to restore it.
+* (S4) Nothing is pruned while etcd has a corruption alarm, because a new snapshot may be corrupt.
+* (S5) A file that the operator stores in the directory is never deleted, unless it has the name of
+  a snapshot, of a snapshot's note or of one of keel's temporary files.
+* Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
+* (S6) Every new snapshot is read as a restore would read it, before it gets its final name. If only
+  etcdutl can read the snapshot, it is kept with the problem in its note, and the cluster's last
+  readable snapshot is not deleted.
 
 Before it takes the new snapshot, `take` deletes only as many old snapshots as the disk space
 requires. It applies backup.keep and backup.limit_mb after the new snapshot has its final name.
@@ -58,7 +58,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
     `keys` is the number of keys at the snapshot's revision, or None if they could not be counted.
     `without_leader` means that the snapshot may lack the newest writes. `problem` says why a
-    restore could not read the snapshot (S8).
+    restore could not read the snapshot (S6).
     """
 
     cluster_id: EtcdClusterId
@@ -122,13 +122,13 @@ def take(
         _delete(host, for_space)
         taken = _save(host, status, deadline)
         host.files.remove(host.paths.snapshot_failure)  # any new snapshot ends that warning
-        deletable = _deletable(host, status)  # the new snapshot may be unreadable (S8)
+        deletable = _deletable(host, status)  # the new snapshot may be unreadable (S6)
         _delete(host, [snapshot for snapshot in over_limit if snapshot in deletable])
         return taken
 
 
 def take_back(host: Host, taken: datetime) -> None:
-    """Delete a snapshot that this command has just taken, unless it is the only one (S2)."""
+    """Delete a snapshot that this command has just taken, unless it is the only one (S1)."""
     with locked(host, TAKE_BACK_SECONDS):
         own = [one for one in _deletable(host, etcd_status(host)) if one.taken == taken]
         if own and len(stored(host)) > 1:
@@ -197,7 +197,7 @@ def run_writer(host: Host, argv: Sequence[str], target: Path, *, timeout_seconds
 
 
 def _read_through(host: Host, taken: datetime, deadline: Deadline) -> str:
-    """Read a new snapshot (S8). Returns the problem, or "" if a restore can read the snapshot."""
+    """Read a new snapshot (S6). Returns the problem, or "" if a restore can read the snapshot."""
     name = path(host, taken)
     pace = Pace(host.clock)
     problem = ""
@@ -275,7 +275,7 @@ def _commit(host: Host, taken: datetime, note: SnapshotNote) -> None:
 
 
 def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
-    """The snapshots that may be pruned (S3, S4, S5, S8), newest first."""
+    """The snapshots that may be pruned (S2, S3, S4, S6), newest first."""
     if corrupt_members(status):
         return ()
     notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
@@ -293,7 +293,7 @@ def protected(host: Host) -> frozenset[str]:
 
 
 def protect(host: Host, names: Collection[str]) -> None:
-    """Replace the set of snapshots that are protected from deletion (S3)."""
+    """Replace the set of snapshots that are protected from deletion (S2)."""
     host.files.write(host.paths.restoring, os.fsencode("\n".join(sorted(names))))
 
 
@@ -328,7 +328,7 @@ def _unused_time(host: Host) -> datetime:
 
 
 def _sweep(host: Host) -> None:
-    """Delete the files that interrupted snapshots left behind (S6)."""
+    """Delete the files that interrupted snapshots left behind (S5)."""
     directory = host.paths.snapshots
     names = host.files.names(directory)
     for match in filter(None, map(NAME.fullmatch, names)):
@@ -345,7 +345,7 @@ def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
 
 
 def problem_of(host: Host, taken: datetime) -> str:
-    """Why a restore could not read this snapshot when it was taken, or "" (S8)."""
+    """Why a restore could not read this snapshot when it was taken, or "" (S6)."""
     note = load_note(host, taken)
     return note.problem if note else ""
 

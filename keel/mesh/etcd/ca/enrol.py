@@ -3,12 +3,12 @@
 The request is called an enrolment, and the signer's answer is called a grant.
 
 Invariants:
-(Q1) An inviter queues a new node's enrolment before the invite is spent, unless the inviter is the
-     signer or the node has its grant. The entry stays until the node has a grant, is no longer a
-     member, or is refused permanently.
-(Q2) The member and its inviter may ask at the same time, because the signer answers the same key
-     with the same grant.
-(Q3) A grant that another member delivers never replaces an existing intermediate certificate.
+* (Q1) An inviter queues a new node's enrolment before the invite is spent, unless the inviter is
+  the signer or the node has its grant. The entry stays until the node has a grant, is no longer a
+  member, or is refused permanently.
+* The member and its inviter may ask at the same time, because the signer answers the same key with
+  the same grant.
+* (Q2) A grant that another member delivers never replaces an existing intermediate certificate.
 """
 
 from collections.abc import Callable
@@ -144,7 +144,7 @@ def retries_fast(state: State) -> bool:
 
 
 def accept_grant(host: Host, node: Node, grant: Grant, sender: SigningKey) -> TakeGrantAnswer:
-    """Store a grant that another member delivers, unless this node already has a grant (Q3)."""
+    """Store a grant that another member delivers, unless this node already has a grant (Q2)."""
     with store.locked(host):
         if existing := files.load_intermediate(host):
             return TakeGrantAnswer(intermediate=certs.serial_of(existing[1].certificate))

@@ -6,13 +6,13 @@ removing the member revokes all its certificates. etcd reads the certificate and
 so a replacement can fail one handshake.
 
 Invariants:
-(N1) A new key is on disk before its certificate is requested. So an interrupted renewal continues
-     with the same key.
-(N2) Nothing is requested or issued while this node's clock is wrong, or unconfirmed since the boot.
-(N3) The leaves are renewed when they are due, even while the signer is offline.
-(N4) Old keys are removed only after etcd has presented the newest member certificate in a TLS
-     handshake. A member without etcd has no such handshake to wait for.
-(N5) Renewals on demand leave room below the signer's limit, so that a new root can still sign.
+* (N1) A new key is on disk before its certificate is requested. So an interrupted renewal continues
+  with the same key.
+* Nothing is requested or issued while this node's clock is wrong, or unconfirmed since the boot.
+* (N2) The leaves are renewed when they are due, even while the signer is offline.
+* (N3) Old keys are removed only after etcd has presented the newest member certificate in a TLS
+  handshake. A member without etcd has no such handshake to wait for.
+* (N4) Renewals on demand leave room below the signer's limit, so that a new root can still sign.
 """
 
 from datetime import datetime, timedelta
@@ -38,7 +38,7 @@ KEPT = 2  # the previous certificate stays, because another process may be about
 HANDSHAKE_SECONDS = 8.0
 FREE_RENEWALS = 6
 RENEWAL_PAUSE = timedelta(days=60)
-"""After its first six certificates, a member gets about six a year. The signer allows 16 (N5)."""
+"""After its first six certificates, a member gets about six a year. The signer allows 16 (N4)."""
 
 
 def renew(state: State) -> StepResult:
@@ -60,7 +60,7 @@ def renew(state: State) -> StepResult:
         with state.locked() as current:
             files.next_key(host, "intermediate", algorithm(current))
         waiting = enrol.enrol(host, node, WHAT)
-    # A new intermediate needs new leaves. Leaves that are due do not wait for the signer (N3).
+    # A new intermediate needs new leaves. Leaves that are due do not wait for the signer (N2).
     if waiting is None or view.needs_leaves(now):
         with state.locked():
             local_etcd.issue_leaves(host, node)
@@ -153,7 +153,7 @@ def _wait_or_fail(view: ChainView, waiting: Waiting, now: datetime) -> StepResul
 
 
 def check_served(state: State) -> StepResult:
-    """Check both of etcd's ports with a TLS handshake, and then remove old keys (N4)."""
+    """Check both of etcd's ports with a TLS handshake, and then remove old keys (N3)."""
     host, leaves = state.host, state.leaves
     if leaves is None or state.cluster.stage is Stage.IDLE:
         is_client = leaves is not None and not self_record.is_capable(host, state.spec)

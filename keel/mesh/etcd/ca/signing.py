@@ -57,7 +57,7 @@ def publish_first_root(host: Host) -> Node:
     """
     node = store.require(host)
     files.prepare(host)
-    check_first_key(State(host, node))  # (S6)
+    check_first_key(State(host, node))
     make_generation(host, node, 1)
     authority = require_authority(host)
     if files.load_crl(host) is None:

@@ -3,14 +3,14 @@
 keel.mesh.etcd.cluster.learner_plan makes the decisions. This module orders their effects.
 
 Invariants:
-(G1) The tend makes one change, and then observes the cluster again. An interrupted pass therefore
-     leaves a state from which the next pass continues.
-(G2) The lock is never held while etcd changes its list.
-(G3) A node's member ID is logged as retired before etcd is asked to remove that ID.
-(G4) A learner is promoted only after it has passed the check twice, a second apart.
-(G5) A member is replaced only after keel.mesh.etcd.cluster.replacement_checks has passed.
-(G6) A replacement removes the old ID before it waits for anything. A voter without data blocks
-     promotions, additions and restarts, so the replacement would otherwise wait for itself.
+* (G1) The tend makes one change, and then observes the cluster again. An interrupted pass therefore
+  leaves a state from which the next pass continues.
+* The lock is never held while etcd changes its list.
+* (G2) A node's member ID is logged as retired before etcd is asked to remove that ID.
+* (G3) A learner is promoted only after it has passed the check twice, a second apart.
+* A member is replaced only after keel.mesh.etcd.cluster.replacement_checks has passed.
+* (G4) A replacement removes the old ID before it waits for anything. A voter without data blocks
+  promotions, additions and restarts, so the replacement would otherwise wait for itself.
 """
 
 from collections.abc import Sequence
@@ -248,7 +248,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     clock_check.refuse_wrong_clock(host)
     replacement_checks.refuse_replacing(host, serves=False)
     snapshot = _require_snapshot(host, node)
-    old = replacement_checks.check(host, snapshot.view.members, asker)  # (G5)
+    old = replacement_checks.check(host, snapshot.view.members, asker)
     newcomer.refuse_unfit_again(host, node, asker, snapshot.etcd)
     name = asker.display
     plan = Plan.of(
@@ -277,7 +277,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
 def _readd(
     host: Host, node: Node, snapshot: ClusterSnapshot, asker: Member, old: ClusterMember | None
 ) -> member_list.Members | Waiting:
-    """Make the asker a learner that has not started, and return the new list (G6)."""
+    """Make the asker a learner that has not started, and return the new list (G4)."""
     is_fresh = old is not None and old.learner and not old.started
     if old is not None and not is_fresh:
         result = _remove_from_etcd(host, old, snapshot)
@@ -359,7 +359,7 @@ def _add(
 
 
 def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
-    """Promote the learner if it passes the check a second time (G4)."""
+    """Promote the learner if it passes the check a second time (G3)."""
     host.clock.sleep(RECHECK_SECONDS)
     snapshot = take_snapshot(State(host, node))
     if isinstance(snapshot, Waiting):
@@ -379,7 +379,7 @@ def _promote(host: Host, node: Node, learner: ClusterMember) -> str | Waiting:
 def _remove_from_etcd(
     host: Host, member: ClusterMember, snapshot: ClusterSnapshot
 ) -> str | Waiting:
-    """Remove a member from etcd's list (G3). The node rejoins later with a new ID."""
+    """Remove a member from etcd's list (G2). The node rejoins later with a new ID."""
     if member.key is not None:
         with store.locked(host):
             log = learner_plan.retire(files.load_learner_log(host), member.key, member.id)

@@ -3,13 +3,13 @@
 keel.mesh.etcd.cluster.bootstrap_plan makes the decisions. This module orders their effects.
 
 Invariants:
-(F1) The members are probed before the lock is taken. The decision is made and logged under the
-     lock, so two processes cannot both begin an attempt.
-(F2) Every record has a new epoch. The log with that epoch is on disk before the record is signed.
-(F3) Until the joiner has confirmed its join, no other member gets a record of its attempt.
-(F4) The tend stores a record on the signer before it sends the record to other members.
-(F5) The signer abandons an attempt only if its etcd never had a leader there. The signer stops etcd
-     before it records the decision on disk.
+* The members are probed before the lock is taken. The decision is made and logged under the lock,
+  so two processes cannot both begin an attempt.
+* (F1) Every record has a new epoch. The log with that epoch is on disk before the record is signed.
+* Until the joiner has confirmed its join, no other member gets a record of its attempt.
+* The tend stores a record on the signer before it sends the record to other members.
+* (F2) The signer abandons an attempt only if its etcd never had a leader there. The signer stops
+  etcd before it records the decision on disk.
 """
 
 from collections.abc import Iterable, Mapping
@@ -172,7 +172,7 @@ def _advance(host: Host, node: Node) -> StepResult:
 
 
 def give_up(host: Host, node: Node, formation: FormationId) -> None:
-    """Abandon a formation, so that this node never starts it (F5)."""
+    """Abandon a formation, so that this node never starts it (F2)."""
     with store.locked(host):
         cluster = files.load_cluster(host)
         if cluster.formation == formation:
@@ -335,7 +335,7 @@ def sign(
     members: tuple[IPv6Address, ...] | None = None,
     replaces: EtcdMemberId | None = None,
 ) -> bytes:
-    """Sign a cluster record with the next epoch (F2). The caller holds the lock.
+    """Sign a cluster record with the next epoch (F1). The caller holds the lock.
 
     By default the record names the formed cluster and its first members.
     """

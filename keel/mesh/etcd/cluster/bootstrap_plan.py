@@ -4,18 +4,18 @@ The worst outcome would be a second, empty cluster that looks healthy. Each atte
 its own ID, which the state and the messages call `formation`.
 
 Invariants:
-(B1) At most one attempt can ever elect a leader. A new attempt begins only if the previous attempt
-     expired unconfirmed, or if each of its members that is still in the mesh has abandoned it.
-(B2) An attempt has three members: the signer, and the two responding candidates that got their
-     certificates first. A node that is being admitted counts as the last, and as responding.
-(B3) No attempt begins once the log names a formed cluster, or while the etcd of any member that
-     responds has a leader.
-(B4) The signer abandons an attempt only if the attempt's other two members were removed from the
-     mesh, so that the attempt can never have a quorum.
-(B5) A log that lacks an attempt which the signer's own etcd started is an old copy. No attempt
-     begins from such a log, because the missing cluster may be running. The signer adds the
-     attempt to the log if it has the attempt's record.
-(B6) No attempt begins while the signer has a pending network change, or has no certificate itself.
+* At most one attempt can ever elect a leader. A new attempt begins only if the previous attempt
+  expired unconfirmed, or if each of its members that is still in the mesh has abandoned it.
+* (B1) An attempt has three members: the signer, and the two responding candidates that got their
+  certificates first. A node that is being admitted counts as the last, and as responding.
+* No attempt begins once the log names a formed cluster, or while the etcd of any member that
+  responds has a leader.
+* The signer abandons an attempt only if the attempt's other two members were removed from the mesh,
+  so that the attempt can never have a quorum.
+* A log that lacks an attempt which the signer's own etcd started is an old copy. No attempt begins
+  from such a log, because the missing cluster may be running. The signer adds the attempt to the
+  log if it has the attempt's record.
+* No attempt begins while the signer has a pending network change, or has no certificate itself.
 """
 
 from datetime import datetime
@@ -77,7 +77,7 @@ def plan_bootstrap(view: BootstrapView, now: datetime) -> Decision:
     if view.sees_leader:
         return NoBootstrap(why="a member's etcd already has a leader")
     forgotten = view.started_here - {logged.formation for logged in view.log.formations}
-    if forgotten:  # (B5)
+    if forgotten:  # The log is an old copy, and the missing cluster may be running.
         return _waiting(
             "the other members",
             "the signer's file formation.json is an old copy, and lacks an etcd cluster that may"
@@ -160,7 +160,7 @@ def _continue_attempt(attempt: bootstraps.BootstrapAttempt, view: BootstrapView)
 
 
 def _choose(view: BootstrapView) -> Decision:
-    """Choose the members of a new attempt (B2)."""
+    """Choose the members of a new attempt (B1)."""
     ready = [*view.candidates]
     if view.joiner is not None:
         ready = [node for node in ready if node.member.key != view.joiner.key]

@@ -4,16 +4,16 @@ Members that have started share one record. A learner that has not started gets 
 which names the member ID that the learner replaces.
 
 Invariants:
-(D1) A member that etcd lists as started, but that has lost its state, gets no record. A record
-     would make that member start etcd with an empty data directory.
-(D2) A member that has requested a replacement is not sent its learner's record. The member fetches
-     the record, which also ends its request.
-(D3) A member that has missed a record gets the current one. That record is signed again if it has
-     expired, or if the signer or the roots have changed, because the member would reject it.
-(D4) No record is signed for a learner that lacks the trusted roots. The learner would reject each
-     record, and each record changes the signer's files, which the members then fetch again.
-(D5) The record of the signer's own replacement is sent to nobody. A member that has not recorded
-     its first leader yet would take that record for its own replacement, and move its data aside.
+* (D1) A member that etcd lists as started, but that has lost its state, gets no record. A record
+  would make that member start etcd with an empty data directory.
+* A member that has requested a replacement is not sent its learner's record. The member fetches the
+  record, which also ends its request.
+* A member that has missed a record gets the current one. That record is signed again if it has
+  expired, or if the signer or the roots have changed, because the member would reject it.
+* No record is signed for a learner that lacks the trusted roots. The learner would reject each
+  record, and each record changes the signer's files, which the members then fetch again.
+* (D2) The record of the signer's own replacement is sent to nobody. A member that has not recorded
+  its first leader yet would take that record for its own replacement, and move its data aside.
 """
 
 from keel.mesh.etcd.ca import signing
@@ -57,8 +57,9 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
             for member, answer in answers.items()
             if has_started.get(member.address) is False
             and answer.epoch <= epoch
-            and not answer.replacing  # (D2)
-            and answer.root in bundle.fingerprints(state.roots)  # (D4)
+            and not answer.replacing  # That member fetches the record itself.
+            # The learner would reject the record.
+            and answer.root in bundle.fingerprints(state.roots)
         }
     messages = {member: TakeRecord(record=raw) for member, raw in records.items()}
     return bootstrap.send(host, node, messages) if messages else ()
@@ -88,7 +89,8 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
         # A member may have lost a later record, which it got as a learner. That member still knows
         # the later epoch, and would reject this record.
         stale = expired or (lost and record.epoch < state.bootstrap_log.epoch)
-        is_for_all = record.state is RecordState.EXISTING and record.replaces is None  # (D5)
+        # The record of the signer's own replacement is sent to nobody (D2).
+        is_for_all = record.state is RecordState.EXISTING and record.replaces is None
         if not lacking or (is_for_all and not stale):
             return raw, lacking
     raw = sign(host, node, listed)

@@ -188,7 +188,7 @@ def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult
             return nothing("this member is the leader, and is defragmented after the others")
     _refuse_small_disk(node.name, own, host.machine.free_bytes(host.paths.etcd_data.parent))
     what = "the defragmentation of this member"
-    waiting = data_copy.until_sent(host, node, what) or restart.in_turn(  # (E5)
+    waiting = data_copy.until_sent(host, node, what) or restart.in_turn(
         host, node, lambda: _defragment(host, LOCALHOST, LOCALHOST, node.name), what=what
     )
     if waiting is not None:

@@ -5,10 +5,10 @@ revision (3.5.16-4+deb13u1). So a pass records the package's versions in /run. T
 other members read that record, and run neither apt nor dpkg.
 
 Invariants:
-(P1) The running version is the version that was installed when this start of etcd was first seen.
-     So `refresh` must be called before a package is installed without a restart.
-(P2) A pass queries apt only after its indexes, its preferences or the installed packages have
-     changed, or after the last query has failed. keel never downloads an index.
+* The running version is the version that was installed when this start of etcd was first seen. So
+  `refresh` must be called before a package is installed without a restart.
+* A pass queries apt only after its indexes, its preferences or the installed packages have changed,
+  or after the last query has failed. keel never downloads an index.
 """
 
 from collections.abc import Callable, Iterable
@@ -103,7 +103,7 @@ def _observe(
     # first is never paired with an old version.
     invocation_id = (unit or host.units.state(ETCD_UNIT)).invocation_id
     stamp = host.machine.apt_stamp()
-    if before is not None and before.apt_stamp == stamp:  # (P2)
+    if before is not None and before.apt_stamp == stamp:
         installed, available = before.versions.installed, before.versions.available
         held_back = before.held_back
     elif installed := host.machine.installed_version(SERVER):
@@ -116,7 +116,8 @@ def _observe(
     else:
         return None
     running = installed
-    if before is not None and before.invocation_id == invocation_id:  # (P1)
+    # etcd has not restarted, so it still runs the version of that time.
+    if before is not None and before.invocation_id == invocation_id:
         running = before.versions.running
     versions = Versions(running=running, installed=installed, available=available)
     return PackageRecord(

@@ -1,12 +1,12 @@
 """Decides the signer's next change to etcd's members: add, promote or remove a learner. Pure.
 
 Invariants:
-(L1) There is at most one learner. The other nodes wait in a queue, in the order of their grants.
-(L2) A learner is added only if its node responded in this pass, and every voter is healthy.
-(L3) A learner is promoted only if it passes keel.mesh.etcd.cluster.learner_promotion.
-(L4) A learner that has not started after an hour is removed, and goes to the end of the queue.
-(L5) A learner that has started is never removed by this plan, however slow it is. If it has not
-     responded for a day while another node is waiting, it is reported to the operator.
+* There is at most one learner. The other nodes wait in a queue, in the order of their grants.
+* A learner is added only if its node responded in this pass, and every voter is healthy.
+* A learner is promoted only if it passes keel.mesh.etcd.cluster.learner_promotion.
+* (L1) A learner that has not started after an hour is removed, and goes to the end of the queue.
+* (L2) A learner that has started is never removed by this plan, however slow it is. If it has not
+  responded for a day while another node is waiting, it is reported to the operator.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -105,7 +105,7 @@ def _plan_addition(view: ScaleView) -> AddLearner | Waiting:
 
 
 def silent_learner(view: ScaleView, now: datetime) -> ClusterMember | None:
-    """Return the learner if it has not responded for a day while another node is waiting (L5)."""
+    """Return the learner if it has not responded for a day while another node is waiting (L2)."""
     learner = view.learner
     if learner is None or not learner.started or not view.line or learner.health:
         return None
@@ -113,7 +113,7 @@ def silent_learner(view: ScaleView, now: datetime) -> ClusterMember | None:
 
 
 def in_order(ready: Iterable[Candidate], log: LearnerLog) -> tuple[Candidate, ...]:
-    """Move the nodes that were removed from etcd to the end of the queue (L4)."""
+    """Move the nodes that were removed from etcd to the end of the queue (L1)."""
     rank = {retired.key: number for number, retired in enumerate(log.former, 1)}
     return tuple(sorted(ready, key=lambda node: rank.get(node.member.key, 0)))
 

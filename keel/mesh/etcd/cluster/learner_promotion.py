@@ -4,9 +4,9 @@ etcd's own check is not enough: 3.5.16 promotes a learner that is dead, and the 
 voter that cannot vote. The caller requires a learner to pass this check twice in a row.
 
 Invariants:
-(P1) Only a current member of the mesh is promoted.
-(P2) The learner responds, has a leader, and is at most MAX_LAG entries behind that leader.
-(P3) Every voter responds and has a leader.
+* Only a current member of the mesh is promoted.
+* The learner responds, has a leader, and is at most MAX_LAG entries behind that leader.
+* Every voter responds and has a leader.
 """
 
 from collections.abc import Sequence

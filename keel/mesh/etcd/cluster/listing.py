@@ -45,7 +45,7 @@ class MemberList(Struct, frozen=True, kw_only=True):
 
 
 def remedy_for(why: str) -> str:
-    """Return the way out if every voter refuses (keel.mesh.etcd.cluster.member_list, C5).
+    """Return the way out if every voter refuses (keel.mesh.etcd.cluster.member_list).
 
     The signer sends a waiting member only the text `why`, and no code. So these words are part of
     the protocol, and must stay the same in every version.

@@ -3,15 +3,15 @@
 A change returns the new list, or a Waiting that says why `what` could not be done yet.
 
 Invariants:
-(C1) A change first reads the list linearizably. A change that is already made is not requested.
-(C2) A change may have been made although its response was lost. So the list is read again, and only
-     the list decides whether the change succeeded.
-(C3) A change goes to this node's etcd, or else to the first of `others` that serves. A promotion
-     goes to the leader, because a follower would hide the reason for a refusal.
-(C4) A member is identified by its ID or by the address in its peer URL, never by the URL's text.
-(C5) A change that one voter refuses as unhealthy goes to the other voters. After an outage, etcd
-     can count a connected peer as inactive until their connection breaks again: a message from the
-     time of the outage has failed after the new connection was made (seen in 3.5.16).
+* (C1) A change first reads the list linearizably. A change that is already made is not requested.
+* (C2) A change may have been made although its response was lost. So the list is read again, and
+  only the list decides whether the change succeeded.
+* A change goes to this node's etcd, or else to the first of `others` that serves. A promotion goes
+  to the leader, because a follower would hide the reason for a refusal.
+* A member is identified by its ID or by the address in its peer URL, never by the URL's text.
+* (C3) A change that one voter refuses as unhealthy goes to the other voters. After an outage, etcd
+  can count a connected peer as inactive until their connection breaks again: a message from the
+  time of the outage has failed after the new connection was made (seen in 3.5.16).
 """
 
 import contextlib
@@ -287,7 +287,7 @@ def _change(
 
 
 def _request(host: Host, etcds: Etcds, request: Callable[[EtcdApi], object]) -> str:
-    """Send the request (C5). Return the reason to give if the list then lacks the change."""
+    """Send the request (C3). Return the reason to give if the list then lacks the change."""
     for at in etcds:
         try:
             with etcd_of(host, at) as etcd:

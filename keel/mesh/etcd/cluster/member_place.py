@@ -4,15 +4,15 @@ A node outside the cluster asks for its position in the learner queue. A member 
 corrupt or restored asks for a replacement (`keel mesh etcd recover`).
 
 Invariants:
-(M1) The request for a replacement is on disk before the signer acts on it. Without that request, no
-     record except that of a reset makes a member move aside data that has served.
-(M2) The request is saved only after the signer has accepted a dry run, so a refusal of the command
-     leaves no request behind.
-(M3) The tend repeats the request until the signer's record is stored, or etcd is serving again.
-(M4) A machine that is known to be a copy cannot request a replacement, which would remove the
-     original from etcd.
-(M5) A replacement always ends in the signer's cluster. A member may be in another cluster if the
-     members that a reset declared dead have gone on without learning of that reset.
+* The request for a replacement is on disk before the signer acts on it. Without that request, no
+  record except that of a reset makes a member move aside data that has served.
+* The request is saved only after the signer has accepted a dry run, so a refusal of the command
+  leaves no request behind.
+* The tend repeats the request until the signer's record is stored, or etcd is serving again.
+* A machine that is known to be a copy cannot request a replacement, which would remove the original
+  from etcd.
+* (M1) A replacement always ends in the signer's cluster. A member may be in another cluster if the
+  members that a reset declared dead have gone on without learning of that reset.
 """
 
 from datetime import timedelta
@@ -110,11 +110,12 @@ def recover(host: Host, spec: Spec, node: Node) -> Done[str] | Waiting:
             raise Refused("replace-not-capable", *unable)
         if (wait := machine_check.wait_before_start(host, node)) is machine_check.IS_COPY:
             later = "if the other machine is off by now, run this command again after five minutes"
-            raise Refused("replace-on-copy", wait.why, Remedy.of(wait.remedy, later))  # (M4)
+            raise Refused("replace-on-copy", wait.why, Remedy.of(wait.remedy, later))
         replacement_checks.refuse_replacing(host, serves=local_status.serves(host, patiently=True))
         clock_check.refuse_wrong_clock(host)
         if host.dry_run or not savereceived.wants_replacement(host, node.key):
-            answer = _ask_signer(host, node, dry_run=True)  # (M2)
+            # A refusal must leave no request behind.
+            answer = _ask_signer(host, node, dry_run=True)
             host.begin(Plan(steps=(*answer.steps, *OWN_STEPS)))
             daily.before_change(host)
             _enqueue(host, Wanted.REPLACE, node.key, "the operator requested the replacement")
@@ -159,7 +160,7 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
 
 
 def _leave_other_cluster(state: State, raw: bytes) -> None:
-    """Abandon this node's cluster if the signer's record is of another cluster (M5)."""
+    """Abandon this node's cluster if the signer's record is of another cluster (M1)."""
     host, cluster = state.host, state.cluster
     if cluster.formation in (None, savereceived.parse_record(raw).formation):
         return

@@ -1,17 +1,17 @@
 """etcd's part of a removal from the mesh: the checks before, and the change of the list after.
 
 Invariants:
-(R1) The quorum is checked before anything changes, by keel.mesh.etcd.cluster.quorum_policy. If no
-     etcd gives a list, the check assumes the least favorable list that fits what this node knows.
-(R2) A member leaves etcd's list last, after its removal is in the roster and its WireGuard peer is
-     gone. A revocation would not cut the member off, because it closes no open connection.
-(R3) As an exception to R2, one of two voters leaves etcd's list first, while both can still agree.
-(R4) A local block, or a vote that has no majority yet, never changes etcd's list.
-(R5) Any member of etcd completes a removal that is in the roster. It removes one member at a time,
-     and reads the list again after each.
-(R6) Two removals on opposite sides of a partition must not end the cluster together. So a removal
-     without a quorum is refused while an unreachable member with precedence could make the other.
-     Only --end-cluster overrides that refusal.
+* (R1) The quorum is checked before anything changes, by keel.mesh.etcd.cluster.quorum_policy. If no
+  etcd gives a list, the check assumes the least favorable list that fits what this node knows.
+* A member leaves etcd's list last, after its removal is in the roster and its WireGuard peer is
+  gone. A revocation would not cut the member off, because it closes no open connection.
+* (R2) As an exception, one of two voters leaves etcd's list first, while both can still agree.
+* A local block, or a vote that has no majority yet, never changes etcd's list.
+* Any member of etcd completes a removal that is in the roster. It removes one member at a time, and
+  reads the list again after each.
+* (R3) Two removals on opposite sides of a partition must not end the cluster together. So a removal
+  without a quorum is refused while an unreachable member with precedence could make the other. Only
+  --end-cluster overrides that refusal.
 """
 
 from collections.abc import Callable, Sequence
@@ -73,7 +73,7 @@ def check_removal(
 ) -> datetime | None:
     """Refuse a removal that endangers the quorum. Otherwise warn of its cost, and take a snapshot.
 
-    One of two voters has left etcd's list when this function returns (R3). `command` is the
+    One of two voters has left etcd's list when this function returns (R2). `command` is the
     operator's command without the override options. Returns the time of the snapshot.
     """
     state = State(host, node)
@@ -111,7 +111,7 @@ def check_removal(
 
 
 def leave_last_of_two(host: Host, node: Node) -> None:
-    """Remove this leaving node from etcd if it has become one of two voters since the check (R3).
+    """Remove this leaving node from etcd if it has become one of two voters since the check (R2).
 
     That happens if another removal ran at the same time. `node` is the state from before the leave.
     The other members do not respond to this node's probes any more.
@@ -128,7 +128,7 @@ def leave_last_of_two(host: Host, node: Node) -> None:
 def _refuse_concurrent(
     host: Host, node: Node, members: Sequence[ClusterMember], subject: Member
 ) -> None:
-    """Refuse a removal that could end the cluster together with a removal elsewhere (R6).
+    """Refuse a removal that could end the cluster together with a removal elsewhere (R3).
 
     A member that is nearer to the founder has precedence. So the nearest member may always proceed,
     and any other member only while it can reach the nearer ones.
@@ -291,7 +291,7 @@ def _revoke(host: Host, node: Node, key: SigningKey, name: str) -> str | Waiting
 
 
 def _remove_one_of_two(host: Host, members: Sequence[ClusterMember], subject: Member) -> None:
-    """Remove one of two voters from etcd's list (R3).
+    """Remove one of two voters from etcd's list (R2).
 
     A leader that removes itself gets the error "leader changed" before the list shows the removal,
     so the removal is retried.

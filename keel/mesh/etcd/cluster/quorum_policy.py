@@ -4,14 +4,14 @@ etcd's list cannot change without a quorum of that list. So a careless removal f
 stop the cluster permanently.
 
 Invariants:
-(X1) `plan` removes only members that the roster has removed from the mesh.
-(X2) A voter may be removed only while the other healthy voters are a quorum of the current list.
-     (X4) and (X5) are the exceptions. A learner may always be removed.
-(X3) A removed member never counts towards that quorum: its WireGuard peer may go at any moment.
-(X4) One of two voters is removed only with the operator's consent, while both are healthy. If the
-     mesh has already removed that voter, `plan` tries for as long as the other voter has a leader.
-(X5) The operator may accept a loss of the quorum. The voters that stay in the mesh, running or not,
-     must then still be a quorum of the list, unless the operator also ends the cluster.
+* `plan` removes only members that the roster has removed from the mesh.
+* A voter may be removed only while the other healthy voters are a quorum of the current list. There
+  are two exceptions (X2, X3). A learner may always be removed.
+* (X1) A removed member never counts towards that quorum: its WireGuard peer may go at any moment.
+* (X2) One of two voters is removed only with the operator's consent, while both are healthy. If the
+  mesh has already removed that voter, `plan` tries for as long as the other voter has a leader.
+* (X3) The operator may accept a loss of the quorum. The voters that stay in the mesh, running or
+  not, must then still be a quorum of the list, unless the operator also ends the cluster.
 """
 
 from collections.abc import Sequence
@@ -178,7 +178,7 @@ def plan(members: Sequence[ClusterMember]) -> tuple[list[ClusterMember], tuple[W
     voters = _voters(members)
     removed = [member for member in members if member.removed]
     removed.sort(key=lambda member: (not member.learner, member.healthy, member.id))
-    # With two voters, the removal is tried while there is still a leader (X4).
+    # With two voters, the removal is tried while there is still a leader (X2).
     needed = 1 if len(voters) == 2 else quorum(members)
     can_go = [m for m in removed if m.learner or len(_healthy_others(members, m)) >= needed]
     missing = _names([voter for voter in voters if not voter.healthy and not voter.removed])
@@ -201,7 +201,7 @@ def removed_addresses(roster: Roster, view: View) -> dict[IPv6Address, SigningKe
 
 
 def _healthy_others(members: Sequence[ClusterMember], leaver: ClusterMember) -> list[ClusterMember]:
-    """Return the other healthy voters that are still in the mesh (X3)."""
+    """Return the other healthy voters that are still in the mesh (X1)."""
     return [m for m in _voters(members) if m != leaver and m.healthy and not m.removed]
 
 

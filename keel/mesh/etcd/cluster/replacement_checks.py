@@ -1,10 +1,10 @@
 """The checks before the signer replaces a member that has lost its data.
 
 Invariants:
-(K1) A voter is replaced only if its etcd is not serving, the other healthy voters are a quorum, and
-     no difference is found in their data.
-(K2) No check depends on another repair. In particular, a learner never causes a refusal, because
-     the learner's promotion may be waiting for this replacement.
+* (K1) A voter is replaced only if its etcd is not serving, the other healthy voters are a quorum,
+  and no difference is found in their data.
+* No check depends on another repair. In particular, a learner never causes a refusal, because the
+  learner's promotion may be waiting for this replacement.
 """
 
 from collections.abc import Sequence

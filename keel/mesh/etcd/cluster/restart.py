@@ -1,27 +1,27 @@
 """Restarts or otherwise interrupts a serving etcd, one voter at a time.
 
 Two voters that are down at the same time can cost the quorum. One restart can also cost it,
-if the other two voters have no path to each other (S2).
+if the other two voters have no path to each other (S1).
 
 Invariants:
-(S1) `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A
-     voter that does not respond has not consented. `restart_now` bypasses this rule.
-(S2) A voter consents only if its own etcd is serving, and it has no request of its own. With
-     three or more voters, it must also reach a quorum that does not include the asking member.
-(S3) A member saves its request before it asks. So of two members that ask at the same time, at most
-     one proceeds. If both are refused, the member with the lower ID retries first.
-(S4) A consent expires after PERMISSION_SECONDS, counted from before the request.
-(S5) A member without a leader first waits for one, because the leader may be restarting. If no
-     leader appears, the member is not part of a quorum and needs no consent. Nor does a learner.
-     Nor does an etcd that is down: its unit is not active, or it keeps refusing connections.
-(S6) etcd is never stopped for a restart if the start guard would refuse the start because of this
-     node's files, unit, address or quota.
-(S7) An etcd whose requests time out, or which rejects keel, may be serving. So it needs the same
-     consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
-(S8) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script that
-     repeats the command would keep a slow etcd from ever serving.
-(S9) `in_turn` interrupts no etcd that receives or sends a copy of the data, unless the operator
-     declares that it hangs.
+* `in_turn` interrupts a voter that has a leader only with the consent of every other voter. A voter
+  that does not respond has not consented. `restart_now` bypasses this rule.
+* (S1) A voter consents only if its own etcd is serving, and it has no request of its own. With
+  three or more voters, it must also reach a quorum that does not include the asking member.
+* A member saves its request before it asks. So of two members that ask at the same time, at most
+  one proceeds. If both are refused, the member with the lower ID retries first.
+* A consent expires after PERMISSION_SECONDS, counted from before the request.
+* (S2) A member without a leader first waits for one, because the leader may be restarting. If no
+  leader appears, the member is not part of a quorum and needs no consent. Nor does a learner. Nor
+  does an etcd that is down: its unit is not active, or it keeps refusing connections.
+* etcd is never stopped for a restart if the start guard would refuse the start because of this
+  node's files, unit, address or quota.
+* (S3) An etcd whose requests time out, or which rejects keel, may be serving. So it needs the same
+  consent as a voter with a leader. Only the operator may declare that such an etcd hangs.
+* (S4) `keel mesh etcd restart` only waits for an etcd that is still starting. Otherwise a script
+  that repeats the command would keep a slow etcd from ever serving.
+* `in_turn` interrupts no etcd that receives or sends a copy of the data, unless the operator
+  declares that it hangs.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,7 +53,7 @@ from keel.unit_names import ETCD_UNIT
 
 RESTARTING = "the restart of this node's etcd"
 MAINTENANCE = "the maintenance of this node's etcd"
-PERMISSION_SECONDS = 30.0  # (S4)
+PERMISSION_SECONDS = 30.0
 REQUEST_SECONDS = 60.0
 """How long a member with a request refuses other members, unless its etcd serves again earlier."""
 SERVES_SECONDS = 60.0
@@ -88,7 +88,7 @@ class RestartRequest(Struct, frozen=True, kw_only=True):
 def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
     """Restart etcd, and wait until it serves. The caller holds the tend's lock and no other.
 
-    With `hung`, an etcd that does not respond needs no consent (S7).
+    With `hung`, an etcd that does not respond needs no consent (S3).
     """
     if host.dry_run:
         host.begin(preview(host, node, hung=hung))
@@ -97,7 +97,7 @@ def restart(host: Host, node: Node, *, hung: bool = False) -> Waiting | None:
 
 
 def is_starting(host: Host, node: Node) -> bool:
-    """Whether etcd is copying data, or has neither failed nor begun to serve after a start (S8)."""
+    """Whether etcd is copying data, or has neither failed nor begun to serve after a start (S4)."""
     unit = host.units.state(ETCD_UNIT)
     return unit.comes_up or data_copy.incoming(host, node, unit) is not None
 
@@ -150,7 +150,7 @@ def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
 
 
 def answer(request: Request) -> RestartAnswer:
-    """Handle the message `restart`: say whether the sender may interrupt its etcd (S2)."""
+    """Handle the message `restart`: say whether the sender may interrupt its etcd (S1)."""
     host = request.host
     asking = store.load_hint(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
@@ -160,7 +160,7 @@ def answer(request: Request) -> RestartAnswer:
 
 
 def _why_no_quorum(request: Request) -> str | None:
-    """Return why this voter would have no quorum without the sender, or None (S2).
+    """Return why this voter would have no quorum without the sender, or None (S1).
 
     All voters may be serving only because each of them reaches the sender, which is their leader.
     """
@@ -179,7 +179,7 @@ def _why_no_quorum(request: Request) -> str | None:
 
 
 def _own_status(host: Host) -> LocalStatus:
-    """Query this node's etcd. A voter without a leader first waits for one (S5).
+    """Query this node's etcd. A voter without a leader first waits for one (S2).
 
     That wait begins with etcd's first response, because a stall may have caused the election.
     """
@@ -195,13 +195,13 @@ def _own_status(host: Host) -> LocalStatus:
 
 
 def _ask_own(host: Host) -> LocalStatus:
-    """A stalled etcd is treated like one that does not respond (S7)."""
+    """A stalled etcd is treated like one that does not respond (S3)."""
     own = local_status.ask_patiently(host, listing=True)
     return LocalStatus(timed_out=True) if own.stalled else own
 
 
 def _needs_consent(own: LocalStatus, *, hung: bool) -> bool:
-    """Whether this node's etcd may be a part of the quorum (S5, S7)."""
+    """Whether this node's etcd may be a part of the quorum (S2, S3)."""
     if own.status is None:
         return own.requires_auth or (own.timed_out and not hung)
     return bool(own.status.leader) and not own.status.learner

@@ -4,15 +4,15 @@ Versions in this module are those of the package. They include Debian's revision
 update changes nothing else.
 
 Invariants:
-(U1) An upgrade begins only if every member of etcd is a healthy voter.
-(U2) Debian's package never restarts etcd (keel.mesh.etcd.cluster.etcd_install). keel restarts
-     etcd afterwards, with the other voters' consent (keel.mesh.etcd.cluster.restart).
-(U3) The leader is upgraded last. It transfers the leadership first, which avoids an election.
-(U4) A version is installed only if it can run beside the version of every member. A newer series is
-     installed only if this member's database marks no member as a learner.
-(U5) The running version is recorded before apt runs. So after an interruption the command still
-     knows that a restart is due.
-(U6) An installation that was interrupted is completed before etcd is restarted.
+* (U1) An upgrade begins only if every member of etcd is a healthy voter.
+* Debian's package never restarts etcd (keel.mesh.etcd.cluster.etcd_install). keel restarts etcd
+  afterwards, with the other voters' consent (keel.mesh.etcd.cluster.restart).
+* The leader is upgraded last. It transfers the leadership first, which avoids an election.
+* (U2) A version is installed only if it can run beside the version of every member. A newer series
+  is installed only if this member's database marks no member as a learner.
+* The running version is recorded before apt runs. So after an interruption the command still knows
+  that a restart is due.
+* An installation that was interrupted is completed before etcd is restarted.
 """
 
 from collections.abc import Sequence
@@ -80,7 +80,7 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
     running, installed = _versions(host, node, members, own)
     is_newer = host.machine.is_newer(offered, than=installed[own.name])
     gets = offered if is_newer else installed[own.name]
-    installs = is_newer or etcd_install.is_unfinished(host)  # (U6)
+    installs = is_newer or etcd_install.is_unfinished(host)
     behind = [name for name, version in running.items() if _is_behind(host, version, gets)]
     return Upgrade(
         members=members,
@@ -147,7 +147,8 @@ def upgrade(host: Host, node: Node, survey: Upgrade) -> Waiting | str:
     steps = plan(host, node, survey)
     if steps.waiting:
         raise restart.not_now(steps.waiting[0])
-    etcd_package.refresh(host)  # (U5)
+    # After an interruption, the recorded version shows that a restart is due.
+    etcd_package.refresh(host)
     if not steps:
         return survey.running[survey.own.name]
     daily.before_change(host)
@@ -211,7 +212,7 @@ def _refuse_leader_first(survey: Upgrade) -> None:
 
 
 def _refuse_learners(host: Host) -> None:
-    """Refuse a newer series while the database marks a voter as a learner (U4).
+    """Refuse a newer series while the database marks a voter as a learner (U2).
 
     etcd 3.5.16 leaves that mark after a promotion, and 3.6 relies on the mark. A newer 3.5 clears
     the mark. On the member that was upgraded last, it does so only after the others have restarted.

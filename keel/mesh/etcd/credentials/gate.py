@@ -1,14 +1,14 @@
 """Makes a rotation wait until every program uses a certificate of the root that remains.
 
 Invariants:
-(G1) A program is awaited while it has a valid certificate of the root that is being retired, until
-     its member reports that a certificate of the remaining root is in use.
-(G2) Installed files count as in use once the program's command has succeeded. Exported files count
-     once the operator has acknowledged them with the fingerprint of the remaining root.
-(G3) An acknowledgment is reset when the program gets a certificate of another root.
-(G4) The program's member stores these facts, so they survive the loss of the signer.
-(G5) keel does not print the fingerprint that it asks for. The operator has to read it from the
-     files. Only `credentials --bundle` prints the fingerprint of a root.
+* A program is awaited while it has a valid certificate of the root that is being retired, until its
+  member reports that a certificate of the remaining root is in use.
+* (G1) Installed files count as in use once the program's command has succeeded. Exported files
+  count once the operator has acknowledged them with the fingerprint of the remaining root.
+* An acknowledgment is reset when the program gets a certificate of another root.
+* The program's member stores these facts, so they survive the loss of the signer.
+* keel does not print the fingerprint that it asks for. The operator has to read it from the files.
+  Only `credentials --bundle` prints the fingerprint of a root.
 """
 
 import re
@@ -61,7 +61,8 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
                 f'install the new files of "{name}". In their directory, read the FINGERPRINT with'
                 f" `{READ_FINGERPRINT}`. Then acknowledge the files on {member}"
             )
-            remedy = f"{COMMAND} {name} --acknowledge FINGERPRINT"  # (G5)
+            # The operator must read the fingerprint from the files.
+            remedy = f"{COMMAND} {name} --acknowledge FINGERPRINT"
         else:
             why = (
                 f'create new credentials for "{name}" on {member}, because the newest ones are from'
@@ -76,7 +77,7 @@ def pending_programs(host: Host, node: Node, record: SigningRecord) -> tuple[Wai
 def acknowledge(host: Host, name: str, fingerprint: str) -> None:
     """Record that exported files are in use.
 
-    `fingerprint` identifies the first root in ca.pem (G2).
+    `fingerprint` identifies the first root in ca.pem (G1).
     """
     with store.between_passes(host):
         note = _check_acknowledgement(host, name, fingerprint)

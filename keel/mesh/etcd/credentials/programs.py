@@ -3,15 +3,15 @@
 keel keeps one note for each program. A function that changes a note needs the tend's lock.
 
 Invariants:
-(A1) The note says what is wanted, and every pass compares the files with the note. So the next pass
-     finishes an interrupted command.
-(A2) A renewal keeps the key, unless the key is lost or the root's key type changes. So the files
-     can be replaced one by one.
-(A3) A certificate is verified before it is stored or installed.
-(A4) A program's command runs as root. So it is stored in /etc/keel, where the channel cannot write.
-(A5) A revocation removes the files at once. The note stays until the signer has confirmed.
-(A6) The note keeps every unexpired certificate, and a revocation shows each of them to the signer.
-     A signer that came back from a backup lacks the later ones.
+* (A1) The note says what is wanted, and every pass compares the files with the note. So the next
+  pass finishes an interrupted command.
+* A renewal keeps the key, unless the key is lost or the root's key type changes. So the files can
+  be replaced one by one.
+* (A2) A certificate is verified before it is stored or installed.
+* A program's command runs as root. So it is stored in /etc/keel, where the channel cannot write.
+* (A3) A revocation removes the files at once. The note stays until the signer has confirmed.
+* (A4) The note keeps every unexpired certificate, and a revocation shows each of them to the
+  signer. A signer that came back from a backup lacks the later ones.
 """
 
 import hashlib
@@ -122,7 +122,7 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
 
 
 def with_certificate(note: files.CredentialNote, new: x509.Certificate) -> files.CredentialNote:
-    """Return the note with a new certificate (A6). The signer's clock decides what has expired."""
+    """Return the note with a new certificate (A4). The signer's clock decides what has expired."""
     known = map(certs.parse_certificate, filter(None, (note.certificate, *note.earlier)))
     earlier = (
         old for old in known if old != new and old.not_valid_after_utc > new.not_valid_before_utc
@@ -146,7 +146,7 @@ def _key(host: Host, name: str, kind: certs.Algorithm) -> Secret:
 def request_certificate(
     host: Host, node: Node, name: str | None, key: Secret
 ) -> x509.Certificate | Waiting:
-    """Get and verify a certificate for a program, or without `name` for etcd's client port (A3)."""
+    """Get and verify a certificate for a program, or without `name` for etcd's client port (A2)."""
     what = describe(name)
     if waiting := local_etcd.until_clock_trusted(host, node, what):
         return waiting
@@ -212,12 +212,13 @@ def ask_signer(
 
 
 def _revoke(host: Host, node: Node, name: str, note: files.CredentialNote) -> Waiting | None:
-    """Remove the files and keys at once, and the note once the signer has confirmed (A5)."""
+    """Remove the files and keys at once, and the note once the signer has confirmed (A3)."""
     host.files.remove(host.paths.installed_credential(name))
     for kind in certs.Algorithm:
         host.files.remove(host.paths.credential_key(name, kind))
     what = f"the revocation of the certificates of {name}"
-    for certificate in (note.certificate, *note.earlier):  # (A6)
+    # A signer that came back from a backup lacks the later certificates.
+    for certificate in (note.certificate, *note.earlier):
         body = messages.RevokeCredential(name=NodeName(name), certificate=certificate)
         answer = ask_signer(host, node, what, messages.REVOKE, body, RevokeAnswer)
         if isinstance(answer, Waiting):

@@ -1,15 +1,15 @@
 """The signer signs, revokes and lists the certificates of programs and of etcd's client ports.
 
 Invariants:
-(D1) A certificate is in the ledger before it is sent, so it can be revoked.
-(D2) A member gets, and revokes, only certificates for its own address. It gets them only while its
-     newest intermediate certificate is not revoked.
-(D3) A key belongs to one program of one member. A revoked key is not certified again, unless its
-     certificate was only superseded, as in a rollback.
-(D4) The number of certificates is limited for each member and for each branch of admissions, so
-     that the certificates of one branch fit in the CRL.
-(D5) The certificate of a client port has the name that the signer's roster gives the member, also
-     as NAME.keel, but only if no other member has that name.
+* A certificate is in the ledger before it is sent, so it can be revoked.
+* A member gets, and revokes, only certificates for its own address. It gets them only while its
+  newest intermediate certificate is not revoked.
+* A key belongs to one program of one member. A revoked key is not certified again, unless its
+  certificate was only superseded, as in a rollback.
+* The number of certificates is limited for each member and for each branch of admissions, so that
+  the certificates of one branch fit in the CRL.
+* The certificate of a client port has the name that the signer's roster gives the member, also as
+  NAME.keel, but only if no other member has that name.
 """
 
 from collections.abc import Mapping
@@ -70,7 +70,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     unexpired = unexpired_credentials(ledger, now, member.address)
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
     node = store.require(host)
-    own_name = member.name if node.view.has_own_name(member) else ""  # (D5)
+    own_name = member.name if node.view.has_own_name(member) else ""
     hosts = [] if name else profile.server_names(node.mesh, own_name, in_domain=True)
     # After a lost answer, send the same certificate again. Only the newest certificate qualifies,
     # because a rotation judges a program by that certificate.

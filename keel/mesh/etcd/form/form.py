@@ -5,16 +5,17 @@ runs a pass of `keel mesh etcd tend`, which bootstraps the cluster. After an int
 command continues from the state that it finds.
 
 Invariants:
-(F1) The order is: reserve all members, create the root, issue certificates, release the members.
-     No pass of the etcd timer runs on this node during these steps.
-(F2) The root is created under the lock under which this node renews its own reservation. So a
-     command that was suspended creates no root after this node has accepted another root.
-(F3) If one reservation fails, the command releases every member that it has asked. A member that
-     misses the release is free again after ten minutes.
-(F4) Once the root exists, this node keeps its own reservation until all certificates are delivered.
-     The root is provisional while that reservation exists and no other member trusts the root.
-(F5) Only a provisional root is moved aside, and only if a member trusts another root. The directory
-     `roots` is moved last, so that the next run completes an interrupted move.
+* The order is: reserve all members, create the root, issue certificates, release the members. No
+  pass of the etcd timer runs on this node during these steps.
+* (F1) The root is created under the lock under which this node renews its own reservation. So a
+  command that was suspended creates no root after this node has accepted another root.
+* (F2) If one reservation fails, the command releases every member that it has asked. A member that
+  misses the release is free again after ten minutes.
+* (F3) Once the root exists, this node keeps its own reservation until all certificates are
+  delivered. The root is provisional while that reservation exists and no other member trusts the
+  root.
+* (F4) Only a provisional root is moved aside, and only if a member trusts another root. The
+  directory `roots` is moved last, so that the next run completes an interrupted move.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -46,7 +47,7 @@ from keel.types import SigningKey
 
 ROOT_CREATED = "etcd/root g1 created"  # programs match this entry of `changed`
 ROOT_FILES = ("intermediate", "leaf", "trust.pem", "crl.der", "holder", "grants.jsonl", "roots")
-"""The files that depend on a root, in the order in which they are moved aside (F5)."""
+"""The files that depend on a root, in the order in which they are moved aside (F4)."""
 
 
 def preview(
@@ -123,7 +124,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
 
 
 def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str, Member]) -> None:
-    """Reserve the members in the given order. After the first failure, release them all (F3)."""
+    """Reserve the members in the given order. After the first failure, release them all (F2)."""
     asked: list[Member] = []
     for done, name in enumerate(names):
         host.console.waiting(f"Reserving members: {done} of {len(names)} done, waiting for {name}")
@@ -147,7 +148,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
 
 
 def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bool) -> None:
-    """Release the members. An unfinished run that has a root keeps this node reserved (F4)."""
+    """Release the members. An unfinished run that has a root keeps this node reserved (F3)."""
     asked = dict.fromkeys(reserved, Reserve(release=True))
     rpc.call_all(host, node, asked, RESERVE, ReserveAnswer, timeout_seconds=PROBE_SECONDS)
     if finished or State(host).authority is None:
@@ -156,7 +157,7 @@ def _release(host: Host, node: Node, reserved: Iterable[Member], *, finished: bo
 
 
 def _make_root(host: Host) -> None:
-    """Renew this node's reservation, and create the root under the same lock (F2).
+    """Renew this node's reservation, and create the root under the same lock (F1).
 
     The reservation may have expired while this command was suspended, and another node may have
     created a root since then.

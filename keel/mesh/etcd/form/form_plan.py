@@ -1,16 +1,16 @@
 """Plans `keel mesh etcd form`. Pure; keel.mesh.etcd.form.form executes the plan.
 
 Invariants:
-(P1) All refusals of this module are raised before the first step.
-(P2) No cluster is planned while a member that may be able to run etcd does not respond, unless the
-     operator leaves that member out. A member that responds cannot be left out.
-(P3) While this node has no root, or only a provisional root, the plan first reserves every ready
-     member, in order of address. If two nodes run the command at once, one of them is refused at
-     the first member that they share.
-(P4) No plan is made while a member trusts another root, or is in a cluster that this node's
-     bootstrap log does not list.
-(P5) A bootstrap has three members: the signer, and the two ready members that got their
-     certificates first. The other members join later, as learners.
+* All refusals of this module are raised before the first step.
+* (P1) No cluster is planned while a member that may be able to run etcd does not respond, unless
+  the operator leaves that member out. A member that responds cannot be left out.
+* While this node has no root, or only a provisional root, the plan first reserves every ready
+  member, in order of address. If two nodes run the command at once, one of them is refused at the
+  first member that they share.
+* No plan is made while a member trusts another root, or is in a cluster that this node's bootstrap
+  log does not list.
+* (P2) A bootstrap has three members: the signer, and the two ready members that got their
+  certificates first. The other members join later, as learners.
 """
 
 from collections.abc import Iterable
@@ -113,7 +113,7 @@ def decide(view: FormView) -> Plan:
     preparation = _prepare(view, ready)
     if view.begun:
         return Plan.of(preparation, Plan(waiting=(UNDER_WAY,)))
-    # The bootstrap chooses its members in this order (P5).
+    # The bootstrap chooses its members in this order (P2).
     by_grant = sorted(ready, key=lambda peer: (peer.granted_since or NEVER, peer.address))
     later = by_grant[BOOTSTRAP_SIZE - 1 :]
     first = _names((view, *(peer for peer in ready if peer not in later)))
@@ -230,7 +230,7 @@ def _check_count(view: FormView, ready: list[Peer]) -> None:
 
 
 def _check_silent(view: FormView) -> None:
-    """A member that responds cannot be left out, because it may know a reason to refuse (P2)."""
+    """A member that responds cannot be left out, because it may know a reason to refuse (P1)."""
     if answering := _names(peer for peer in view.peers if peer.answer and peer.key in view.without):
         raise Refused(
             "form-without-answers",

@@ -1,13 +1,13 @@
 """Stops this node's etcd when its data is corrupt, so that etcd serves no wrong values.
 
 Invariants:
-(K1) keel stops only this node's etcd, and only while etcd's corruption alarm is raised.
-(K2) keel stops etcd only if more than half of all voters have the same data, and this member's data
-     differs. Those voters are a quorum without this member. An alarm alone is not enough, because
-     etcd may name the wrong member (https://github.com/etcd-io/etcd/issues/14849).
-(K3) The member raises the alarm under its own ID before it stops. The other members then know which
-     member to replace, although they cannot query its hash any more.
-(K4) The data is moved aside and never deleted. So neither a boot nor a reset uses the data again.
+* keel stops only this node's etcd, and only while etcd's corruption alarm is raised.
+* keel stops etcd only if more than half of all voters have the same data, and this member's data
+  differs. Those voters are a quorum without this member. An alarm alone is not enough, because etcd
+  may name the wrong member (https://github.com/etcd-io/etcd/issues/14849).
+* The member raises the alarm under its own ID before it stops. The other members then know which
+  member to replace, although they cannot query its hash any more.
+* The data is moved aside and never deleted. So neither a boot nor a reset uses the data again.
 
 The order is: raise the alarm, stop etcd, move the data. If a pass is killed before the data has
 moved, the next pass starts etcd, and the check is repeated.

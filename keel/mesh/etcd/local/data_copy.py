@@ -5,14 +5,14 @@ leader's log still has all missed writes, the member gets those instead. Over a 
 can take hours, during which the member looks like one that hangs.
 
 Invariants:
-(C1) `incoming` is the only answer to whether this member is copying. A copy counts only while it
-     has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
-(C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
-     the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
-(C3) A growing copy of the database counts even if etcd times out, or if a name or the total is
-     unknown. A growing log counts only if etcd confirms the copy, because every start writes to the
-     log. Missing such a copy loses nothing, because a restart keeps the received entries.
-(C4) A member rejects a database from a former leader, so keel may interrupt such a copy.
+* (C1) `incoming` is the only answer to whether this member is copying. A copy counts only while it
+  has written to the disk within PROGRESS_SECONDS, so a copy that hangs is reported as a fault.
+* (C2) etcd cannot resume a copy of the database. So keel interrupts neither end of a copy, unless
+  the operator declares that etcd hangs, the leader must change, or a stolen root is replaced.
+* (C3) A growing copy of the database counts even if etcd times out, or if a name or the total is
+  unknown. A growing log counts only if etcd confirms the copy, because every start writes to the
+  log. Missing such a copy loses nothing, because a restart keeps the received entries.
+* A member rejects a database from a former leader, so keel may interrupt such a copy.
 """
 
 from collections.abc import Iterable
@@ -65,7 +65,8 @@ def incoming(host: Host, node: Node, unit: UnitState | None = None) -> DataCopy 
             if unit.active == "activating" and _growing(host, host.paths.etcd_log, suffix=".wal"):
                 return _of_log(host, node)
         except EtcdError as error:
-            if database and error.grpc_code == GrpcCode.DEADLINE:  # (C3)
+            # A growing database counts even if etcd times out (C3).
+            if database and error.grpc_code == GrpcCode.DEADLINE:
                 return DataCopy(received_bytes=host.snapshots.size(database))
     return None
 
@@ -156,7 +157,7 @@ def _addresses(host: Host, at: IPv6Address) -> dict[int, IPv6Address]:
     try:
         listed = host.etcd_at(at).peer_port_members(timeout_seconds=ASK_SECONDS)
     except EtcdError:
-        return {}  # (C3)
+        return {}
     return {member.id: member.address for member in listed if member.address}
 
 
@@ -168,7 +169,7 @@ def until_copied(host: Host, node: Node, what: str) -> Waiting | None:
     sending = until_sent(host, node, what)
     own = local_status.status(host) if sending else None
     is_follower = own is not None and own.leader not in (0, own.member_id)
-    return None if is_follower else sending  # (C4)
+    return None if is_follower else sending  # A member rejects the database of a former leader.
 
 
 def until_sent(host: Host, node: Node, what: str) -> Waiting | None:

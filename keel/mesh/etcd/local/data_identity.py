@@ -4,10 +4,10 @@ The marker file is stored beside the data directory. So the marker still looks v
 operator has replaced the directory, and the data itself must be checked.
 
 Invariants:
-(D1) The cluster ID in the data is the ID that the signer's cluster record names.
-(D2) Once this member has served, the member ID in the data is the ID with which it served.
-(D3) Once this member has served, the log in the data contains an election. `etcdutl snapshot
-     restore` with keel's token and members reproduces both IDs, but writes no election.
+* The cluster ID in the data is the ID that the signer's cluster record names.
+* Once this member has served, the member ID in the data is the ID with which it served.
+* Once this member has served, the log in the data contains an election. `etcdutl snapshot restore`
+  with keel's token and members reproduces both IDs, but writes no election.
 """
 
 from keel.mesh.etcd.ids import id_text

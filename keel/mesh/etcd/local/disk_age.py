@@ -8,20 +8,20 @@ etcd's data may be on a disk of its own, which can be restored alone. So the dat
 count too, and cluster.json remembers the marker's count.
 
 Invariants:
-(A1) The count only rises: by one after a start of etcd, by one each hour, and by (A5). While this
-     node has a clone, each pass counts too.
-(A2) Except for (A5), the count rises only while etcd is running, and never on a disk that is known
-     to be restored. etcd must also have a leader, and the roster must have caught up after a boot,
-     unless this node has a clone that must fall behind.
-(A3) The count is on disk before it is published. Otherwise a crash could leave the other members
-     with a higher count, and the disk would look restored.
-(A4) A remembered count is accepted only from a self record that this node has signed.
-(A5) A member that abandons its data, in a replacement or a reset, raises its count above every
-     earlier count.
-(A6) `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
-     not depend on which members respond.
-(A7) The marker gets a count before cluster.json does, and is read after cluster.json. So neither a
-     crash nor a concurrent count makes current data look restored.
+* The count only rises: by one after a start of etcd, by one each hour, and by a jump when the
+  member abandons its data. While this node has a clone, each pass counts too.
+* Except for that jump, the count rises only while etcd is running, and never on a disk that is
+  known to be restored. etcd must also have a leader, and the roster must have caught up after a
+  boot, unless this node has a clone that must fall behind.
+* The count is on disk before it is published. Otherwise a crash could leave the other members with
+  a higher count, and the disk would look restored.
+* A remembered count is accepted only from a self record that this node has signed.
+* (A1) A member that abandons its data, in a replacement or a reset, raises its count above every
+  earlier count.
+* `is_restored` is the only comparison. The proof stays in this node's roster, so the answer does
+  not depend on which members respond.
+* (A2) The marker gets a count before cluster.json does, and is read after cluster.json. So neither
+  a crash nor a concurrent count makes current data look restored.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def _note_lost_records(host: Host, node: Node) -> None:
 
 def _has_old_data(host: Host) -> bool:
     """The data may also be from before a replacement or a reset. keel 0.10 wrote no count."""
-    cluster = files.load_cluster(host)  # (A7)
+    cluster = files.load_cluster(host)  # The marker must be read after cluster.json (A2).
     marker = files.load_marker(host)
     if marker is None or cluster.stage is not Stage.FORMED:
         return False  # Other rules refuse such data, or move it aside.
@@ -104,7 +104,7 @@ def count_disk_age(state: State) -> StepResult:
 
 
 def outrun_all(host: Host, node: Node) -> None:
-    """Raise the count above any that a member may remember (A5). The caller holds the lock.
+    """Raise the count above any that a member may remember (A1). The caller holds the lock.
 
     A member that is away may later prove that this disk was once restored. No count rises as fast
     as the clock's seconds.
@@ -125,7 +125,7 @@ def _lacks_notes(state: State) -> bool:
 
 
 def _mark_data(host: Host, status: EtcdStatus, count: int) -> None:
-    """Write the count into the data's marker, and then into cluster.json (A7).
+    """Write the count into the data's marker, and then into cluster.json (A2).
 
     A write to a disk that hangs would stop the pass before its alerts. So etcd must first complete
     a write there, and the lock is not held meanwhile.

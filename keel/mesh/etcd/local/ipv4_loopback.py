@@ -3,10 +3,10 @@
 etcd exits if one of its addresses is in use, and 127.0.0.1:2379 is the default of every other etcd.
 
 Invariants:
-(V1) `keel spec apply` refuses the setting while another program has the port.
-(V2) A pass adds the address to etcd.env only while the port is free.
-(V3) The start guard removes the address from etcd.env if a program has taken the port since. So a
-     taken port never keeps a member from voting.
+* (V1) `keel spec apply` refuses the setting while another program has the port.
+* (V2) A pass adds the address to etcd.env only while the port is free.
+* The start guard removes the address from etcd.env if a program has taken the port since. So a
+  taken port never keeps a member from voting.
 """
 
 from keel.errors import Refused

@@ -5,12 +5,12 @@ whether the original still runs (keel.mesh.node.clone_watch), which is too long 
 A copy that keeps a MAC address is not delayed, and the original may then need a recovery.
 
 Invariants:
-(M1) etcd waits only if the cluster is formed, and this machine shares no identifier with the
-     machine on which etcd last served.
-(M2) On such a machine etcd does not start while another machine signs with this node's key.
-(M3) On such a machine etcd starts only after this node has announced itself and has waited for five
-     minutes. The exceptions are a node that reaches no member, and so cannot announce itself, and
-     a machine on which etcd has served since the boot.
+* etcd waits only if the cluster is formed, and this machine shares no identifier with the machine
+  on which etcd last served.
+* On such a machine etcd does not start while another machine signs with this node's key.
+* (M1) On such a machine etcd starts only after this node has announced itself and has waited for
+  five minutes. The exceptions are a node that reaches no member, and so cannot announce itself, and
+  a machine on which etcd has served since the boot.
 """
 
 from keel.mesh.etcdstate import Stage, files
@@ -53,7 +53,7 @@ def wait_before_start(host: Host, node: Node, *, is_cut_off: bool = False) -> Wa
     """Return the reason why etcd must not start on this machine yet, or None.
 
     `is_cut_off` means that no member responds. A node that has not announced itself since the boot
-    would then wait forever (M3).
+    would then wait forever (M1).
     """
     last = files.load_disk_age(host).machine
     if not last or files.load_cluster(host).stage is not Stage.FORMED:

@@ -135,7 +135,7 @@ def unusable_in_cluster(state: State, own: EtcdStatus | None) -> Refused | None:
     statuses = [own, *others.values()]
     refusal = unusable(state, max(statuses, key=lambda status: status.db_size_bytes))
     if refusal is None and own.leader and not any(map(_leads, statuses)):
-        return _size_unknown(stated)  # (U3)
+        return _size_unknown(stated)  # No answer does not show that the data fits.
     return refusal
 
 
@@ -175,7 +175,7 @@ def refuse_restart(host: Host, quota_mb: int | None, others: Collection[IPv6Addr
     if outgrown := _find_outgrown(host, quota_mb, statuses):
         raise outgrown.refusal()
     if is_lowered and own.leader and not any(map(_leads, (own, *statuses.values()))):
-        raise _size_unknown(quota_mb)  # (U3)
+        raise _size_unknown(quota_mb)
 
 
 def _is_lowered(host: Host, quota_mb: int) -> bool:

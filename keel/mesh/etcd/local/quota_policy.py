@@ -4,10 +4,10 @@ Every member applies every write, and a member whose database exceeds its own qu
 that stops the writes of all members. So the smallest quota limits the cluster, even a learner's.
 
 Invariants:
-(Q1) A member without a quota of its own takes the largest of the default and the quotas that the
-     other members state, in their spec or with `systemctl edit`. So no stated quota is larger.
-(Q2) A quota is lowered only while the database is known to fit. That is judged again in each pass,
-     because the database may grow before etcd's next start.
+* (Q1) A member without a quota of its own takes the largest of the default and the quotas that the
+  other members state, in their spec or with `systemctl edit`. So no stated quota is larger.
+* A quota is lowered only while the database is known to fit. That is judged again in each pass,
+  because the database may grow before etcd's next start.
 """
 
 from collections.abc import Iterable
@@ -30,7 +30,7 @@ def choose(
     wanted: int, *, is_stated: bool, installed: int, running: int, size_bytes: int | None
 ) -> int:
     """Return the quota in MB for etcd's next start. `size_bytes` is None if the size is unknown."""
-    if size_bytes is None:  # (Q2)
+    if size_bytes is None:
         return max(wanted, installed)
     if percent(wanted, size_bytes) < (NEARLY_FULL_PERCENT if is_stated else ROOMY_PERCENT):
         return wanted

@@ -4,22 +4,22 @@ The guard collects the facts for keel.mesh.etcd.local.start_policy, which decide
 start. Then the guard installs the files that etcd loads.
 
 Invariants:
-(S1) The guard writes the marker and etcd's files only after the policy has allowed the start.
-(S2) The marker is on disk before etcd creates any data. So the next start recognizes that data.
-(S3) The installed files follow from keel's state and from the verified cluster record. If the
-     record is lost, the guard keeps the installed settings, and installs only the TLS files.
-(S4) etcd-loaded.json is written last, and only for a real start of the unit. So the file shows
-     whether the running etcd passed the guard, and which settings it loaded.
-(S5) The guard takes no option from the spec. It keeps those that the installed etcd.env has,
-     except for 127.0.0.1 while another program has that port.
-(S6) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
-     program that reads it, and the installation of a package makes no restart due.
-(S7) etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
-(S8) Only the first query goes to all members. So silent members cost a start one timeout together.
-(S9) A failed write never prevents a start with data, unless one of etcd's files is missing. The
-     cluster may need this voter, and etcd's data may be on another disk.
-(S10) `refuse_next_start` makes each check of the guard that needs no other member. So keel does not
-     stop an etcd that the guard would keep down.
+* The guard writes the marker and etcd's files only after the policy has allowed the start.
+* The marker is on disk before etcd creates any data. So the next start recognizes that data.
+* The installed files follow from keel's state and from the verified cluster record. If the record
+  is lost, the guard keeps the installed settings, and installs only the TLS files.
+* etcd-loaded.json is written last, and only for a real start of the unit. So the file shows whether
+  the running etcd passed the guard, and which settings it loaded.
+* (S1) The guard takes no option from the spec. It keeps those that the installed etcd.env has,
+  except for 127.0.0.1 while another program has that port.
+* (S2) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
+  program that reads it, and the installation of a package makes no restart due.
+* etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
+* Only the first query goes to all members. So silent members cost a start one timeout together.
+* A failed write never prevents a start with data, unless one of etcd's files is missing. The
+  cluster may need this voter, and etcd's data may be on another disk.
+* `refuse_next_start` makes each check of the guard that needs no other member. So keel does not
+  stop an etcd that the guard would keep down.
 """
 
 import hashlib
@@ -104,7 +104,7 @@ def guard(
                 break
     view = _ask_peers(host, view, peers)
     allowed = judge_start(view, host.clock.now())
-    quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)  # (S7)
+    quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
@@ -112,7 +112,8 @@ def guard(
     is_running = bool(unit.main_pid)
     options = installed_options(host) if is_running else _options_for_start(host)
     initial = allowed.state if is_empty else None
-    version = None if is_running else _installed_version(host)  # (S6)
+    # Only a start adapts etcd.env to the installed series.
+    version = None if is_running else _installed_version(host)
     wanted = files_to_install(State(host), view.address, initial, options=options, version=version)
     if not wanted and env:  # the record is lost, but etcd must not run without its CRL
         wanted = _tls_files(State(host), view.address) | {ENV_FILE: env}
@@ -147,7 +148,8 @@ def _record_start(host: Host, invocation: str, *, has_data: bool) -> None:
     except DiskTrouble as trouble:
         if not has_data:
             raise
-        host.console.say(f"etcd starts without a record of this check: {trouble.summary()}")  # (S9)
+        # A failed write must not prevent the start, because the cluster may need this voter.
+        host.console.say(f"etcd starts without a record of this check: {trouble.summary()}")
         with suppress(DiskTrouble):  # The settings of the previous run would make a restart due.
             host.files.remove(host.paths.etcd_loaded)
 
@@ -168,7 +170,7 @@ def installed_options(host: Host) -> Etcd:
 
 
 def _options_for_start(host: Host) -> Etcd:
-    """Leave out 127.0.0.1 if that port is taken, because etcd would exit (S5)."""
+    """Leave out 127.0.0.1 if that port is taken, because etcd would exit (S1)."""
     options = installed_options(host)
     if options.ipv4_loopback is Switch.OFF:
         return options
@@ -398,7 +400,7 @@ def files_to_install(
 ) -> dict[str, Secret]:
     """Return the files for /etc/etcd/keel. `initial` overrides the initial cluster state.
 
-    `version` is that of the etcd which is about to start (S6).
+    `version` is that of the etcd which is about to start (S2).
     """
     record = savereceived.current_record(state)
     leaves = state.leaves

@@ -1,20 +1,20 @@
 """Decides whether etcd may start. Pure; keel.mesh.etcd.local.start_guard collects the facts.
 
 Invariants:
-(G1) etcd starts with existing data only if the marker names this member's formation and attempt,
-     and the IDs in the data are this member's (keel.mesh.etcd.local.data_identity).
-(G2) etcd starts as `new` only without data, and only if no other member of the bootstrap reports
-     that it ever had a leader. Otherwise this member may start as `existing`, provided that the
-     running cluster lists it as never started. That state joins a cluster, but cannot create one.
-(G3) etcd never starts without data once this member has served. Two wiped members of three would
-     otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
-(G4) etcd does not start from a disk that is older than the other members remember, or with data
-     that is older than keel's state. Such a member has forgotten writes that it acknowledged
-     (keel.mesh.etcd.local.disk_age).
-(G5) etcd does not start with data on a node that knows that it was removed, or on a machine that
-     may be a copy of a running member (keel.mesh.etcd.local.machine_check).
-(G6) etcd does not start with harmful changes to its unit, without its mesh address, or with an
-     invalid member certificate. An outdated revocation list does not prevent a start.
+* etcd starts with existing data only if the marker names this member's formation and attempt, and
+  the IDs in the data are this member's (keel.mesh.etcd.local.data_identity).
+* etcd starts as `new` only without data, and only if no other member of the bootstrap reports that
+  it ever had a leader. Otherwise this member may start as `existing`, provided that the running
+  cluster lists it as never started. That state joins a cluster, but cannot create one.
+* etcd never starts without data once this member has served. Two wiped members of three would
+  otherwise form a healthy, empty cluster. A directory without a write-ahead log has no data.
+* etcd does not start from a disk that is older than the other members remember, or with data that
+  is older than keel's state. Such a member has forgotten writes that it acknowledged
+  (keel.mesh.etcd.local.disk_age).
+* etcd does not start with data on a node that knows that it was removed, or on a machine that may
+  be a copy of a running member (keel.mesh.etcd.local.machine_check).
+* etcd does not start with harmful changes to its unit, without its mesh address, or with an invalid
+  member certificate. An outdated revocation list does not prevent a start.
 
 The operator reads a refusal in etcd's journal. So each refusal says that etcd cannot start, gives
 the reason, and names the next command. systemd retries a refused start every five seconds.

@@ -7,12 +7,12 @@ that changes no key.
 Every sync imports this module, so the module must not import the PKI.
 
 Invariants:
-(W1) A voter serves only if it names a leader, and has applied an entry within RECENT_SECONDS.
-(W2) The evidence expires by itself, because a disk that hangs can stop keel's own passes too.
-(W3) Old evidence alone proves no fault. The voter is then tested again.
-(W4) A slow voter passes the test if it applies any entry meanwhile, and the sync waits as long as
-     etcd does.
-(W5) A step that will rely on a voter needs new evidence, and calls `is_working`.
+* A voter serves only if it names a leader, and has applied an entry within RECENT_SECONDS.
+* The evidence expires by itself, because a disk that hangs can stop keel's own passes too.
+* Old evidence alone proves no fault. The voter is then tested again.
+* A slow voter passes the test if it applies any entry meanwhile, and the sync waits as long as etcd
+  does.
+* A step that will rely on a voter needs new evidence, and calls `is_working`.
 """
 
 from contextlib import suppress
@@ -36,7 +36,8 @@ def is_working(etcd: EtcdApi, applied_index: int, seconds: float = TEST_SECONDS)
         etcd.commit_noop(timeout_seconds=seconds)
         return True
     with suppress(EtcdError):
-        return etcd.status(timeout_seconds=PROGRESS_SECONDS).applied_index > applied_index  # (W4)
+        # A slow voter passes if it has applied any entry.
+        return etcd.status(timeout_seconds=PROGRESS_SECONDS).applied_index > applied_index
     return False
 
 
@@ -54,7 +55,8 @@ def is_stalled(host: Host, own: EtcdStatus, seconds: float = TEST_SECONDS) -> bo
     """Whether this node's etcd names a leader, but does no work."""
     if not _claims_to_vote(own) or has_worked_recently(host):
         return False
-    return not is_working(host.etcd_at(LOCALHOST), own.applied_index, seconds)  # (W3)
+    # Old evidence proves no fault, so the voter is tested again.
+    return not is_working(host.etcd_at(LOCALHOST), own.applied_index, seconds)
 
 
 def _claims_to_vote(own: EtcdStatus) -> bool:

@@ -1,16 +1,16 @@
 """A member's part in a rotation is to make its etcd match the signing record.
 
 Invariants:
-(E1) A member reports that it is done only if a TLS handshake shows that its running etcd trusts the
-     required roots, and serves a certificate of the signing root. Files alone are no proof.
-(E2) A member restarts etcd, or closes its connections, only when the other voters agree
-     (keel.mesh.etcd.cluster.restart). The exception is `replace-ca-now`, where a member restarts
-     etcd as soon as it has certificates of the new root.
-(E3) A rollback needs no restart, because every etcd still trusts the old root. The abandoned root
-     stays loaded until the next restart. Its certificates are revoked and its key is removed.
-(E4) A member is not done while the command of one of its programs has yet to succeed.
-(E5) An etcd that started with outdated roots is restarted even if it has never served. The other
-     members reject such an etcd, so it would wait for a quorum forever.
+* (E1) A member reports that it is done only if a TLS handshake shows that its running etcd trusts
+  the required roots, and serves a certificate of the signing root. Files alone are no proof.
+* (E2) A member restarts etcd, or closes its connections, only when the other voters agree
+  (keel.mesh.etcd.cluster.restart). The exception is `replace-ca-now`, where a member restarts etcd
+  as soon as it has certificates of the new root.
+* (E3) A rollback needs no restart, because every etcd still trusts the old root. The abandoned root
+  stays loaded until the next restart. Its certificates are revoked and its key is removed.
+* A member is not done while the command of one of its programs has yet to succeed.
+* (E4) An etcd that started with outdated roots is restarted even if it has never served. The other
+  members reject such an etcd, so it would wait for a quorum forever.
 """
 
 import itertools
@@ -80,7 +80,7 @@ def follow(state: State) -> StepResult:
 
 
 def _cannot_form(state: State, record: SigningRecord) -> bool:
-    """Whether this node's etcd is starting for the first time, and has outdated roots (E5)."""
+    """Whether this node's etcd is starting for the first time, and has outdated roots (E4)."""
     if state.cluster.stage is not Stage.STARTING:
         return False
     etcd = state.host.etcd_at(state.node.address)
@@ -147,7 +147,7 @@ def _roots_match(record: SigningRecord, accepted: frozenset[bytes]) -> bool:
 
 
 def _has_loaded_roots(host: Host, node: Node, record: SigningRecord) -> bool:
-    """Check the peer port first, because the client port responds only after a quorum (E5)."""
+    """Check the peer port first, because the client port responds only after a quorum (E4)."""
     etcd = host.etcd_at(node.address)
     return all(
         _roots_match(record, accepted_by(timeout_seconds=renew.HANDSHAKE_SECONDS))

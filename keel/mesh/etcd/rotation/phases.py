@@ -1,16 +1,16 @@
 """Derives a rotation's phase and next step from the signing record and the members' answers.
 
 `replace-ca-now` and the replacement of a lost signer can write a record by which a new root signs
-at once. W1, W2 and W6 do not apply to such a record.
+at once. With such a record, the new root waits for nothing before it signs.
 
 Invariants:
-(W1) The new root signs only after every member of etcd trusts it.
-(W2) The new root signs members' certificates only after every program uses a certificate of the new
-     root.
-(W3) No automatic step drops the old root. That is the operator's decision.
-(W4) A rollback stops trusting the new root only when no member and no program needs that root.
-(W5) A root's key is removed only after the signing record has stopped naming that root.
-(W6) The new root signs only after another member has a copy of its key, if the mesh keeps copies.
+* The new root signs only after every member of etcd trusts it.
+* The new root signs members' certificates only after every program uses a certificate of the new
+  root.
+* No automatic step drops the old root. That is the operator's decision.
+* A rollback stops trusting the new root only when no member and no program needs that root.
+* A root's key is removed only after the signing record has stopped naming that root.
+* The new root signs only after another member has a copy of its key, if the mesh keeps copies.
 """
 
 from datetime import datetime
@@ -21,7 +21,7 @@ from msgspec import Struct
 from keel.mesh.membership.records import Direction, SigningRecord
 from keel.outcome import Waiting
 
-COPY = "the recovery copy"  # the subject of the wait for W6
+COPY = "the recovery copy"  # the subject of the wait for a copy of the new root's key
 OPERATOR = "you to replace exported certificates"  # follows "waiting for"
 
 

@@ -3,20 +3,20 @@
 keel.mesh.etcd.rotation.phases decides when each automatic step is due.
 
 Invariants:
-(O1) Each step that changes trust is one new signing record. The phase is derived from that record,
-     so any later pass continues an interrupted rotation.
-(O2) The signer asks the members without holding the lock. So it takes a step only if the signing
-     record has not changed since.
-(O3) The members to wait for come from a member list that etcd's quorum confirms. A member that is
-     offline is awaited until it is removed.
-(O4) `rotate-ca` drops the old root only when no member and no program needs that root.
-     `replace-ca-now` drops the old root at once.
-(O5) A signer never uses the number of one of its roots again, not even after a rollback.
-(O6) A rollback revokes all certificates of the new root before the record stops naming that root.
-(O7) `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can
-     only be verified until then, and its entries must not be lost.
-(O8) In a mesh with a recovery key, a new root signs only after another member has stored the root's
-     key (keel.mesh.etcd.rotation.root_copy). `replace-ca-now` waits for that only briefly.
+* Each step that changes trust is one new signing record. The phase is derived from that record, so
+  any later pass continues an interrupted rotation.
+* (O1) The signer asks the members without holding the lock. So it takes a step only if the signing
+  record has not changed since.
+* (O2) The members to wait for come from a member list that etcd's quorum confirms. A member that is
+  offline is awaited until it is removed.
+* (O3) `rotate-ca` drops the old root only when no member and no program needs that root.
+  `replace-ca-now` drops the old root at once.
+* A signer never uses the number of one of its roots again, not even after a rollback.
+* A rollback revokes all certificates of the new root before the record stops naming that root.
+* `replace-ca-now` signs a CRL with the new root before it writes the record. The old CRL can only
+  be verified until then, and its entries must not be lost.
+* (O4) In a mesh with a recovery key, a new root signs only after another member has stored the
+  root's key (keel.mesh.etcd.rotation.root_copy). `replace-ca-now` waits for that only briefly.
 """
 
 from collections.abc import Callable, Iterator
@@ -167,7 +167,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
 
 
 def drop_old(host: Host, node: Node) -> None:
-    """Stop trusting the old root (O4)."""
+    """Stop trusting the old root (O3)."""
     status = _require_open(host, node)
     record = status.record
     if record is None or status.phase is not RotationPhase.SWITCHED or status.waiting:
@@ -238,7 +238,7 @@ def replace_now(
 
     This needs no leader and no answer from a member. If the command is repeated soon, and before
     all members have followed, it creates no further root. `typed` is the name that the operator
-    gave as confirmation. `copy_key` gets the new root's number before the root is published (O8).
+    gave as confirmation. `copy_key` gets the new root's number before the root is published (O4).
     Returns the certificates that the operator must create again.
     """
     require_ready(State(host, node))
@@ -273,7 +273,8 @@ def replace_now(
     # A rotation may have taken a step during the wait, so the record is read again.
     with _deciding(host, files.load_signing_record(host)) as node:
         signing.require_signer(host)
-        revocation.issue(host, node, root=root)  # (O7)
+        # The old CRL can be verified only until the record is written.
+        revocation.issue(host, node, root=root)
         decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
     return ending
 
@@ -310,7 +311,7 @@ def require_ready(state: State) -> None:
 
 @contextmanager
 def _deciding(host: Host, record: SigningRecord | None) -> Iterator[Node]:
-    """Hold the lock while the caller replaces `record` (O2), then publish the new record."""
+    """Hold the lock while the caller replaces `record` (O1), then publish the new record."""
     with store.locked(host):
         if files.load_signing_record(host) != record:
             raise Refused(
@@ -345,7 +346,7 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
 
 
 def _etcd_members(host: Host, node: Node) -> list[Member]:
-    """Return etcd's members. An outdated list could lack a member to wait for (O3)."""
+    """Return etcd's members. An outdated list could lack a member to wait for (O2)."""
     capable = [peer.address for peer in health_probe.capable_others(node)]
     result = member_list.read_list(host, capable)
     if isinstance(result, member_list.NoQuorum):

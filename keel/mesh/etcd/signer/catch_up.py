@@ -3,16 +3,16 @@
 keel.mesh.etcd.ca.stale_signer detects a restored disk, and suspends signing with a note on disk.
 
 Invariants:
-(U1) Signing resumes only after more than half of the other members that can run etcd have answered,
-     or after the signer that handed over has answered. Answers from earlier passes count. A
-     replaced signer counts as if it had answered. Before a reset of etcd, the members that are
-     offline are not awaited (`before_reset`). A member has answered only if it has also reported
-     the certificates of its programs and of its client port.
-(U2) From another member, only what a trusted root signed is accepted as evidence.
-(U3) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
-     exception is a root that replaces the others at once: etcd loads it with its new certificates.
-(U4) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
-     removed last, so the next pass repeats an interrupted catch-up.
+* Signing resumes only after more than half of the other members that can run etcd have answered, or
+  after the signer that handed over has answered. Answers from earlier passes count. A replaced
+  signer counts as if it had answered. Before a reset of etcd, the members that are offline are not
+  awaited (`before_reset`). A member has answered only if it has also reported the certificates of
+  its programs and of its client port.
+* From another member, only what a trusted root signed is accepted as evidence.
+* (U1) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
+  exception is a root that replaces the others at once: etcd loads it with its new certificates.
+* (U2) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
+  removed last, so the next pass repeats an interrupted catch-up.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping
@@ -122,7 +122,7 @@ def before_reset(host: Host, node: Node) -> None:
 
 
 def _until_root_loaded(host: Host, node: Node, members: Iterable[Member]) -> Waiting | None:
-    """Wait for a running etcd that has not loaded the signing root (U3)."""
+    """Wait for a running etcd that has not loaded the signing root (U1)."""
     record = files.load_signing_record(host)
     if record is not None and record.direction is Direction.NOW:
         return None
@@ -288,7 +288,7 @@ def _merge_crl(host: Host, raw: bytes | None) -> int:
 
 
 def _resume_signing(host: Host, node: Node, note: Restored) -> int:
-    """Raise the epoch and the CRL's number above all evidence, then remove the note (U4)."""
+    """Raise the epoch and the CRL's number above all evidence, then remove the note (U2)."""
     log = files.load_bootstrap_log(host)
     epoch = max(log.epoch, note.epoch) + SKIPPED_CLUSTER_EPOCHS
     host.save(host.paths.bootstrap_log, replace(log, epoch=epoch))

@@ -4,15 +4,16 @@ With an export or the old signer's disk, the same root continues to sign. Withou
 replaces the old root as in a rotation (keel.mesh.etcd.rotation), but with no rollback.
 
 Invariants:
-(X1) An export is always encrypted, and never overwrites a file.
-(X2) A signer that responds is not replaced. The check is repeated after the passphrase was entered.
-(X3) Signing is suspended before the new signing record is written. So the new signer grants nothing
-     before it has caught up (keel.mesh.etcd.signer.catch_up).
-(X4) `signer replace` creates a new root only if every other member that can run etcd would accept
-     that root: the old signer is removed, and each of those members responds and has this node as
-     a trust root. With the recovery key, keel.mesh.recovery.takeover needs no trust roots.
-(X5) If the old signer died before every member had a certificate of its last root, the new root
-     replaces all roots at once. Such a member could not restart etcd to load a second root.
+* (X1) An export is always encrypted, and never overwrites a file.
+* (X2) A signer that responds is not replaced. The check is repeated after the passphrase was
+  entered.
+* (X3) Signing is suspended before the new signing record is written. So the new signer grants
+  nothing before it has caught up (keel.mesh.etcd.signer.catch_up).
+* (X4) `signer replace` creates a new root only if every other member that can run etcd would accept
+  that root: the old signer is removed, and each of those members responds and has this node as a
+  trust root. With the recovery key, keel.mesh.recovery.takeover needs no trust roots.
+* If the old signer died before every member had a certificate of its last root, the new root
+  replaces all roots at once. Such a member could not restart etcd to load a second root.
 """
 
 import errno
@@ -205,7 +206,8 @@ def begin_new_root(host: Host, node: Node) -> Direction:
     previous = _require_signer_gone(host, node)
     root = f"g{next_generation(host, node)}"
     answers = _refuse_unwanted(host, node, previous)
-    if behind := _with_replaced_root(State(host, node), answers):  # (X5)
+    # Such a member could not restart etcd to load a second root.
+    if behind := _with_replaced_root(State(host, node), answers):
         _begin_at_once(host, node, behind)
         return Direction.NOW
     restart = "restart etcd on one member at a time, so that it trusts both roots"
@@ -267,7 +269,7 @@ def replace_root_now(host: Host) -> None:
         new = signing.make_generation(host, node, number, certs.algorithm_of(old))
         roots = (new.certificate,)
         raw = signer_record.draft(host, node, new, roots=roots, direction=Direction.NOW, skip=skip)
-        stale_signer.suspend_signing(host)  # (X3)
+        stale_signer.suspend_signing(host)  # The new signer must catch up before it signs.
         # The old CRL can only be verified until the record is written, and its entries must stay.
         revocation.issue(host, node, root=new)
         host.files.write(host.paths.signing, raw)

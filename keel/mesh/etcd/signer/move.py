@@ -8,17 +8,17 @@ The steps, in order:
 4. The old signer removes its keys.
 
 Invariants:
-(H1) There are never two signers. The draft has no effect before step 2, and the old signer stops
-     signing with the same write that puts the draft in force.
-(H2) The keys are never lost. The old signer keeps them until the new signer has confirmed, and
-     sends them again if the staged files have expired.
-(H3) The old signer stores the draft only if its files have not changed since it sent them. So the
-     new signer's ledger is complete.
-(H4) The draft changes nothing but the signer, and is a record that the members will accept.
-(H5) The files are encrypted to the receiver's WireGuard key. No message makes a signer send them
-     in a form that a member can decrypt.
-(H6) In a mesh with a recovery key, the old signer keeps an encrypted copy of its files. So the keys
-     can be recovered if the new signer dies before it has made a copy.
+* There are never two signers. The draft has no effect before step 2, and the old signer stops
+  signing with the same write that puts the draft in force.
+* (H1) The keys are never lost. The old signer keeps them until the new signer has confirmed, and
+  sends them again if the staged files have expired.
+* (H2) The old signer stores the draft only if its files have not changed since it sent them. So the
+  new signer's ledger is complete.
+* (H3) The draft changes nothing but the signer, and is a record that the members will accept.
+* The files are encrypted to the receiver's WireGuard key. No message makes a signer send them in a
+  form that a member can decrypt.
+* (H4) In a mesh with a recovery key, the old signer keeps an encrypted copy of its files. So the
+  keys can be recovered if the new signer dies before it has made a copy.
 """
 
 from collections.abc import Callable
@@ -76,7 +76,7 @@ def move(
 ) -> Waiting | None:
     """Move the signer to the member `to`, or resume an interrupted move.
 
-    `copy_files` makes the encrypted copy (H6).
+    `copy_files` makes the encrypted copy (H4).
     """
     record = files.load_signing_envelope(host)
     resumes = to.key == signer.verified_signer(State(host)) != node.key
@@ -178,7 +178,7 @@ def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
     except PeerError as error:
         if error.reason != "signer-key-missing":
             raise
-        _send(host, node, to, signer_state.collect(host, node))  # The staged files expired (H2).
+        _send(host, node, to, signer_state.collect(host, node))  # The staged files expired (H1).
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)
 
 
@@ -191,7 +191,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
         raw = _send(host, node, to, state)
         with store.locked_node(host) as node:
             if signer_state.collect(host, node).files != state.files:
-                continue  # A certificate that the new ledger lacks could never be revoked (H3).
+                continue  # A certificate that the new ledger lacks could never be revoked (H2).
             if not _is_plain_takeover(host, node, to, raw):
                 problem = "sent a confirmation that does not match the requested move"
                 raise PeerError(to.display, "bad-answer", problem)
@@ -206,7 +206,7 @@ def _hand_over(host: Host, node: Node, to: Member) -> bytes:
 
 
 def _is_plain_takeover(host: Host, node: Node, to: Member, raw: bytes) -> bool:
-    """Return whether the members will accept the draft, and only the signer changes (H4).
+    """Return whether the members will accept the draft, and only the signer changes (H3).
 
     A member that has missed a step of a rotation can draft a valid record with outdated roots.
     """

@@ -4,13 +4,13 @@ A mesh has no signing record until its root is replaced or its signer moves.
 keel.mesh.etcd.signer.succession decides which record a node follows.
 
 Invariants:
-(R1) A record is signed by the node that it names, and by the root that it names as signing.
-(R2) A record is in force once it is on the signer's disk. Only then is it published in the roster,
-     so a signer never publishes a decision that a crash could make it forget.
-(R3) A record that no member could accept has no effect on the epoch of the next record.
-(R4) A node that replaces a lost signer skips epochs. So its record outranks the records that the
-     lost signer sent only to members that are offline now.
-(R5) After a node's first grant, only a signing record changes the roots that the node trusts.
+* A record is signed by the node that it names, and by the root that it names as signing.
+* (R1) A record is in force once it is on the signer's disk. Only then is it published in the
+  roster, so a signer never publishes a decision that a crash could make it forget.
+* (R2) A record that no member could accept has no effect on the epoch of the next record.
+* (R3) A node that replaces a lost signer skips epochs. So its record outranks the records that the
+  lost signer sent only to members that are offline now.
+* After a node's first grant, only a signing record changes the roots that the node trusts.
 """
 
 from collections.abc import Iterable
@@ -39,7 +39,7 @@ from keel.outcome import StepResult, done, nothing
 from keel.ports import Host
 
 MAX_SUCCESSOR_LEAD = 1000  # epochs; a rotation uses at most four
-SKIPPED_EPOCHS = 16  # more than a signer uses while it reaches only a few members (R4)
+SKIPPED_EPOCHS = 16  # more than a signer uses while it reaches only a few members (R3)
 
 
 def decide(
@@ -51,7 +51,7 @@ def decide(
     direction: Direction = Direction.FORWARD,
     programs: int | None = None,
 ) -> None:
-    """Put a record in force by which this node signs (R2). The caller holds the lock.
+    """Put a record in force by which this node signs (R1). The caller holds the lock.
 
     `follow` publishes the record.
     """
@@ -89,7 +89,7 @@ def draft(
 def next_epoch(host: Host, node: Node, *, limit: int = MAX_COUNTER) -> int:
     """Return an epoch above that of every record that a member could accept.
 
-    Any member can publish a record with any epoch, so other records do not count (R3). Raises
+    Any member can publish a record with any epoch, so other records do not count (R2). Raises
     Refused if the epoch would exceed `limit`.
     """
     state = State(host, node)
@@ -209,7 +209,7 @@ def follow(host: Host, confirmed: Iterable[SignerRecord] = ()) -> StepResult:
         if record is None:
             signing.check_first_key(State(host, node))
             return _unchanged(record)
-        envelopes = [files.load_signing_envelope(host) or b""]  # It may be unpublished (R2).
+        envelopes = [files.load_signing_envelope(host) or b""]  # It may be unpublished (R1).
         if record.ed25519 == node.key:
             signer_state.install(host)
             envelopes.append(_update_statement(host, node, record))

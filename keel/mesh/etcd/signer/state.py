@@ -1,13 +1,13 @@
 """Collects, stages and installs the signer's files: the roots' keys, the ledger and the logs.
 
 Invariants:
-(K1) Staged files are installed only after the signing record names this node.
-(K2) Signing is suspended before the first file is installed. The node signs only after it has
-     caught up (keel.mesh.etcd.signer.catch_up).
-(K3) The staged copy is removed last, and the node does not sign while that copy exists. So the next
-     pass repeats an interrupted installation.
-(K4) A staged file can only have one of the signer's file names, so it cannot overwrite other state.
-(K5) Staged keys are removed after an hour if no signing record names this node.
+* Staged files are installed only after the signing record names this node.
+* (K1) Signing is suspended before the first file is installed. The node signs only after it has
+  caught up (keel.mesh.etcd.signer.catch_up).
+* (K2) The staged copy is removed last, and the node does not sign while that copy exists. So the
+  next pass repeats an interrupted installation.
+* A staged file can only have one of the signer's file names, so it cannot overwrite other state.
+* (K3) Staged keys are removed after an hour if no signing record names this node.
 """
 
 import hashlib
@@ -101,11 +101,12 @@ def authorities(state: SignerState) -> tuple[certs.Authority, ...]:
 
 
 def install(host: Host) -> None:
-    """Install the staged files, if there are any (K2, K3). The caller holds the lock."""
+    """Install the staged files, if there are any (K1, K2). The caller holds the lock."""
     state = _load_staged(host)
     if state is None:
         return
-    stale_signer.suspend_signing(host, giver=state.signer)  # (K2)
+    # The node must catch up before it signs.
+    stale_signer.suspend_signing(host, giver=state.signer)
     for file in state.files:  # The keys come last.
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)
@@ -123,7 +124,7 @@ def _note_outdated(host: Host, state: SignerState) -> None:
 
 
 def discard_expired(host: Host) -> None:
-    """Remove staged keys for which no signing record arrived in time (K5)."""
+    """Remove staged keys for which no signing record arrived in time (K3)."""
     state = _load_staged(host)
     if state is not None and host.clock.now() - state.time > STAGED_FOR:
         host.files.remove(host.paths.signer_state)

@@ -82,7 +82,8 @@ def find_newer(state: State, confirmed: Iterable[SignerRecord] = ()) -> bytes | 
     starts = [(current, bundle.fingerprints(state.roots), lagging)]
     starts += [(named, _roots_of(named), True) for named in confirmed if named.epoch > epoch]
     for statement, trusted, lacks_record in starts:
-        for chain in (records, of_members):  # (A5)
+        # The record of a removed member must not hide a member's record (A5).
+        for chain in (records, of_members):
             if raw := _walk(state.node, chain, statement, trusted, lacks_record=lacks_record):
                 return raw
     return None

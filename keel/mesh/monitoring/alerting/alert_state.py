@@ -6,11 +6,11 @@ start, because the diagnosed cause changes while an outage lasts. The members do
 sends an alert, because they may be cut off from each other.
 
 Invariants:
-(I1) The alerts of one event form an incident: outages that begin together, and a cause with its
-     consequences. keel.mesh.monitoring.alerting.notices sends one message for an incident.
-(I2) The alerts of an outage are resolved together, unless some of them last much longer.
-(I3) A good result does not restart the delay of a warning that keeps returning. Its alert is
-     resolved only after a long pause, so an intermittent problem is one alert.
+* (I1) The alerts of one event form an incident: outages that begin together, and a cause with its
+  consequences. keel.mesh.monitoring.alerting.notices sends one message for an incident.
+* The alerts of an outage are resolved together, unless some of them last much longer.
+* A good result does not restart the delay of a warning that keeps returning. Its alert is resolved
+  only after a long pause, so an intermittent problem is one alert.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -124,7 +124,8 @@ def _opened(new: Alert, earlier: Recent | None) -> Alert:
     alert = replace(new, episodes=earlier.episodes + 1)
     if alert.episodes < INTERMITTENT:
         return alert
-    return replace(alert, since=earlier.since, returned=new.since)  # (I3)
+    # A warning that keeps returning does not restart its delay.
+    return replace(alert, since=earlier.since, returned=new.since)
 
 
 def _continued(old: Alert, new: Alert, now: datetime) -> Alert:
@@ -186,9 +187,11 @@ def _is_resolved(alert: Alert, alerts: Sequence[Alert], now: datetime) -> bool:
         return False
     if not alert.told:
         return True
-    if alert.episodes >= INTERMITTENT:  # (I3)
+    # An intermittent problem is resolved only after a long pause.
+    if alert.episodes >= INTERMITTENT:
         return abs(now - alert.cleared) >= PAUSE
-    goes_on = any(one.is_present and one.is_outage for one in siblings(alert, alerts))  # (I2)
+    # The alerts of an outage are resolved together.
+    goes_on = any(one.is_present and one.is_outage for one in siblings(alert, alerts))
     may_return = alert.episodes > 1 and not alert.is_outage
     return not (goes_on or may_return) or abs(now - alert.cleared) >= TOGETHER
 

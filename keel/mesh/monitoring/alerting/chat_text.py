@@ -3,10 +3,10 @@
 An alert may quote other members and other programs, so its text must stay text.
 
 Invariants:
-(T1) The body has no backticks, so it cannot end the code block that turns a service's markup off.
-(T2) The body mentions nobody, even at a service that has no option to turn mentions off.
-(T3) Title and body fit into Discord's 2000 characters, which is less than Slack accepts. The worst
-     news comes first, and the body says how many alerts it leaves out.
+* The body has no backticks, so it cannot end the code block that turns a service's markup off.
+* The body mentions nobody, even at a service that has no option to turn mentions off.
+* (T1) Title and body fit into Discord's 2000 characters, which is less than Slack accepts. The
+  worst news comes first, and the body says how many alerts it leaves out.
 """
 
 import html
@@ -46,7 +46,7 @@ def worst_news(notices: Sequence[Notice]) -> News:
 
 
 def body(notices: Sequence[Notice]) -> str:
-    """If the whole text is too long, leave out all hints but the first, and then alerts (T3)."""
+    """If the whole text is too long, leave out all hints but the first, and then alerts (T1)."""
     first, *others = _worst_first(notices)
     text = "\n\n".join(map(_with_hint, (first, *others)))
     shown = [_with_hint(first), *(_line(notice.text) for notice in others)]
@@ -88,7 +88,7 @@ def _line(text: str) -> str:
 
 def _harmless(text: str) -> str:
     printable = "".join(char if char.isprintable() else " " for char in text)
-    return _MENTION.sub("@\N{ZERO WIDTH SPACE}", printable.replace("`", "'"))  # (T1) (T2)
+    return _MENTION.sub("@\N{ZERO WIDTH SPACE}", printable.replace("`", "'"))
 
 
 def _for_slack(text: str) -> str:

@@ -4,12 +4,12 @@ An alert is raised after the delay of its code. A warning's own `at_once` overri
 channel is notified once, then once a day, and once more when the alert is resolved.
 
 Invariants:
-(M1) The first message of an incident has all of its alerts. A later alert of that incident waits
-     for the reminder, or for the resolution of the alerts that were sent. Only the journal gets
-     every alert when it is due.
-(M2) A channel that was unreachable until the problem was over gets only the resolution.
-(M3) A channel is never told about its own failure, because the news could only arrive once it is
-     no longer true.
+* (M1) The first message of an incident has all of its alerts. A later alert of that incident waits
+  for the reminder, or for the resolution of the alerts that were sent. Only the journal gets every
+  alert when it is due.
+* A channel that was unreachable until the problem was over gets only the resolution.
+* A channel is never told about its own failure, because the news could only arrive once it is no
+  longer true.
 """
 
 from collections.abc import Iterable, Sequence
@@ -65,14 +65,16 @@ def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
     wanted = [
         alert
         for alert in alerts.open
-        if not (is_failing and alert.key == NOT_SENT_KEY and channel not in alert.told)  # (M3)
+        # A channel is never told about its own failure.
+        if not (is_failing and alert.key == NOT_SENT_KEY and channel not in alert.told)
     ]
     events = {alert.key: _event(alert, wanted, channel, now) for alert in wanted}
     for alert in wanted:
         is_untold = alert.is_present and channel not in alert.told
         if is_untold and alert.code != Code.MEMBER_SUSPECT:  # That state lasts only seconds.
             others = {events[one.key] for one in siblings(alert, wanted)}
-            if not others.isdisjoint((Event.RAISED, Event.REMINDER)):  # (M1)
+            # The first message of an incident has all of its alerts.
+            if not others.isdisjoint((Event.RAISED, Event.REMINDER)):
                 events[alert.key] = Event.RAISED
     return tuple(Notice(event, alert) for alert in wanted if (event := events[alert.key]))
 
@@ -80,7 +82,8 @@ def due(alerts: Alerts, channel: str, now: datetime) -> tuple[Notice, ...]:
 def _event(alert: Alert, alerts: Sequence[Alert], channel: str, now: datetime) -> Event | None:
     sent = alert.told.get(channel)
     if alert.over is not None:
-        return Event.CLOSED if sent is not None or channel in alert.missed else None  # (M2)
+        # A channel that has missed the alert gets only its resolution.
+        return Event.CLOSED if sent is not None or channel in alert.missed else None
     if not alert.is_present:
         return None
     # abs() keeps a time that was recorded while the clock was ahead from delaying an alert.

@@ -4,17 +4,17 @@
 
 Invariants:
 
-(A1) An alert is stored before it is sent, and is marked as sent only after the channel has accepted
-     it. If the process is killed in between, the channel receives the alert twice.
-(A2) A channel that fails does not delay or stop the other channels. The failure itself becomes an
-     alert.
-(A3) A failure to write the metrics stops no alert, because the metrics are written last.
-(A4) A status that cannot be collected resolves no alert. Nor is an alert about space resolved
-     while that space cannot be seen, as after a power cut.
-(A5) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
-     stays in alerts.json, and is sent after the node has joined again.
-(A6) A delivery that failed while members were silent says nothing about the channel. Once they
-     respond again, the status leaves that failure out, unless the next attempt fails too.
+* An alert is stored before it is sent, and is marked as sent only after the channel has accepted
+  it. If the process is killed in between, the channel receives the alert twice.
+* A channel that fails does not delay or stop the other channels. The failure itself becomes an
+  alert.
+* A failure to write the metrics stops no alert, because the metrics are written last.
+* (A1) A status that cannot be collected resolves no alert. Nor is an alert about space resolved
+  while that space cannot be seen, as after a power cut.
+* (A2) A node that leaves the mesh resolves its alerts. A resolution that a channel has not accepted
+  stays in alerts.json, and is sent after the node has joined again.
+* A delivery that failed while members were silent says nothing about the channel. Once they respond
+  again, the status leaves that failure out, unless the next attempt fails too.
 """
 
 import hashlib
@@ -85,7 +85,7 @@ class _Found(Struct, frozen=True, kw_only=True):
     warnings: Sequence[Problem]
     gauges: Sequence[Gauge] = ()
     verdict: Verdict | None = None  # None if the status cannot be collected.
-    unmeasured: Sequence[tuple[Code, str]] = ()  # The codes and subjects of alerts (A4).
+    unmeasured: Sequence[tuple[Code, str]] = ()  # The codes and subjects of alerts (A1).
 
 
 def raise_alerts(state: State, failures: Failures) -> StepResult:
@@ -114,7 +114,7 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
             before,
             warnings,
             now,
-            complete=seen is not None,  # (A4)
+            complete=seen is not None,  # A status that could not be collected resolves no alert.
             unmeasured=found.unmeasured,
             etcd_serves=seen is not None and seen.etcd in SERVING,
         )
@@ -132,7 +132,8 @@ def raise_alerts(state: State, failures: Failures) -> StepResult:
         unit_failed = _has_unit_failed(host)
         host.units.start(ALERT_UNIT, block=False)
     last_pass.stamp(host, host.paths.alerts_checked)
-    write_textfile(host, now, warnings, found.gauges)  # (A3)
+    # The metrics are written last, so that their failure stops no alert.
+    write_textfile(host, now, warnings, found.gauges)
     _refuse_if_unsent(host, alerts, channels, unit_failed=unit_failed)
     if notices:
         return done("; ".join(notice.text for notice in notices))
@@ -279,13 +280,14 @@ def _note_delivery(
         store.save_anyway(host, host.paths.alerts, alerts)
         is_cut_off = any(one.is_present and one.code in SILENT_MEMBER for one in alerts.open)
         if not alerts.failing or (error is not None and is_cut_off):
-            store.save_hint(host, host.paths.delivery_excused, b"")  # (A6)
+            # A failure while members were silent says nothing about the channel.
+            store.save_hint(host, host.paths.delivery_excused, b"")
         elif error is not None:
             host.files.remove(host.paths.delivery_excused)
 
 
 def resolve_all(host: Host, spec: Spec) -> bool:
-    """Resolve every alert, and notify the channels (A5). A failure must not stop the leave.
+    """Resolve every alert, and notify the channels (A2). A failure must not stop the leave.
 
     Return False if a channel still has to be notified.
     """

@@ -4,8 +4,8 @@ The operator's shell has other rights and another environment than that unit. A 
 could therefore succeed although no real alert arrives.
 
 Invariants:
-(T1) Only keel-mesh-alert.service reports that a channel has accepted the test.
-(T2) The command withdraws its request when it ends, so that no test alert follows later.
+* Only keel-mesh-alert.service reports that a channel has accepted the test.
+* The command withdraws its request when it ends, so that no test alert follows later.
 """
 
 from contextlib import suppress
@@ -48,7 +48,8 @@ def request(host: Host, spec: Spec) -> Done[tuple[str, ...]] | Incomplete[tuple[
             host.save(host.paths.trial, Trial())
             trial = _run_unit(host)
         finally:
-            host.files.remove(host.paths.trial)  # (T2)
+            # No test alert may follow after the command has ended.
+            host.files.remove(host.paths.trial)
     if trial is None:
         return Incomplete(value=(), missing=(NOT_SENT,), remedy=notify.REMEDY)
     if trial.missing:

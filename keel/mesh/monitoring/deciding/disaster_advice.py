@@ -8,13 +8,13 @@ keel.mesh.replace.other_ways, keel.mesh.etcd.cluster.reset_checks, keel.mesh.etc
 keel.mesh.lifecycle.removal_policy and keel.mesh.lifecycle.stolen.
 
 Invariants:
-(N1) A command that removes a member or discards data has a condition that only a person can judge,
-     unless the command only completes what the operator has begun.
-(N2) A way to reach a member comes before its replacement, and a member behind a lost relay is not
-     replaced before a new relay runs. Two groups that replaced each other would form two clusters.
-(N3) No command is to be typed on a removed member, and no member is told to replace itself.
-(N4) Every command that changes something is data. A remark names only commands that read,
-     except in the remedies for a duplicate key and for another endpoint, which no program follows.
+* A command that removes a member or discards data has a condition that only a person can judge,
+  unless the command only completes what the operator has begun.
+* (N1) A way to reach a member comes before its replacement, and a member behind a lost relay is not
+  replaced before a new relay runs. Two groups that replaced each other would form two clusters.
+* No command is to be typed on a removed member, and no member is told to replace itself.
+* Every command that changes something is data. A remark names only commands that read, except in
+  the remedies for a duplicate key and for another endpoint, which no program follows.
 """
 
 from collections.abc import Callable, Collection
@@ -73,7 +73,7 @@ TABLE = (
     Row({*NEED_DATA, Code.ETCD_STARTING}, Situation.has_unusable_disk, members.repair_disk),
     Row(NEED_RECORDS, Situation.may_miss_records, members.sync_first),
     Row({Code.SIGNER_MOVED}, Situation.was_signer, etcd.join_as_new_member),
-    # Members that may be running come back first, because every repair needs them (N2).
+    # Members that may be running come back first, because every repair needs them (N1).
     Row(SILENT_MEMBER, Situation.is_heard, members.check_path),
     Row(NEED_RELAY, Situation.new_relay, members.reconnect),
     Row(NEED_RELAY, Situation.has_removed_relay, members.replace_removed_relay),

@@ -238,7 +238,7 @@ def recover_if_damaged(seen: Situation) -> Remedy:
 
 
 def recover_corrupt(seen: Situation) -> Remedy:
-    """etcd itself has judged this data, which is the exception to the table's N1."""
+    """etcd itself has judged this data, so discarding it needs no person's judgment."""
     return Remedy.of(run(RECOVER, on=seen.warning.subject), "the signer then clears the alarm")
 
 

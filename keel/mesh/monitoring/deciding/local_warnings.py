@@ -1,8 +1,8 @@
 """Decides the warnings for which this node needs no answer from another member. Pure.
 
 Invariants:
-(L1) Every state of a check but ok has the same warning code. Otherwise a check that alternates
-     between two states would resolve its own alert, or never raise one.
+* Every state of a check but ok has the same warning code. Otherwise a check that alternates between
+  two states would resolve its own alert, or never raise one.
 """
 
 from collections.abc import Iterable, Iterator
@@ -43,7 +43,7 @@ def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
             yield warn(Code.MEMBER_TOO_OLD, subject=member.display)
     yield from _unfinished_commands(mesh)
     yield from ipv4_warnings.warnings(spec, mesh)
-    if local.heartbeat_error:  # (keel.mesh.monitoring.observing.heartbeat, H2)
+    if local.heartbeat_error:
         yield warn(Code.HEARTBEAT_FAILED, detail=local.heartbeat_error)
     yield from failed_checks(mesh.checks)
     yield from _unloaded_tables(local)
@@ -119,7 +119,8 @@ def _describe_pending(change: pendingchange.PendingChange) -> str:
 def failed_checks(results: Iterable[CheckResult]) -> Iterator[Problem]:
     for result in failing(results):
         detail = f"{result.state}: {result.text}"
-        warning = warn(Code.CHECK_FAILED, subject=result.name, detail=detail)  # (L1)
+        # All states have one code, so that a check that alternates between them keeps its alert.
+        warning = warn(Code.CHECK_FAILED, subject=result.name, detail=detail)
         is_critical = result.state is CheckState.CRITICAL
         yield replace(warning, severity=Severity.CRITICAL if is_critical else Severity.WARNING)
 

@@ -41,9 +41,7 @@ def replace_members(
     if lacks_keys or lacks_path or not (member and seen.may_remove(member, keys)):
         why = FURTHER_STEPS
     command = commands.replace(seen.node.view, keys, options or None)
-    return run(
-        command, why, on=seen.place_of(member) if member else Place.ANOTHER
-    )  # (disaster_advice, N3)
+    return run(command, why, on=seen.place_of(member) if member else Place.ANOTHER)
 
 
 def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remedy:

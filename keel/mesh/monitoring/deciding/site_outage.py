@@ -1,9 +1,9 @@
 """Recognizes that a whole site is silent, from both sides of its link. Pure.
 
 Invariants:
-(O1) Another site is blamed only while a member responds. If nobody responds, a fault near this node
-     is more likely. Behind NAT, that is the site's link. Otherwise the cause is left open.
-(O2) A lost relay is a better explanation than a site, because its repair has a fixed order.
+* Another site is blamed only while a member responds. If nobody responds, a fault near this node is
+  more likely. Behind NAT, that is the site's link. Otherwise the cause is left open.
+* (O1) A lost relay is a better explanation than a site, because its repair has a fixed order.
 """
 
 import sys
@@ -44,7 +44,7 @@ def hears_only_this_site(mesh: MeshReport) -> bool:
     return bool(others) and (_is_anyone_up(mesh) or is_behind_nat) and _are_silent(mesh, others)
 
 
-def _is_anyone_up(mesh: MeshReport) -> bool:  # (O1)
+def _is_anyone_up(mesh: MeshReport) -> bool:
     return any(report.state is Liveness.UP for report in mesh.members)
 
 
@@ -65,7 +65,7 @@ def _is_urgent(reports: Sequence[MemberReport], etcd: EtcdReport) -> bool:
 
 
 def is_cut_off(mesh: MeshReport, etcd: EtcdReport) -> bool:
-    """Several members must fall silent together, because one may just be down (O2)."""
+    """Several members must fall silent together, because one may just be down (O1)."""
     independent = [report for report in at_other_sites(mesh) if report.lost_path is None]
     unknown = sys.float_info.max  # No packet has arrived since the interface came up.
     ages = sorted(

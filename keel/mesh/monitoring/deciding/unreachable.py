@@ -1,10 +1,10 @@
 """Tells the silent members that may be running from the members that are down. Pure.
 
 Invariants:
-(U1) A member is unreachable, not down, if another member has a path to it, or if its last path
-     needed a member that is silent too (keel.mesh.reach.last_paths).
-(U2) No hint proposes to replace an unreachable member before it has named a way to reach the
-     member. Two groups that replaced each other would form two clusters.
+* (U1) A member is unreachable, not down, if another member has a path to it, or if its last path
+  needed a member that is silent too (keel.mesh.reach.last_paths).
+* No hint proposes to replace an unreachable member before it has named a way to reach the member.
+  Two groups that replaced each other would form two clusters.
 """
 
 from keel.mesh.membership.members import join_names

@@ -1,14 +1,14 @@
 """Runs the checks of the operator's services, and stores their results.
 
 Invariants:
-(R1) A check runs as root, so keel runs it only if no other user can change the file, a symbolic
-     link that leads to it, or a directory above either of them.
-(R2) Each check has a unit of its own, with a low priority and with limits on its time and memory.
-     No lock is held while a check runs.
-(R3) Only exit status 0 is ok. A check that hangs, crashes or cannot start is unknown.
-(R4) A result never replaces that of a run which began later.
-(R5) The processes that start a check do not have its name in their arguments. A check is often
-     named after its service, and `check_procs -a NAME` would take such a process for the service.
+* (R1) A check runs as root, so keel runs it only if no other user can change the file, a symbolic
+  link that leads to it, or a directory above either of them.
+* Each check has a unit of its own, with a low priority and with limits on its time and memory. No
+  lock is held while a check runs.
+* Only exit status 0 is ok. A check that hangs, crashes or cannot start is unknown.
+* A result never replaces that of a run which began later.
+* (R2) The processes that start a check do not have its name in their arguments. A check is often
+  named after its service, and `check_procs -a NAME` would take such a process for the service.
 """
 
 import os
@@ -43,7 +43,7 @@ _PROPERTIES = (
 )
 _STARTER = "keel-check"
 _START = ("/bin/sh", "-c", 'IFS= read -r path && exec "$path" </dev/null', _STARTER)
-"""Reads the check's path from standard input (R5). The shell's own errors begin with _STARTER."""
+"""Reads the check's path from standard input (R2). The shell's own errors begin with _STARTER."""
 _PROGRAM_STARTS = (b"#!", b"\x7fELF")
 _NOT_A_PROGRAM = "the file cannot be executed. A script needs a valid #! line"
 _NOT_STARTED = (
@@ -74,7 +74,7 @@ def run(host: Host, only: Collection[str] = ()) -> tuple[CheckResult, ...]:
 
 def _run_one(host: Host, name: str) -> CheckResult:
     program = host.paths.checks / name
-    argv = launcher.command_line(  # (R2)
+    argv = launcher.command_line(
         _START,
         description="run a check",
         seconds=TIMEOUT_SECONDS,
@@ -148,7 +148,7 @@ def _read_result(name: str, done: Completed) -> CheckResult:
     text = as_text(line.decode(errors="replace")) or "no output"
     if done.returncode == launcher.NOT_EXECUTED or done.stderr.startswith(f"{_STARTER}: ".encode()):
         return unknown(name, _NOT_A_PROGRAM)
-    if done.returncode == 1 and not done.stdout and done.stderr.startswith(_NOT_STARTED):  # (R3)
+    if done.returncode == 1 and not done.stdout and done.stderr.startswith(_NOT_STARTED):
         return unknown(name, f"systemd could not start the check: {text}")
     if done.returncode not in _STATES:
         return unknown(name, f"the check failed with status {done.returncode}: {text}")
@@ -158,7 +158,8 @@ def _read_result(name: str, done: Completed) -> CheckResult:
 def _save(host: Host, names: Collection[str], new: Iterable[CheckResult]) -> None:
     with host.locks.hold(host.paths.checks_lock, what="the checks", wait_seconds=LOCK_SECONDS):
         by_age = sorted((*checks.load(host).values(), *new), key=lambda result: result.started)
-        newest = {result.name: result for result in by_age if result.name in names}  # (R4)
+        # The run that began last wins.
+        newest = {result.name: result for result in by_age if result.name in names}
         results = CheckResults(results=tuple(newest.values()))
         store.save_hint(host, host.paths.check_results, results)
         if checks.load(host) != newest:  # /run is full. The older results may say ok.

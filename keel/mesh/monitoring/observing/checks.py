@@ -4,9 +4,9 @@ A check is a program in /etc/keel/checks.d that follows the convention of the Mo
 keel.mesh.monitoring.observing.check_runner runs the programs.
 
 Invariants:
-(K1) The status and the passes only read stored results, so no check can delay them.
-(K2) A check without a recent result is unknown. Results are in /run, and their age is measured with
-     the monotonic clock, so neither a reboot nor a wrong clock can make an old result look recent.
+* (K1) The status and the passes only read stored results, so no check can delay them.
+* A check without a recent result is unknown. Results are in /run, and their age is measured with
+  the monotonic clock, so neither a reboot nor a wrong clock can make an old result look recent.
 """
 
 import re
@@ -71,7 +71,7 @@ def current(host: Host) -> tuple[CheckResult, ...]:
     return (*(_unless_old(name, stored.get(name), now) for name in names), *faults)
 
 
-def _unless_old(name: str, last: CheckResult | None, now: float) -> CheckResult:  # (K2)
+def _unless_old(name: str, last: CheckResult | None, now: float) -> CheckResult:
     if last is None or last.started > now:
         return unknown(name, "the check has not run yet")
     if (age := now - last.started) >= OLD_SECONDS:

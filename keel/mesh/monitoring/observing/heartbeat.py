@@ -3,9 +3,9 @@
 The tend judges the status, but cannot reach the service. keel-mesh-alert.service sends the request.
 
 Invariants:
-(H1) Each regular request follows a recent, complete status whose verdict was not critical. So the
-     heartbeat also stops if the timers stop, or if the status cannot be collected.
-(H2) A failed request is not a critical problem, because that would prevent the next request.
+* Each regular request follows a recent, complete status whose verdict was not critical. So the
+  heartbeat also stops if the timers stop, or if the status cannot be collected.
+* A failed request is not a critical problem, because that would prevent the next request.
 """
 
 from urllib.parse import urlsplit
@@ -27,7 +27,7 @@ def note_verdict(host: Host, spec: Spec, *, is_well: bool) -> None:
 
 
 def is_due(host: Host) -> bool:
-    return last_pass.age(host, host.paths.heartbeat_due) < RECENT_SECONDS  # (H1)
+    return last_pass.age(host, host.paths.heartbeat_due) < RECENT_SECONDS
 
 
 def label(url: str) -> str:

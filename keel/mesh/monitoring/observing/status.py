@@ -55,7 +55,7 @@ def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshRep
 
 
 def _without_excused_delivery(host: Host, mesh: MeshReport, etcd: EtcdReport) -> EtcdReport:
-    """The stored failure outlasts its cause by two passes (alerting.notify, A6)."""
+    """The stored failure outlasts its cause by two passes (alerting.notify)."""
     others = etcd.failures_except_delivery
     if others == etcd.failures or not host.files.exists(host.paths.delivery_excused):
         return etcd

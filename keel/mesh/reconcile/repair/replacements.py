@@ -1,13 +1,12 @@
 """Replaces a damaged state file. The status warns until the operator deletes the damaged copy.
 
 Invariants:
-(R1) A damaged file is moved aside with a note, not deleted.
-(R2) Data that another member has is fetched again, and data that follows from other state is
-     rebuilt. Other data is dropped only if its loss admits no member, trusts no key and starts no
-     etcd.
-(R3) Where the loss needs a guard, such as a pause in signing, the guard is on disk before the
-     damaged file is moved.
-(R4) This node's signing key, its WireGuard key and the root's key are never replaced.
+* A damaged file is moved aside with a note, not deleted.
+* Data that another member has is fetched again, and data that follows from other state is rebuilt.
+  Other data is dropped only if its loss admits no member, trusts no key and starts no etcd.
+* Where the loss needs a guard, such as a pause in signing, the guard is on disk before the damaged
+  file is moved.
+* This node's signing key, its WireGuard key and the root's key are never replaced.
 """
 
 import contextlib
