@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from keel import wrapping
+from keel import rule_names, wrapping
 from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
@@ -101,8 +101,8 @@ def _ask_token(terminal: BinaryIO) -> token.Token:
             try:
                 return token.parse_token(text)
             except Refused as error:
-                incomplete = error.rule in ("token-damaged", "token-empty")
-                token_may_follow = error.rule == "token-prefix" and _is_pasting(terminal)
+                incomplete = error.rule in (rule_names.TOKEN_DAMAGED, rule_names.TOKEN_EMPTY)
+                token_may_follow = error.rule == rule_names.TOKEN_PREFIX and _is_pasting(terminal)
                 if not incomplete and not token_may_follow:
                     raise  # more lines would not complete the token
                 if text:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from functools import partial
 from ipaddress import IPv6Address
 
+from keel import rule_names
 from keel.errors import PeerError
 from keel.mesh.channel.exchange import HELLO_PATH, JOIN_PATH
 from keel.parallel import in_parallel
@@ -79,7 +80,7 @@ class HttpChannel:
             if error.errno and not isinstance(error, TimeoutError):
                 text = f"the member is unreachable: {os.strerror(error.errno).lower()}"
                 raise PeerError(
-                    str(address), "unreachable", text, error_number=error.errno
+                    str(address), rule_names.UNREACHABLE, text, error_number=error.errno
                 ) from error
             raise _no_answer(address, late=deadline.passed(self._clock), shut=shut) from error
         finally:
@@ -167,5 +168,5 @@ class _Peer:
 
 def _no_answer(address: IPv6Address, *, late: bool, shut: bool = False) -> PeerError:
     if late:
-        return PeerError(str(address), "timeout", "the request timed out", shut=shut)
-    return PeerError(str(address), "unreachable", "the member is unreachable", shut=shut)
+        return PeerError(str(address), rule_names.TIMEOUT, "the request timed out", shut=shut)
+    return PeerError(str(address), rule_names.UNREACHABLE, "the member is unreachable", shut=shut)

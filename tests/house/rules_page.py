@@ -7,6 +7,7 @@ import sys
 from collections import defaultdict
 from pathlib import Path
 
+from keel import rule_names
 from keel.cli.command_reference import markdown
 from keel.mesh.etcdmsg import verifygrants
 from tests.house.docs_kit import REPOSITORY, modules
@@ -64,6 +65,8 @@ def text_of(node, names):
             return text_of(left, names) + text_of(right, names)
         case ast.IfExp(body=first):
             return text_of(first, names)
+        case ast.Attribute(value=ast.Name(id="rule_names"), attr=name):
+            return getattr(rule_names, name)
         case ast.Name(id=name) if name in names:
             return text_of(names[name], names | {name: None})
     return VARIES

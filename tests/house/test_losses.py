@@ -8,6 +8,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+from keel import rule_names
 from keel.mesh.monitoring.problems.codes import Code
 from tests.house.docs_kit import COMMANDS, DOCS, REASONS, REPOSITORY, modules
 
@@ -37,6 +38,8 @@ def text_of(node):
         return "keel mesh remove"
     if isinstance(node, ast.Attribute) and ast.unparse(node).startswith("commands.remove"):
         return "keel mesh remove"
+    if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "rule_names":
+        return str(getattr(rule_names, node.attr))
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else ""
 
 

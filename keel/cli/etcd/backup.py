@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from keel import codec
+from keel import codec, rule_names
 from keel.cli import next_steps, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.errors import Exit, LockHeld, taking_back
@@ -41,7 +41,7 @@ def now(host: Host, *, if_due: bool) -> Report:
     spec = spec_file.load(host)
     if if_due and not daily.is_due(host, node):
         return _copy_newest(host)
-    with non_member.explaining(host, snapshots.NOT_A_VOTER):
+    with non_member.explaining(host, rule_names.SNAPSHOT_NOT_VOTER):
         taken = daily.take_scheduled(host, spec) if if_due else daily.take(host, spec)
     note = snapshots.load_note(host, taken)
     path = str(snapshots.path(host, taken))

@@ -6,11 +6,12 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from keel import rule_names
 from keel.cli import next_steps, prompt, render
 from keel.cli.command_types import Report, absolute, argument, changes, flag, reads, report
 from keel.cli.values import UNSET_VARIABLE
 from keel.errors import Refused
-from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow, snapshots
+from keel.mesh.etcd.backup import compare as compare_flow, restore as restore_flow
 from keel.mesh.etcd.backup.restore import LEASED, OLD_STATE, Request, Survey, count_of
 from keel.mesh.etcd.backup.restore_protection import DECLARATIONS, MAX_PREFIX_BYTES
 from keel.mesh.etcd.backup.restore_record import Begun, Scope, shell_word, undo_command
@@ -136,7 +137,7 @@ def restore(
         _ask(survey)
         return True
 
-    with non_member.explaining(host, snapshots.NOT_A_VOTER):
+    with non_member.explaining(host, rule_names.SNAPSHOT_NOT_VOTER):
         if dry_run:
             return render.plan_report(restore_flow.plan(host, request))
         return _restored(host, restore_flow.restore(host, request, confirm), request)

@@ -4,6 +4,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from keel import rule_names
 from keel.cli import render
 from keel.cli.command_types import RESUME, Report, argument, changes, report
 from keel.errors import Exit, Refused
@@ -54,7 +55,7 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
             raise Refused("upgrade-no-file", f"cannot find the package file {name}", remedy)
     if not dry_run:  # The other program may change the versions.
         etcd_install.wait_for_lock(host)
-    with non_member.explaining(host, "upgrade-no-member", "space-no-leader"):
+    with non_member.explaining(host, rule_names.UPGRADE_NO_MEMBER, rule_names.SPACE_NO_LEADER):
         survey = upgrade_flow.survey_versions(host, node, wanted)
     notes: tuple[str, ...] = () if survey.is_due or packages else (NO_UPDATE,)
     if dry_run:

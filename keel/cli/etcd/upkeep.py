@@ -4,6 +4,7 @@ import contextlib
 import shlex
 import sys
 
+from keel import rule_names
 from keel.cli.command_types import Report, argument, changes, flag, reads, report
 from keel.errors import Exit, LockHeld, Refused
 from keel.mesh.etcd.cluster import (
@@ -54,7 +55,7 @@ def env(host: Host) -> Report:
         variables = local_status.etcdctl_environment(host)
     except Refused as error:
         # The etcd timer issues no certificate on a node that cannot run etcd.
-        if error.rule == "no-certificate" and (unable := non_member.why_unable(host)):
+        if error.rule == rule_names.NO_CERTIFICATE and (unable := non_member.why_unable(host)):
             raise Refused(error.rule, *unable) from error
         raise
     notes: tuple[str, ...] = ()
@@ -90,7 +91,7 @@ def restart(host: Host, *, hung: bool = False) -> Report:
     The exit status is 4 if etcd was restarted, but is not serving yet. While etcd is still
     starting or copying the data, the command only waits, unless you add --hung.
     """
-    with non_member.explaining(host, "start-"), store.between_passes(host):
+    with non_member.explaining(host, rule_names.ANY_START), store.between_passes(host):
         node = store.require(host)
         if restart_flow.is_starting(host, node) and not hung:
             return _wait_for_start(host, node)
@@ -193,7 +194,7 @@ def leader(host: Host, *, name: str) -> Report:
 
     `keel mesh etcd status` shows which member is the leader.
     """
-    with non_member.explaining(host, "leader-none"):
+    with non_member.explaining(host, rule_names.LEADER_NONE):
         changed = leadership.move(host, store.require(host), name)
     if changed:
         text = f"Transferred the leadership of etcd to {name}."
@@ -217,7 +218,7 @@ def defrag(host: Host) -> Report:
     keel also defragments a member automatically when at least half of its database, and at least
     64 MB, is free.
     """
-    with non_member.explaining(host, "space-no-leader"):
+    with non_member.explaining(host, rule_names.SPACE_NO_LEADER):
         result = defragmentation.defragment(host, store.require(host))
     before, after, left_out = result.before_bytes, result.after_bytes, join_names(result.left_out)
     before_mb, after_mb = (max(sizes, default=0) / 2**20 for sizes in (before, after))

@@ -26,7 +26,7 @@ from typing import TypeVar
 from cryptography import x509
 from msgspec import Struct
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import BadSignature, BadValue, PkiRejected, Refused
 from keel.mesh.etcd.ids import bootstrap_cluster_id, cluster_token
 from keel.mesh.etcdmsg import KIND_CLUSTER, MAX_RECORD_BYTES, ClusterRecord, Grant
@@ -119,7 +119,7 @@ def check_grant(
     vouched_for = trusted and (not pinned or offered & pinned)
     if not (offered <= pinned or vouched_for):
         raise Refused(
-            "grant-root-unknown",
+            rule_names.GRANT_ROOT_UNKNOWN,
             "the certificate comes with an unknown root, which neither the invite nor a trust root"
             " confirms",
             "run `keel mesh sync` and `keel mesh etcd tend` on the node that needs the certificate."

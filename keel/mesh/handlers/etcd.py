@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import Refused
 from keel.mesh import etcdmsg
 from keel.mesh.channel.handler_types import Handler, Request
@@ -214,7 +214,7 @@ def _log(request: Request) -> LogAnswer:
     """
     if local_status.sees_leader(request.host):
         raise Refused(
-            "reset-has-leader",
+            rule_names.RESET_HAS_LEADER,
             "etcd has a leader, so the cluster needs no reset",
             "do not reset the cluster. Run `keel mesh status`, and follow its hints for the"
             " members that are down",

@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from ipaddress import IPv6Address
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite.invite_state import OPEN, Claim, InvitePhase, InviteState, open_claims
@@ -185,7 +185,7 @@ def _check_conflicts(
     peers |= {member.wireguard: member.key for member in view.members if member.wireguard}
     if key in view.removed:  # Checked first, because a new machine may have the old name.
         raise Refused(
-            "join-key-removed",
+            rule_names.JOIN_KEY_REMOVED,
             "this node's key was removed from the mesh, and cannot be used to join again",
             # Only a node without a mesh prints this. A former member replaces the remedy.
             "run `keel mesh join --discard-pending` on the new node to discard the key, then join"

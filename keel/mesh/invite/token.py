@@ -30,6 +30,7 @@ from itertools import islice
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.argument_types import checked
 from keel.errors import Refused
 from keel.mesh.membership.key_pairs import WgPair, wg_pair
@@ -162,10 +163,10 @@ def _parse_alone(text: str) -> Token:
     """Parse a text that should contain only a token. Raise Refused with the specific cause."""
     compact = "".join(filter(_is_significant, text[: MAX_TEXT + 1]))
     if not compact:
-        raise Refused("token-empty", "the input contains no token", _COPY)
+        raise Refused(rule_names.TOKEN_EMPTY, "the input contains no token", _COPY)
     if not re.match(r"keel[0-9]+\.", compact):
         text = f'the input is not a token: a token starts with "{PREFIX}"'
-        raise Refused("token-prefix", text, _COPY)
+        raise Refused(rule_names.TOKEN_PREFIX, text, _COPY)
     if not compact.startswith(PREFIX):
         raise _other_version()
     body = compact.removeprefix(PREFIX)
@@ -233,7 +234,7 @@ def _other_version() -> Refused:
 
 
 def _damaged() -> Refused:
-    return Refused("token-damaged", "the token is incomplete or damaged", _COPY)
+    return Refused(rule_names.TOKEN_DAMAGED, "the token is incomplete or damaged", _COPY)
 
 
 def _unpack(fields: bytes) -> Token:

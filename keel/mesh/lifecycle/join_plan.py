@@ -5,7 +5,7 @@ This module sends nothing, because any request to the inviter would claim the in
 
 from datetime import datetime
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.etcd.local import series
@@ -21,8 +21,6 @@ from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Plan, Row
 from keel.ports import Host
 from keel.spec.model import Spec
-
-KEY_REMOVED = "join-key-removed"
 
 
 def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tuple[str, ...]:
@@ -50,7 +48,7 @@ def check(host: Host, node: Node | None, token: Token, *, discard: bool) -> tupl
         return others
     if node.key in node.view.removed:
         text = "this node's key was removed from the mesh, and cannot be used to join again"
-        raise Refused(KEY_REMOVED, text, removed.refusal(host).advice)
+        raise Refused(rule_names.JOIN_KEY_REMOVED, text, removed.refusal(host).advice)
     commit_confirm.refuse_pending(host)
     if token.inviter == node.key:
         raise Refused(

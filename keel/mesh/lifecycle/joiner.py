@@ -30,6 +30,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import (
     BadSignature,
     BadValue,
@@ -46,7 +47,6 @@ from keel.mesh.invite.files import PendingJoin, load_pending_join, save_pending_
 from keel.mesh.invite.messages import Admitted, EtcdPart, JoinRequest
 from keel.mesh.invite.token import InviteKeys, Token, derive
 from keel.mesh.lifecycle import create, join_contact, join_keys, join_mode, join_plan
-from keel.mesh.lifecycle.join_plan import KEY_REMOVED
 from keel.mesh.membership import addressing, members, roster
 from keel.mesh.membership.members import Member
 from keel.mesh.membership.roster import Roster
@@ -275,10 +275,12 @@ def _first_contact(
         admitted = join_contact.redeem(host, spec, token, keys, new_request, attended=attended)
     except KeelError as error:
         _undo_first_contact(host, spec)
-        if before is not None and error.rule == KEY_REMOVED:
+        if before is not None and error.rule == rule_names.JOIN_KEY_REMOVED:
             with store.locked(host):
                 host.files.write(host.paths.told_removed, b"")
-            raise Refused(KEY_REMOVED, error.summary(), removed.refusal(host).advice) from error
+            raise Refused(
+                rule_names.JOIN_KEY_REMOVED, error.summary(), removed.refusal(host).advice
+            ) from error
         raise
     peer = join_contact.inviter_peer(host, spec, token)
     heard_at = peer.endpoint if peer else None
@@ -410,7 +412,7 @@ def _say_hello(
             reply = rpc.call(host, node, member, HELLO, hello, HelloAnswer, timeout_seconds=timeout)
             break
         except PeerError as error:
-            if error.reason not in ("unreachable", "timeout") or deadline.passed(host.clock):
+            if error.reason not in rule_names.NO_RESPONSE or deadline.passed(host.clock):
                 raise
             host.console.waiting(f"Waiting for {member.display} to confirm the join")
             host.clock.sleep(join_contact.RETRY_SECONDS)

@@ -31,6 +31,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct, field
 
+from keel import rule_names
 from keel.errors import KeelError, Refused, after_change, taking_back
 from keel.mesh.channel import broadcast, exchange, rpc, silence
 from keel.mesh.channel.exchange import ROSTER, RosterAnswer
@@ -195,7 +196,7 @@ def _explaining_undo(
     try:
         yield
     except Refused as refusal:
-        if refusal.rule != "window-unconfirmed" or not dependents:
+        if refusal.rule != rule_names.WINDOW_UNCONFIRMED or not dependents:
             raise
         names = join_names(member.display for member in dependents)
         with taking_back():

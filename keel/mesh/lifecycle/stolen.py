@@ -18,6 +18,7 @@ Invariants:
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from keel import rule_names
 from keel.errors import DiskTrouble, Refused, after_change
 from keel.majority import is_majority
 from keel.mesh.channel import broadcast
@@ -133,7 +134,7 @@ def _find(host: Host, node: Node, text: str) -> SigningKey:
     if line.predecessors and text == line.name and is_new:
         old, new = succession.of(node.view, line.predecessors[-1]).exact_name, line.exact_name
         raise Refused(
-            "member-ambiguous",
+            rule_names.MEMBER_AMBIGUOUS,
             f"the old {text} ({old}) is already removed, and a new {text} ({new}) has just joined",
             Remedy.of(removal_policy.if_stolen(old), removal_policy.if_stolen(new)),
         )

@@ -21,6 +21,7 @@ from ipaddress import IPv4Network, IPv6Address
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
@@ -191,14 +192,14 @@ def find(view: View, text: str) -> Member:
     ]
     if not matches:
         raise Refused(
-            "member-unknown",
+            rule_names.MEMBER_UNKNOWN,
             f"{text} is not a member of this mesh",
             "run `keel mesh status --long` to see the names and addresses of the members",
         )
     if len(matches) > 1:
         which = ", ".join(f"{member.display} ({member.address.compressed})" for member in matches)
         raise Refused(
-            "member-ambiguous",
+            rule_names.MEMBER_AMBIGUOUS,
             f"{len(matches)} members are named {text}: {which}",
             f"give the full name, such as {matches[0].display}, or the address of the member",
         )
@@ -272,7 +273,7 @@ def chain(roster: Roster, key: SigningKey) -> tuple[bytes, ...]:
     resolution = resolve(roster)
     if key not in resolution.live:
         raise Refused(
-            "member-unknown",
+            rule_names.MEMBER_UNKNOWN,
             f"no member has the key {key}",
             "run `keel mesh sync` to fetch missing records from the other members",
         )

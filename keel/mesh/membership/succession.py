@@ -11,6 +11,7 @@ Invariants:
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh.membership import members
 from keel.mesh.membership.members import Member, View
@@ -64,7 +65,7 @@ def find(roster: Roster, view: View, text: str) -> SigningKey:
             if text in (key, roster.founding.address_of(key).compressed)
             or (name == admission.name and key.startswith(digits))
         ]
-        if not gone or refusal.rule != "member-unknown":
+        if not gone or refusal.rule != rule_names.MEMBER_UNKNOWN:
             raise
         return max(gone)[1]
 

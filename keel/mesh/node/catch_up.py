@@ -8,6 +8,7 @@ Invariants:
   signature.
 """
 
+from keel import rule_names
 from keel.errors import PeerError, Refused
 from keel.mesh.node.units import kick_sync
 from keel.ports import Host
@@ -34,7 +35,7 @@ def refuse_while_behind(host: Host, member: str) -> None:
         return
     kick_sync(host)
     raise Refused(
-        "channel-behind",
+        rule_names.CHANNEL_BEHIND,
         "the member has not synchronized with the mesh since a boot or an outage, and accepts no"
         f" request from {member} until then",
         "wait a few seconds, then run the same command again",
@@ -43,4 +44,4 @@ def refuse_while_behind(host: Host, member: str) -> None:
 
 def is_catching_up(reply: object) -> bool:
     """Whether a member refuses only until it has caught up."""
-    return isinstance(reply, PeerError) and reply.reason == "channel-behind"
+    return isinstance(reply, PeerError) and reply.reason == rule_names.CHANNEL_BEHIND

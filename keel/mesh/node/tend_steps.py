@@ -44,7 +44,7 @@ def _step(name: str, title: str, run_by: RunBy) -> TendStep:
 # Certificates
 
 SIGNER = _step("signer", "signing record", RunBy.ETCD_MEMBERS_AND_CLIENTS)
-MEMORY = _step("memory", "signer catch-up", RunBy.SIGNER)
+SIGNER_CATCH_UP = _step("memory", "signer catch-up", RunBy.SIGNER)
 CREDENTIALS = _step("credentials", "intermediate certificate", RunBy.ETCD_MEMBERS_AND_CLIENTS)
 CLAIMS = _step("claims", "unconfirmed joins", RunBy.SIGNER)
 RENEWAL = _step("renewal", "certificate renewal", RunBy.ETCD_MEMBERS_AND_CLIENTS)
@@ -55,7 +55,7 @@ CRL = _step("crl", "revocation list", RunBy.ETCD_MEMBERS_AND_CLIENTS)
 # This node's etcd
 
 RESET = _step("reset", "cluster reset", RunBy.ETCD_MEMBERS)
-BIRTH = _step("birth", "bootstrap", RunBy.SIGNER)
+BOOTSTRAP = _step("birth", "bootstrap", RunBy.SIGNER)
 ETCD = _step("etcd", "local etcd", RunBy.ETCD_MEMBERS)
 ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS)
 ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS)
@@ -70,7 +70,7 @@ PROGRAMS = _step("programs", "program credentials", RunBy.ETCD_MEMBERS_AND_CLIEN
 
 # The cluster's members
 
-EXPULSION = _step("expulsion", "member removal", RunBy.ETCD_MEMBERS)
+MEMBER_REMOVAL = _step("expulsion", "member removal", RunBy.ETCD_MEMBERS)
 MEMBERSHIP = _step("membership", "new members", RunBy.SIGNER)
 REPLACEMENT = _step("replacement", "member replacement", RunBy.ETCD_MEMBERS)
 PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS)
@@ -78,7 +78,7 @@ PLACE = _step("place", "joining the cluster", RunBy.ETCD_MEMBERS)
 # Upkeep
 
 SPACE = _step("space", "defragmentation", RunBy.ETCD_MEMBERS)
-LIVED = _step("lived", "disk age", RunBy.ETCD_MEMBERS)
+DISK_AGE = _step("lived", "disk age", RunBy.ETCD_MEMBERS)
 SNAPSHOT = _step("snapshot", "daily snapshot", RunBy.ETCD_MEMBERS)
 UPDATES = _step("updates", "package updates", RunBy.ETCD_MEMBERS)
 RECOVERY = _step("recovery", "recovery files", RunBy.ALL_MEMBERS)

@@ -9,6 +9,7 @@ Invariants:
 * The first root comes from a trust root of this node, as it does in a join.
 """
 
+from keel import rule_names
 from keel.errors import Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd import ids as etcd_ids
@@ -65,7 +66,7 @@ def _enrol(state: State) -> None:
 
 def _not_now(waiting: Waiting) -> Refused:
     remedy = "run `keel mesh status`, and follow its hints. Then run this command again"
-    return Refused("no-certificate", waiting.text, remedy)
+    return Refused(rule_names.NO_CERTIFICATE, waiting.text, remedy)
 
 
 def endpoints(state: State) -> list[str]:

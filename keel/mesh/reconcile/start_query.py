@@ -16,6 +16,7 @@ Invariants:
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
 
+from keel import rule_names
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.channel.messages import Answered
@@ -146,7 +147,7 @@ def _timed_out(reply: object) -> bool:
     """A refused connection has an error number, and costs no time."""
     if not isinstance(reply, PeerError):
         return False
-    return reply.reason in ("timeout", "unreachable") and not reply.error_number
+    return reply.reason in rule_names.NO_RESPONSE and not reply.error_number
 
 
 def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from functools import cached_property
 
+from keel import rule_names
 from keel.errors import DeadlinePassed, Internal, KeelError, LockHeld, StateCorrupt
 from keel.mesh import etcdstate
 from keel.mesh.channel import silence
@@ -92,9 +93,11 @@ class Pass:
         try:
             result = run_with_repair(self.host, lambda: self._call(step))
         except KeelError as error:
-            # Two refusals are not failures. The step "memory" reports a signer's catch-up.
-            signer_catches_up = error.rule == "holder-restored"
-            signer_has_moved = error.rule == "not-the-holder" and self.state.authority is not None
+            # Two refusals are not failures. A signer's catch-up has a step of its own.
+            signer_catches_up = error.rule == rule_names.SIGNER_RESTORED
+            signer_has_moved = (
+                error.rule == rule_names.NOT_THE_SIGNER and self.state.authority is not None
+            )
             if not (signer_catches_up or signer_has_moved):
                 self._record(name, error)
                 text = error.summary()
@@ -312,7 +315,7 @@ def _is_open(host: Host, node: Node) -> bool:
 
 ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SIGNER: lambda current: signer_record.check(current.state),
-    tend_steps.MEMORY: lambda current: signer_catch_up.catch_up(current.state),
+    tend_steps.SIGNER_CATCH_UP: lambda current: signer_catch_up.catch_up(current.state),
     tend_steps.CREDENTIALS: lambda current: enrol.get_certificate(current.state),
     tend_steps.CLAIMS: lambda current: revocation.revoke_unconfirmed(current.state),
     tend_steps.RENEWAL: lambda current: renew.renew(current.state),
@@ -320,7 +323,7 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.REVOCATION: lambda current: revocation.revoke_removed(current.state),
     tend_steps.CRL: lambda current: revocation.refresh_crl(current.state),
     tend_steps.RESET: lambda current: reset.resume(current.state),
-    tend_steps.BIRTH: lambda current: bootstrap.bootstrap(
+    tend_steps.BOOTSTRAP: lambda current: bootstrap.bootstrap(
         current.state, lambda: current.run(tend_steps.ETCD)
     ),
     tend_steps.ETCD: _reconcile_etcd,
@@ -330,14 +333,14 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SUPERSEDED: lambda _: nothing("replaced certificates are left to expire"),
     tend_steps.RELAY: lambda current: enrol.relay(current.state),
     tend_steps.PROGRAMS: lambda current: credentials.maintain(current.state),
-    tend_steps.EXPULSION: lambda current: member_removal.drop_removed_members(current.state),
+    tend_steps.MEMBER_REMOVAL: lambda current: member_removal.drop_removed_members(current.state),
     tend_steps.MEMBERSHIP: lambda current: add_learners.add_and_promote(current.state),
     tend_steps.REPLACEMENT: lambda current: member_place.resume_replacement(current.state),
     tend_steps.PLACE: lambda current: member_place.ask_position(current.state),
     tend_steps.SPACE: lambda current: defragmentation.defragment_own(
         current.host, current.state.node, current.local_status.status
     ),
-    tend_steps.LIVED: lambda current: disk_age.count_disk_age(current.state),
+    tend_steps.DISK_AGE: lambda current: disk_age.count_disk_age(current.state),
     tend_steps.SNAPSHOT: lambda current: daily.snapshot_daily(current.state),
     tend_steps.UPDATES: lambda current: etcd_package.check_for_update(
         current.state, lambda: current.etcd_unit

@@ -14,7 +14,7 @@ Invariants:
 import contextlib
 from collections.abc import Callable, Iterator
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import KeelError, ProcFailed, Refused, StateCorrupt, taking_back
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.membership import ipv4_addresses
@@ -139,7 +139,7 @@ def _await_members(host: Host, spec: Spec, pending: PendingChange) -> None:
     undo(host, spec)
     why = f"{silent} did not respond" if silent else "too few members responded"
     raise Refused(
-        "window-unconfirmed",
+        rule_names.WINDOW_UNCONFIRMED,
         f"{pending_change.describe(pending)} was undone because {why} after the change",
         _remedy_after_undo(store.require(host), pending),
     )

@@ -17,11 +17,11 @@ from keel.mesh.channel.refusals import Refusal
 from keel.mesh.invite import messages as join_messages
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.token import derive
-from keel.mesh.lifecycle.joiner import KEY_REMOVED
 from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach.relay_addresses import is_relayed
+from keel.rule_names import JOIN_KEY_REMOVED
 from keel.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.held import says, status_json
@@ -212,12 +212,12 @@ def test_one_members_claim_of_a_removal_does_not_stop_a_voter(fresh):
     def lies(path, source, body):
         if path != JOIN_PATH:
             return 500, b""
-        refusal = Refusal(rule=KEY_REMOVED, text="it was removed", remedy="leave")
+        refusal = Refusal(rule=JOIN_KEY_REMOVED, text="it was removed", remedy="leave")
         pair, now = fresh.loaded("c").identity.signing, fresh.net.clock.now()
         return 200, join_messages.seal_answer(refusal, body, keys, pair, mesh=token.mesh, now=now)
 
     fresh.net.nodes["c"].handler = lies
-    with raises(Refused, KEY_REMOVED):
+    with raises(Refused, JOIN_KEY_REMOVED):
         fresh.join("b", token)
     fresh.tend("b")
     assert fresh.host("b").units.state("etcd.service").active == "active"

@@ -12,7 +12,7 @@ import contextlib
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import DiskTrouble, EtcdError, Exit, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import copies, retention, snapshots
 from keel.mesh.etcd.local import status as local_status
@@ -146,7 +146,7 @@ def take(host: Host, spec: Spec) -> datetime:
         return snapshots.take(host, None if spec.unread else spec.backup)
     except KeelError as error:
         # No snapshot is due on a node that is not a voter, so that refusal needs no warning.
-        if not host.dry_run and error.rule != snapshots.NOT_A_VOTER:
+        if not host.dry_run and error.rule != rule_names.SNAPSHOT_NOT_VOTER:
             _record_failure(host, error)
         raise
 

@@ -18,6 +18,7 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import BinaryIO
 
+from keel import rule_names
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import raft_log, snapshots
 from keel.mesh.etcd.ids import member_name, peer_url
@@ -112,7 +113,7 @@ def _read_log(host: Host, directory: Path) -> tuple[raft_log.RaftLog, str]:
     if not names:
         # Another member may receive this refusal, so the text does not say "this member".
         raise Refused(
-            "reset-no-data",
+            rule_names.RESET_NO_DATA,
             "etcd's data directory has no write-ahead log",
             "run the reset on a member that still has etcd's data."
             " `keel mesh etcd status` lists the members",

@@ -29,6 +29,7 @@ from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from pathlib import Path
 
+from keel import rule_names
 from keel.errors import DiskTrouble, EtcdError, ProcFailed, Refused
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
@@ -50,7 +51,6 @@ DATA = ".db"
 NOTE = ".json"
 PARTIAL = ".new"
 ENCRYPTED = ".sealed"
-NOT_A_VOTER = "snapshot-not-voter"
 
 
 class SnapshotNote(StateRecord, frozen=True, kw_only=True):
@@ -237,7 +237,7 @@ def etcd_status(host: Host) -> EtcdStatus:
 
 def _not_a_voter(problem: str) -> Refused:
     return Refused(
-        NOT_A_VOTER,
+        rule_names.SNAPSHOT_NOT_VOTER,
         problem,
         "run this command on a voter, or wait until this node is a voter. `keel mesh etcd status`"
         " shows the voters, and what this node is waiting for",

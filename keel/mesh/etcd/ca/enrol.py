@@ -14,6 +14,7 @@ Invariants:
 from collections.abc import Callable
 from datetime import timedelta
 
+from keel import rule_names
 from keel.errors import PeerError, Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
@@ -77,7 +78,7 @@ def enrol(host: Host, node: Node, what: str) -> Waiting | None:
             with store.locked(host):
                 savereceived.store_grant(host, node, grant, trusted=trusted)
         except Refused as refusal:
-            if refusal.rule != "grant-root-unknown" or trusted:
+            if refusal.rule != rule_names.GRANT_ROOT_UNKNOWN or trusted:
                 raise
             raise Refused(refusal.rule, refusal.text, trust_signer(signer.display)) from refusal
 
@@ -216,8 +217,9 @@ def _relay_one(host: Host, node: Node, entry: Queued) -> Waiting | str:
 
     errors = _ask_candidates(State(host, node), joiner.key, entry.envelope or b"", forward)
     for error in errors:
-        refused = error.reason.startswith(("enrolment-", "grant-"))
-        may_succeed_later = error.reason == "enrolment-not-admitted"  # the admission may yet arrive
+        refused = error.reason.startswith((rule_names.ANY_ENROLMENT, rule_names.ANY_GRANT))
+        # The admission may yet arrive.
+        may_succeed_later = error.reason == rule_names.ENROLMENT_NOT_ADMITTED
         if not refused or may_succeed_later:
             what = f"the certificate of {joiner.display}"
             pending = Waiting(what=what, waiting_for=error.member, why=error.text)

@@ -21,6 +21,7 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
+from keel import rule_names
 from keel.errors import DiskTrouble, PeerError, PkiRejected, Refused
 from keel.mesh import etcdconf
 from keel.mesh.channel import rpc
@@ -186,7 +187,7 @@ def handle_revoke(request: Request) -> RevokeAnswer:
         name = node.name_of(asked.ed25519)
         if asked.ed25519 not in node.view.removed:
             raise Refused(
-                "revocation-not-yours",
+                rule_names.REVOCATION_NOT_YOURS,
                 f"the signer does not know that {name} was removed for all members",
                 "run `keel mesh sync`. The signer revokes the certificates when it receives the"
                 " removal",
@@ -235,7 +236,10 @@ def ask_signer(host: Host, node: Node, key: SigningKey) -> int | Waiting:
     try:
         return rpc.call(host, node, signer, REVOKE, request, RevokeAnswer).body.crl_number
     except PeerError as error:
-        if error.reason.startswith("revocation-") and error.reason != "revocation-not-yours":
+        if (
+            error.reason.startswith(rule_names.ANY_REVOCATION)
+            and error.reason != rule_names.REVOCATION_NOT_YOURS
+        ):
             raise
         return Waiting(what=what, waiting_for=signer.display, why=error.text)
 

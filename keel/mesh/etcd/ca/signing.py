@@ -21,6 +21,7 @@ from collections.abc import Container, Iterable, Mapping
 from datetime import datetime
 from ipaddress import IPv6Address
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcdmsg import KIND_ENROLMENT, Enrolment, Grant, seal_by_root
@@ -78,7 +79,7 @@ def check_first_key(state: State) -> None:
 
 def key_missing(node: Node, number: int) -> Refused:
     return Refused(
-        "signer-key-missing",
+        rule_names.SIGNER_KEY_MISSING,
         f"{node.name} is the signer, but does not have the key of root g{number}",
         f"if the signer was just moved, run `keel mesh etcd signer move {node.name}` again on the"
         f" previous signer. Otherwise restore /var/lib/keel/etcd/roots on {node.name} from a"
@@ -119,12 +120,12 @@ def not_signing(state: State) -> Refused:
             "run `keel mesh etcd signer` to find the signer, and run this command there. If the"
             " mesh has no signer yet, run `keel mesh etcd form`"
         )
-        return Refused("not-the-holder", f"{name} is not the signer", remedy)
+        return Refused(rule_names.NOT_THE_SIGNER, f"{name} is not the signer", remedy)
     if member.key == state.node.key:
         text = f"{name} is the signer, but the root's key is not installed there"
-        return Refused("not-the-holder", text, f"run `keel mesh etcd tend` on {name}")
+        return Refused(rule_names.NOT_THE_SIGNER, text, f"run `keel mesh etcd tend` on {name}")
     text = f"{member.display} is the signer, not {name}"
-    return Refused("not-the-holder", text, f"run this command on {member.display}")
+    return Refused(rule_names.NOT_THE_SIGNER, text, f"run this command on {member.display}")
 
 
 def require_signer(host: Host, *, restored: bool = False) -> Authority:
@@ -142,7 +143,7 @@ def refuse_unready(host: Host, *, restored: bool = False) -> None:
     clock_check.refuse_wrong_clock(host)
     if files.load_restored(host) is not None and not restored:
         raise Refused(
-            "holder-restored",
+            rule_names.SIGNER_RESTORED,
             "the signer is new or was restored from a backup, and is still checking with the other"
             " members what was signed",
             "make sure that more than half of the other members that can run etcd are online, then"
@@ -208,7 +209,7 @@ def check_enrolment(
         )
     if key not in admitted:
         raise Refused(
-            "enrolment-not-admitted",
+            rule_names.ENROLMENT_NOT_ADMITTED,
             "the certificate request is from a node that the signer does not know as a member",
             "run `keel mesh sync` on the signer and on the member that invited the node",
         )

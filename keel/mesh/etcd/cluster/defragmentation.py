@@ -22,6 +22,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import DeadlinePassed, EtcdError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.ca.health_probe import capable_others
@@ -254,7 +255,7 @@ def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Addr
     """Return the serving members' databases, the leader's last, and the other members' names."""
     listed = member_list.read_list(host, [peer.address for peer in capable_others(node)])
     if isinstance(listed, member_list.NoQuorum):
-        raise listed.refusal("space-no-leader")
+        raise listed.refusal(rule_names.SPACE_NO_LEADER)
     databases = []
     down = {}
     for member in listed.members:

@@ -3,6 +3,7 @@
 `keel mesh remove` uses the same transfer before it blocks a voter.
 """
 
+from keel import rule_names
 from keel.errors import DeadlinePassed, Refused
 from keel.mesh.etcd.ca.health_probe import probe_capable
 from keel.mesh.etcd.cluster import member_list
@@ -23,7 +24,7 @@ def move(host: Host, node: Node, name: str) -> bool:
     serving = [member.address for member in member_list.with_leader(host, node, answers)]
     listed = member_list.read_list(host, serving)
     if isinstance(listed, member_list.NoQuorum):
-        raise listed.refusal("leader-none")
+        raise listed.refusal(rule_names.LEADER_NONE)
     target = member_list.by_address(listed.members, address)
     if target is None or target.learner or address not in serving:
         raise Refused(

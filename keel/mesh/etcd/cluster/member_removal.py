@@ -20,6 +20,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd import ids as etcd_ids
@@ -251,7 +252,9 @@ def refuse_unlisted(host: Host, node: Node) -> None:
                 host.etcd_at, record, node.address, endpoints(probe_capable(state))
             )
         ):
-            raise Refused("etcd-data-missing", local_plan.DATA_MISSING, local_plan.DATA_LOST)
+            raise Refused(
+                rule_names.ETCD_DATA_MISSING, local_plan.DATA_MISSING, local_plan.DATA_LOST
+            )
     elif cluster.stage is Stage.FORMED:
         listed = member_list.read_list(host, endpoints(probe_capable(State(host, node))))
         if isinstance(listed, NoQuorum) or member_list.by_address(listed.members, node.address):

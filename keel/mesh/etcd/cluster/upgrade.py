@@ -19,6 +19,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
@@ -71,7 +72,7 @@ def survey_versions(host: Host, node: Node, packages: Sequence[str]) -> Upgrade:
     own = next((db for db in members if db.address == node.address), None)
     if own is None:
         raise Refused(
-            "upgrade-no-member",
+            rule_names.UPGRADE_NO_MEMBER,
             "this node is not an active member of the etcd cluster",
             "run this command on a member that `keel mesh etcd status` lists as a voter",
         )

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.credentials import gate as credential_gate, programs as credentials, validity
@@ -231,7 +232,7 @@ def revoke(host: Host, node: Node, name: str) -> Waiting | None:
 def _load_note(host: Host, name: str, enrol: Enrol) -> files.CredentialNote:
     if enrol is None and files.load_intermediate(host) is None:
         raise Refused(
-            "no-certificate",
+            rule_names.NO_CERTIFICATE,
             "this node cannot get certificates for programs, because it has no etcd certificate",
             "run this command on a member that runs etcd",
         )

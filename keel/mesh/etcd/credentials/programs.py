@@ -24,6 +24,7 @@ from typing import TypeVar, cast
 
 from cryptography import x509
 
+from keel import rule_names
 from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
@@ -173,7 +174,7 @@ def _ask_to_sign(
     try:
         return ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
     except Refused as error:
-        if error.rule != "credential-not-granted" or node.me is None or node.me.capable:
+        if error.rule != rule_names.CREDENTIAL_NOT_GRANTED or node.me is None or node.me.capable:
             raise
     if waiting := enrol.enrol(host, node, what):
         return waiting
@@ -206,7 +207,7 @@ def ask_signer(
     try:
         return rpc.call(host, node, signer, kind, body, answer).body
     except PeerError as error:
-        if error.reason.startswith("credential-"):
+        if error.reason.startswith(rule_names.ANY_CREDENTIAL):
             raise Refused(error.reason, error.text, error.remedy()) from error
         return Waiting(what=what, waiting_for=signer.display, why=error.text)
 

@@ -15,6 +15,7 @@ Invariants:
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
+from keel import rule_names
 from keel.errors import PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.etcd.ca import revocation, signing
@@ -66,7 +67,7 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     if live_grant(ledger, member.key) is None:
         why = f"{member.display} has no valid intermediate certificate"
         remedy = f"run `keel mesh etcd tend` on {member.display}"
-        raise Refused("credential-not-granted", why, remedy)
+        raise Refused(rule_names.CREDENTIAL_NOT_GRANTED, why, remedy)
     unexpired = unexpired_credentials(ledger, now, member.address)
     valid = [line for line in unexpired if line.serial not in ledger.revoked]
     node = store.require(host)

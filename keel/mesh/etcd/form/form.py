@@ -20,6 +20,7 @@ Invariants:
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from keel import rule_names
 from keel.errors import KeelError, LockHeld, PeerError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.messages import Answered
@@ -87,7 +88,7 @@ def _prepare(host: Host, without: Sequence[str]) -> Done[Plan] | Incomplete[Plan
     try:
         plan = form_plan.decide(view)
     except Refused as refusal:
-        if refusal.rule == "form-lost":
+        if refusal.rule == rule_names.FORM_LOST:
             _set_root_aside(host)
         raise
     due = {
@@ -138,7 +139,7 @@ def _reserve(host: Host, node: Node, names: Sequence[str], by_name: Mapping[str,
         except (Refused, PeerError) as error:
             _release(host, node, asked, finished=False)
             summary = f"cannot form the cluster with {name}: {error.text}"
-            if isinstance(error, PeerError) and error.reason in ("unreachable", "timeout"):
+            if isinstance(error, PeerError) and error.reason in rule_names.NO_RESPONSE:
                 remedy = f"run this command again when {name} responds"
                 if len(names) > BOOTSTRAP_SIZE:
                     remedy += f". To form the cluster without {name}, add `--without {name}`"

@@ -20,6 +20,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh.etcd.local import series
 from keel.mesh.etcdmsg import ProbeAnswer
@@ -259,7 +260,7 @@ def _refuse_rivals(view: FormView, answers: list[tuple[Peer, ProbeAnswer]]) -> N
     """Refuse if a member trusts another root. The command then moves its provisional root aside."""
     if rivals := _names(peer for peer, reply in answers if reply.root not in (None, view.root)):
         raise Refused(
-            "form-lost",
+            rule_names.FORM_LOST,
             f"another node has already created an etcd root, which is trusted on {rivals}",
             "if this was a dry run, run `keel mesh etcd form` once, which moves this node's unused"
             " root aside. Then run `keel mesh etcd tend` to get a certificate from the signer",

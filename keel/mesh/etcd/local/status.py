@@ -4,6 +4,7 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd import ids as etcd_ids
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
@@ -153,7 +154,7 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
     leaves = files.load_leaves(host)
     if leaves is None and not self_record.is_capable(host, spec_file.load(host)):
         raise Refused(
-            "no-certificate",
+            rule_names.NO_CERTIFICATE,
             "this node cannot run etcd, so it has no certificate for etcdctl",
             "run this command on a member that runs etcd. To use etcd from this node, run `keel"
             " mesh etcd credentials NAME --out DIR` on such a member, with a NAME of your choice,"
@@ -161,7 +162,7 @@ def etcdctl_environment(host: Host) -> dict[str, str]:
         )
     if leaves is None:
         raise Refused(
-            "no-certificate",
+            rule_names.NO_CERTIFICATE,
             "this node has no certificate for etcd yet",
             "run `keel mesh etcd tend`, which gets the certificate or shows what it is waiting for."
             " Then run this command again",

@@ -24,6 +24,7 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
+from keel import rule_names
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
@@ -351,7 +352,7 @@ def _etcd_members(host: Host, node: Node) -> list[Member]:
     result = member_list.read_list(host, capable)
     if isinstance(result, member_list.NoQuorum):
         raise Refused(
-            "rotation-unhealthy",
+            rule_names.ROTATION_UNHEALTHY,
             "cannot read the member list of etcd",
             "check in `keel mesh etcd status` that etcd has a leader, then try again",
         )
@@ -379,7 +380,7 @@ def _refuse_unhealthy(host: Host, node: Node, listed: list[Member]) -> None:
         healthy.add(node.key)
     if unhealthy := [peer for peer in listed if peer.key not in healthy]:
         raise Refused(
-            "rotation-unhealthy",
+            rule_names.ROTATION_UNHEALTHY,
             f"cannot start a rotation because of {list_names(unhealthy)}. Every member of etcd must"
             " be online, see a leader, and have no alarm and no pending network change",
             Remedy.of("check `keel mesh etcd status`", _remove_if_lost(host, node, unhealthy)),
@@ -406,7 +407,7 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
         listed = _etcd_members(host, node)
     except Refused as error:
         cause = error.summary()
-        if record.direction is Direction.NOW and error.rule == "rotation-unhealthy":
+        if record.direction is Direction.NOW and error.rule == rule_names.ROTATION_UNHEALTHY:
             cause = "etcd has no leader until most voters have restarted with the new root"
         waiting = Waiting(what=member.WHAT, waiting_for="etcd's member list", why=cause)
         return MemberProgress(lagging=(waiting,))
@@ -433,7 +434,7 @@ def _member_progress(host: Host, node: Node, record: SigningRecord) -> MemberPro
     offline = frozenset(
         peer.display
         for peer, reply in replies.items()
-        if isinstance(reply, PeerError) and reply.reason in ("timeout", "unreachable")
+        if isinstance(reply, PeerError) and reply.reason in rule_names.NO_RESPONSE
     )
     return MemberProgress(total=len(listed), lagging=lagging, offline=offline)
 

@@ -26,7 +26,7 @@ from typing import NoReturn
 
 from msgspec import Struct, structs
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe, signing, stale_signer
@@ -160,7 +160,7 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
     key = signer.verified_signer(state)
     if key is None or not state.roots or not self_record.is_capable(host, state.spec):
         raise Refused(
-            "no-certificate",
+            rule_names.NO_CERTIFICATE,
             "this node cannot become the signer, because it does not run etcd",
             "run this command on a member that runs etcd",
         )
@@ -194,7 +194,7 @@ def _refuse_outdated(state: State, answers: health_probe.Answers) -> None:
         claimant = succession.claimant(state)
         fetch = Remedy.of(run("keel mesh sync"), run("keel mesh etcd tend", "to apply that change"))
         raise Refused(
-            "signer-newer",
+            rule_names.SIGNER_NEWER,
             f"{newer[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
             trust_signer(claimant.display) if claimant else fetch,
@@ -364,7 +364,7 @@ def read_export(file: Path) -> Encrypted:
     except ValueError as error:
         if MAGIC in first.replace(b"\0", b""):  # with a CR, a byte order mark, or in UTF-16
             raise Refused(
-                "signer-state",
+                rule_names.SIGNER_STATE,
                 f"{file} is damaged: the export is a binary file, but was copied as text",
                 "copy the original export again, for example with scp",
             ) from error
@@ -387,7 +387,7 @@ def decrypt(export: Encrypted, entered: Secret) -> signer_state.SignerState:
 
 def _no_export(why: str) -> Refused:
     return Refused(
-        "signer-state",
+        rule_names.SIGNER_STATE,
         why,
         "name a file that `keel mesh etcd signer export` wrote. `keel mesh etcd signer replace"
         " --from` also accepts a copy of the signer's /var/lib/keel/etcd",

@@ -25,7 +25,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import BadSignature, BadValue, PeerError, Refused, after_change
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
@@ -137,7 +137,7 @@ def handle_hand_over(request: Request) -> HandOverAnswer:
         state = signer_state.parse(unseal(node.identity.wireguard.private, b"".join(pieces)))
     except (BadSignature, BadValue) as error:
         problem = f"cannot read the signer's files that were sent: {error.summary()}"
-        raise Refused("signer-state", problem, "run the same command again") from error
+        raise Refused(rule_names.SIGNER_STATE, problem, "run the same command again") from error
     if not lacks_keys:
         signer_record.follow(host)  # the draft must build on the newest record
     with store.locked(host):
@@ -176,7 +176,7 @@ def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:
     try:
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)
     except PeerError as error:
-        if error.reason != "signer-key-missing":
+        if error.reason != rule_names.SIGNER_KEY_MISSING:
             raise
         _send(host, node, to, signer_state.collect(host, node))  # The staged files expired (H1).
         rpc.call(host, node, to, SIGN_ON, body, RotationAnswer)

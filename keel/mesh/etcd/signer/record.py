@@ -17,6 +17,7 @@ from collections.abc import Iterable
 
 from cryptography import x509
 
+from keel import rule_names
 from keel.errors import Internal, Refused
 from keel.mesh.etcd.ca import signing
 from keel.mesh.etcd.signer import state as signer_state, succession
@@ -132,7 +133,7 @@ def root_for_takeover(host: Host, node: Node, state: signer_state.SignerState) -
         if authority is not None and authority.certificate == root:
             return authority
     raise Refused(
-        "signer-state",
+        rule_names.SIGNER_STATE,
         f"the signer's files contain no key of a root that {node.name} can sign with. They are"
         " from another mesh, or from before the root was replaced",
         "use a newer export, or a copy of /var/lib/keel/etcd from the signer's disk",

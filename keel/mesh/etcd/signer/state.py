@@ -17,7 +17,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
@@ -85,7 +85,9 @@ def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
         return certs.parse_authority(pem, Secret(key))
     except PkiRejected as error:
         why = f"root g{generation} in the signer's files is damaged: {error.summary()}"
-        raise Refused("signer-state", why, "use another copy of the signer's files") from error
+        raise Refused(
+            rule_names.SIGNER_STATE, why, "use another copy of the signer's files"
+        ) from error
 
 
 def ledger_of(host: Host, state: SignerState) -> Ledger:

@@ -17,6 +17,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
@@ -177,7 +178,7 @@ def unconfirmed(state: State) -> Refused | None:
         return None
     name = successor.display
     return Refused(
-        "signer-newer",
+        rule_names.SIGNER_NEWER,
         f"{name} acts as the signer, but this node has missed changes and cannot verify that",
         trust_signer(name),
     )

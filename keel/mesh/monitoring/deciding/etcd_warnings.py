@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from cryptography import x509
 
-from keel import codec
+from keel import codec, rule_names
 from keel.mesh.etcd.cluster.listing import Source, remedy_for
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcd.cluster.version_policy import Versions
@@ -61,7 +61,6 @@ COPYING = "is copying the data, and is not serving yet"
 CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
 
 # Values of `StatusWarning.reason`.
-DATA_MISSING = "etcd-data-missing"
 OWN_RENEWAL = "own-renewal"  # This node renews the certificate without the signer.
 HIGH_MEMORY_PERCENT = 60  # On 512 MB, the kernel, systemd and keel need most of the rest.
 KILL_SHOWN_FOR = timedelta(hours=1)
@@ -203,7 +202,7 @@ def _start_hangs(mesh: MeshReport, etcd: EtcdReport) -> bool:
 
 
 def has_lost_data(etcd: EtcdReport) -> bool:
-    return etcd.obstacle == DATA_MISSING
+    return etcd.obstacle == rule_names.ETCD_DATA_MISSING
 
 
 def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:

@@ -8,6 +8,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.mesh.etcd.local import plan as local_plan
 from keel.mesh.invite.fallback import accepts_connections
 from keel.mesh.membership import record_builder, succession
@@ -26,8 +27,7 @@ from keel.types import SigningKey
 
 IN_CLUSTER = (Role.VOTER, Role.SILENT)
 LOCAL_WAITS = (OPERATOR, local_plan.CLOCK, local_plan.CHANGE)
-UNKNOWN_ROOT = frozenset({"grant-root-unknown", "signer-newer"})
-ROOT_KEY_MISSING = "signer-key-missing"
+UNKNOWN_ROOT = frozenset({rule_names.GRANT_ROOT_UNKNOWN, rule_names.SIGNER_NEWER})
 COPIED_KEY = "copied-key"  # The reason of a warning: this node's disk has another member's key.
 
 
@@ -236,7 +236,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         return self._needs_voters() and bool(self.not_serving())
 
     def has_lost_data(self) -> bool:
-        return self.warning.reason == etcd_warnings.DATA_MISSING
+        return self.warning.reason == rule_names.ETCD_DATA_MISSING
 
     def has_lost_quorum(self) -> bool:
         etcd = self.etcd
@@ -264,8 +264,8 @@ class Situation(Struct, frozen=True, kw_only=True):
     def lacks_root_key(self) -> bool:
         """Whether the warning is about this signer's missing key, or its cure needs that key."""
         if self.warning.code == Code.ETCD_FAILED:
-            return self.warning.reason == ROOT_KEY_MISSING
-        return any(failure.code == ROOT_KEY_MISSING for failure in self.etcd.failures)
+            return self.warning.reason == rule_names.SIGNER_KEY_MISSING
+        return any(failure.code == rule_names.SIGNER_KEY_MISSING for failure in self.etcd.failures)
 
     def is_signer_blocked(self) -> bool:
         return self.warning.subject == self.etcd.signer and self.node.view.recovery_key is None
@@ -307,7 +307,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         cluster, a new signer needs at least a root certificate. Among equals, this node is
         preferred, unless it is the successor.
         """
-        has_no_data = self.etcd.obstacle == etcd_warnings.DATA_MISSING
+        has_no_data = self.etcd.obstacle == rule_names.ETCD_DATA_MISSING
 
         def ability(member: Member) -> tuple[bool, bool, bool, bool]:
             is_empty = has_no_data and member.key == self.node.key

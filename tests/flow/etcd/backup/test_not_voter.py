@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.mesh.etcd.backup import snapshots
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import snapshot
@@ -21,7 +20,7 @@ def test_the_command_is_refused_until_the_node_is_a_voter(world, name, command):
         world.etcd.lost_requests["promote"] = 99  # e waits behind d
         world.admit("e")
     status, error = document(world, name, line)
-    assert (status, error["rule"]) == (3, snapshots.NOT_A_VOTER)
+    assert (status, error["rule"]) == (3, "snapshot-not-voter")
     assert not world.host(name).paths.snapshot_failure.exists()
     world.etcd.lost_requests.clear()
     grow(world, *"abcde"[: "abcde".index(name) + 1])
