@@ -45,13 +45,7 @@ class Overlay(StrEnum):
 class Installation(Struct, frozen=True, kw_only=True):
     mode: Mode = Mode.CLOUD
     stated: bool = False
-    """Whether the file sets a mode. Comparisons ignore this field."""
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Installation) and self.mode is other.mode
-
-    def __hash__(self) -> int:
-        return hash(self.mode)
+    """Whether the file sets a mode."""
 
 
 class Node(Struct, frozen=True, kw_only=True):
@@ -145,21 +139,12 @@ class Etcd(Struct, frozen=True, kw_only=True):
     election_ms: int = DEFAULT_ELECTION_MS
     ipv4_loopback: Switch = Switch.OFF
     stated_defaults: frozenset[str] = frozenset()
-    """The settings that the file sets to their default. Comparisons ignore this field."""
+    """The settings that the file sets to their default, instead of inheriting them."""
 
     def stated(self, name: Literal["quota_mb", "election_ms"]) -> int | None:
         """Return the value that the file sets. Without one, the cluster's value applies."""
         value: int = getattr(self, name)
         return value if name in self.stated_defaults or value != getattr(Etcd(), name) else None
-
-    def _values(self) -> tuple[int, int, Switch]:
-        return self.quota_mb, self.election_ms, self.ipv4_loopback
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Etcd) and self._values() == other._values()
-
-    def __hash__(self) -> int:
-        return hash(self._values())
 
 
 class Spec(Struct, frozen=True, kw_only=True):

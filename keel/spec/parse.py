@@ -61,7 +61,7 @@ def parse_spec(raw: bytes, *, file: Path | None = None) -> model.Spec:
 
 
 def render_spec(spec: model.Spec) -> str:
-    """Return the spec as YAML with all defaults filled in. The text parses to the same spec."""
+    """Return the spec as YAML with all defaults filled in. The text parses to the same values."""
     from keel.spec import yaml_text
 
     return yaml_text.dump(as_document(spec))
@@ -80,7 +80,8 @@ def spec_of(value: object) -> model.Spec:
     """Build the spec from the plain values of its YAML."""
     spec = _section(model.Spec(), value, "")
     installation = replace(spec.installation, stated="mode" in _stated(value, "installation"))
-    defaults = (n for n in _stated(value, "etcd") if getattr(spec.etcd, n) == getattr(_ETCD, n))
+    inheritable = {"quota_mb", "election_ms"}.intersection(_stated(value, "etcd"))
+    defaults = (name for name in inheritable if getattr(spec.etcd, name) == getattr(_ETCD, name))
     etcd = replace(spec.etcd, stated_defaults=frozenset(defaults))
     network = replace(spec.network, wireguard=_separate_host_names(spec.network.wireguard))
     return replace(spec, installation=installation, network=network, etcd=etcd)

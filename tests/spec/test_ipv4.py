@@ -3,14 +3,14 @@
 import pytest
 
 from keel.errors import SpecError
-from keel.spec.parse import parse_spec, render_spec, spec_of
+from keel.spec.parse import as_document, parse_spec, render_spec, spec_of
 
 
 def test_the_settings_are_shown_as_they_are_read():
     spec = parse_spec(b"network: {ipv4_range: 100.90.0.0/16, bridges: [podman0, br-1, podman0]}")
     assert str(spec.network.ipv4_range) == "100.90.0.0/16"
     assert spec.network.bridges == ("br-1", "podman0")
-    assert parse_spec(render_spec(spec).encode()) == spec
+    assert as_document(parse_spec(render_spec(spec).encode())) == as_document(spec)
 
 
 @pytest.mark.parametrize(

@@ -95,10 +95,23 @@ def test_every_key_is_read():
     )
 
 
+@pytest.mark.parametrize(
+    ("raw", "differs"),
+    [
+        (b"etcd: {quota_mb: 256}", True),
+        (b"etcd: {election_ms: 5000}", True),
+        (b"installation: {mode: cloud}", True),
+        (b"etcd: {ipv4_loopback: off}", False),
+    ],
+)
+def test_a_stated_default_differs_from_an_empty_spec_if_keel_treats_it_differently(raw, differs):
+    assert (parse_spec(raw) != parse_spec(b"")) is differs
+
+
 @pytest.mark.parametrize("raw", [b"", FULL], ids=["defaults", "full"])
-def test_what_show_prints_parses_to_the_same_spec(raw):
+def test_what_show_prints_parses_to_the_same_values(raw):
     spec = parse_spec(raw)
-    assert parse_spec(render_spec(spec).encode()) == spec
+    assert as_document(parse_spec(render_spec(spec).encode())) == as_document(spec)
 
 
 REFUSED_VALUES = {
@@ -314,7 +327,7 @@ def test_host_names_are_normalized_and_shown_in_the_list_of_endpoints():
     assert spec.network.wireguard.host_names == ("home.example.org:51820",)
     shown = as_document(spec)["network"]["wireguard"]
     assert shown["endpoints"] == ["home.example.org:51820", "203.0.113.7:1"]
-    assert parse_spec(render_spec(spec).encode()) == spec
+    assert as_document(parse_spec(render_spec(spec).encode())) == as_document(spec)
 
 
 @pytest.mark.parametrize(
