@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
@@ -136,12 +137,12 @@ class Command(Struct, frozen=True, kw_only=True):
     @property
     def previews(self) -> bool:
         """Whether `run` takes `dry_run` and prints its own preview."""
-        return "dry_run" in self.run.__code__.co_varnames
+        return "dry_run" in inspect.signature(self.run).parameters
 
     @property
     def heeds_json(self) -> bool:
         """Whether `run` takes `as_json`, because --json changes more than its output."""
-        return "as_json" in self.run.__code__.co_varnames
+        return "as_json" in inspect.signature(self.run).parameters
 
 
 def reads(

@@ -377,3 +377,16 @@ def test_a_dangerous_option_is_not_suggested_for_a_bare_word():
     with pytest.raises(UsageError) as wrong:
         parse(TREE, ("mesh", "remove", "b", "lost"))
     assert "--lost" not in wrong.value.remedy()
+
+
+def test_only_a_parameter_makes_a_command_preview_or_heed_json():
+    def with_locals(host):
+        dry_run = as_json = host
+        return dry_run, as_json
+
+    def with_parameters(host, *, dry_run, as_json):
+        return host, dry_run, as_json
+
+    for run, expected in ((with_locals, False), (with_parameters, True)):
+        command = Command(run=run, example="")
+        assert (command.previews, command.heeds_json) == (expected, expected)
