@@ -9,6 +9,11 @@ record's `extra` (keel.codec). tests/state has the samples.
 | 0.1        | an invite counts bad MACs                | `is_locked_invite`                       |
 | 0.1        | channels.json has secret URLs            | deleted: `obsolete_files`                |
 | 0.1        | etcd.env has the quota                   | accepted: `etcd_overrides.FREE`          |
+| 0.1        | the ledger may end in half a line        | that line is dropped: `whole_lines`      |
+| 0.1        | a queue has `revoke` and `confirmation`  | accepted: `pending.Wanted`               |
+| 0.1        | a learner has `heard` and `replaces`     | kept in `extra`, and not used            |
+| 0.1        | a stored CRL may not be in the roster    | the signer issues the next CRL           |
+| 0.1        | both ports of etcd serve the same leaf   | accepted: `serves_one_leaf`              |
 | up to 0.2  | a copy is named NODE-WEEKDAY             | never deleted: `is_weekday_copy`         |
 | up to 0.2  | `Copied` has no `recipient`              | the copy is made again, with a new name  |
 | up to 0.3  | `Copied` has no `cluster_id`             | the snapshot's note has the ID           |
@@ -16,6 +21,8 @@ record's `extra` (keel.codec). tests/state has the samples.
 | up to 0.3  | etcd-loaded.json has no time             | etcd's age is unknown                    |
 | up to 0.4  | an unfinished restore has no `protects`  | the operator reads UNPROTECTED_RESTORE   |
 | up to 0.5  | a member has alerts, but no history      | `keel mesh log` shows the alerts instead |
+| up to 0.5  | an alert has no `incident`               | it is grouped like a new alert           |
+| up to 0.10 | the data's marker has no disk age        | the count is 0                           |
 """
 
 import re
@@ -48,3 +55,13 @@ def obsolete_files(paths: Paths) -> tuple[Path, ...]:
 def is_weekday_copy(name: str, node: str, suffix: str) -> bool:
     """`suffix` is a regular expression. Such a file names no mesh, and so may belong to any."""
     return bool(re.fullmatch(rf"{node}-{_WEEKDAY}{suffix}", name))
+
+
+def whole_lines(ledger: bytes) -> bytes:
+    """Drop an incomplete last line. keel 0.1 appended in place, so a crash could leave one."""
+    return ledger[: ledger.rfind(b"\n") + 1]
+
+
+def serves_one_leaf(of_client_port: bytes, of_peer_port: bytes) -> bool:
+    """An etcd that keel 0.1 started serves the member's leaf on both ports until it restarts."""
+    return of_client_port == of_peer_port

@@ -15,7 +15,7 @@ from typing import TypeVar
 from cryptography import x509
 from msgspec import Struct
 
-from keel import codec
+from keel import codec, old_formats
 from keel.errors import BadValue, PkiRejected, StateCorrupt
 from keel.mesh import etcdpki
 from keel.mesh.channel.worker_api import WorkerRequest
@@ -211,8 +211,7 @@ def load_ledger(host: Host) -> Ledger:
 
 def append_grant(host: Host, line: GrantLine) -> None:
     raw = host.files.read(host.paths.ledger, max_bytes=MAX_LEDGER_BYTES) or b""
-    whole = raw[: raw.rfind(b"\n") + 1]  # version 0.1 may have left an incomplete last line
-    host.files.write(host.paths.ledger, whole + codec.dumps(line) + b"\n")
+    host.files.write(host.paths.ledger, old_formats.whole_lines(raw) + codec.dumps(line) + b"\n")
 
 
 def load_bootstrap_log(host: Host) -> BootstrapLog:

@@ -34,10 +34,7 @@ class EtcdHealth(Struct, frozen=True, kw_only=True):
 
 
 class PendingLearner(StateRecord, frozen=True, kw_only=True):
-    """The learner that is waiting for its promotion. `key` is None if the roster lacks the node.
-
-    Release 0.1 also wrote `heard` and `replaces`, which `extra` keeps.
-    """
+    """The learner that is waiting for its promotion. `key` is None if the roster lacks the node."""
 
     address: IPv6Address
     since: datetime

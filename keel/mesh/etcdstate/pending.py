@@ -17,7 +17,7 @@ class Wanted(StrEnum):
     RELAY: This node must fetch the intermediate certificate for a node that it invited.
     LEARNER: A member is waiting to be added to etcd as a learner.
     REPLACE: This node needs a new etcd member ID, after `keel mesh etcd recover`.
-    REVOKE, CONFIRMATION: Not used. A queue that version 0.1 wrote may contain them.
+    REVOKE, CONFIRMATION: Not used. An old queue may contain them (keel.old_formats).
     """
 
     ENROL = "enrol"

@@ -20,7 +20,7 @@ from functools import partial
 
 from cryptography import x509
 
-from keel import codec
+from keel import codec, old_formats
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
@@ -166,9 +166,9 @@ def check_served(state: State) -> StepResult:
         return nothing("skipped, because etcd does not complete a TLS handshake")
     member = certs.der(leaves.member.leaf)
     server = state.server
-    # An etcd that version 0.1 started serves the member's leaf on both ports until it restarts.
-    of_client_port = {member} if server is None else {member, certs.der(server[1].leaf)}
-    if served[0] not in of_client_port or served[1] != member:
+    of_client_port = member if server is None else certs.der(server[1].leaf)
+    serves_clients = served[0] == of_client_port or old_formats.serves_one_leaf(*served)
+    if not serves_clients or served[1] != member:
         raise Refused(
             "renewal-not-served",
             "etcd does not serve this node's newest certificate",

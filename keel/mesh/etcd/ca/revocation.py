@@ -329,7 +329,7 @@ def _require_newest(state: State) -> Crl:
 def _is_due(state: State, crl: Crl, root: x509.Certificate) -> bool:
     published = max((body.number for body in state.node.roster.bodies(CrlRecord)), default=1)
     if crl.number > published:
-        return True  # Version 0.1 stores a new CRL first, and publishes it in a later pass.
+        return True  # The CRL was stored, but not published (keel.old_formats).
     now = state.host.clock.now()
     # A clock that was ahead dated the CRL. If the root is not valid yet either, this node's clock
     # is behind, and a new CRL would not help.

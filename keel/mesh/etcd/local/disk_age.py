@@ -58,7 +58,7 @@ def _note_lost_records(host: Host, node: Node) -> None:
 
 
 def _has_old_data(host: Host) -> bool:
-    """The data may also be from before a replacement or a reset. keel 0.10 wrote no count."""
+    """The data may also be from before a replacement or a reset. An old marker has no count."""
     cluster = files.load_cluster(host)  # The marker must be read after cluster.json (A2).
     marker = files.load_marker(host)
     if marker is None or cluster.stage is not Stage.FORMED:
@@ -95,7 +95,7 @@ def count_disk_age(state: State) -> StepResult:
             files.save_disk_age(host, age)
             # `start` was read above, so a start of etcd since then is counted by the next pass.
             stamp = f"{host.clock.monotonic():.0f} {start}".encode()
-            store.save_hint(host, host.paths.disk_age_counted, stamp)
+            store.save_optional(host, host.paths.disk_age_counted, stamp)
         node = self_record.refresh(host, state.spec, store.require(host), lived=age.counter)
     _mark_data(host, status, age.counter)
     if not _is_published(host, node):

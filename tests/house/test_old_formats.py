@@ -1,0 +1,30 @@
+"""keel/old_formats.py shows every old format, so no other module reads one on its own."""
+
+import re
+
+from tests.house.docs_kit import REPOSITORY, modules
+
+OLD_RELEASE = re.compile(r"\b(keel|release|version|before) 0\.\d", re.IGNORECASE)
+NOT_ABOUT_OLD_STATE = {
+    "keel/cli/replace.py": "scripts that were written for an old release",
+    "keel/mesh/etcd_public.py": "a public constant",
+    "keel/mesh/channel/exchange.py": "messages of older members",
+    "keel/mesh/etcd/rotation/phases.py": "messages of older members",
+    "keel/mesh/etcd/rotation/signer.py": "what older members accept",
+    "keel/mesh/etcd/signer/catch_up.py": "messages of older members",
+    "keel/mesh/etcdpki/profile.py": "what older members accept",
+    "keel/mesh/membership/announced.py": "messages of older members",
+    "keel/mesh/membership/records.py": "messages of older members",
+    "keel/mesh/node/hosts_block.py": "what an old release reads after a downgrade",
+    "keel/old_formats.py": "the table itself",
+}
+
+
+def test_a_module_that_names_an_old_release_uses_old_formats():
+    sources = {str(path.relative_to(REPOSITORY)): path.read_text() for path in modules()}
+    on_their_own = {
+        name
+        for name, source in sources.items()
+        if OLD_RELEASE.search(source) and "old_formats." not in source
+    }
+    assert on_their_own == NOT_ABOUT_OLD_STATE.keys()
