@@ -51,7 +51,7 @@ class KeelError(Exception):
 
     def __init__(self, summary: str, remedy: str | Remedy) -> None:
         self._summary = summary
-        self.advice = Remedy.of(remedy)  # the remedy as data
+        self.advice = Remedy.of(remedy)  # The remedy as data. The field's name is public.
         self.rule = self.code
         self.text = summary  # in a PeerError, this is the summary without the member's name
 

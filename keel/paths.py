@@ -56,7 +56,7 @@ class Paths:
         self.settings = self.mesh / "network.json"
         """The network settings in effect. They differ from the spec until the spec is applied."""
         self.reach_hints = self.mesh / "reach.json"
-        """Where the other members might be reachable (keel.mesh.reach.hints)."""
+        """Where the other members might be reachable (keel.mesh.reach.address_book)."""
         self.resolved_names = self.mesh / "host-names.json"
         """The last known addresses of the host names in endpoints."""
         self.clock = self.mesh / "clock.json"

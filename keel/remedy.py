@@ -2,6 +2,10 @@
 
 A remedy has one meaning: take, in order, every step whose conditions all hold. Alternatives are
 steps with different conditions. People read `str(remedy)`, and programs read `documents`.
+
+A *remedy* says what to do about an error or a problem. A *hint* is the line in which people read a
+remedy or a next step. *Advice* is the severity of a finding about a mesh that works. The one
+exception is `KeelError.advice`, a remedy whose name is public.
 """
 
 from __future__ import annotations

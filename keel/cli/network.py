@@ -42,7 +42,7 @@ def undo(host: Host) -> Report:
     """
     spec = spec_file.read_or_recover(host)
     # A change whose file is damaged is undone too, but cannot be described.
-    pending = store.load_hint(host, pending_change.PendingChange, host.paths.pending_change)
+    pending = store.load_optional(host, pending_change.PendingChange, host.paths.pending_change)
     what = pending_change.describe(pending) if pending else "the pending network change"
     done = commit_confirm.undo(host, spec)
     text = f"Undid {what}." if done.changed else "Nothing to do: no network change is pending."

@@ -254,8 +254,8 @@ def _doubt(found: Survey, order: Order) -> str:
     dead = {*needed, *found.retry.dead} - {member.key for member in doubted}
     command = commands.replace(found.node.view, dead, order.options)
     names = join_names(member.display for member in doubted)
-    advice = f"A removal is permanent. To keep {names}, run this command instead:"
-    return f"{_paragraph(*_reasons(found, doubted), advice)}\n  {command}"
+    remedy = f"A removal is permanent. To keep {names}, run this command instead:"
+    return f"{_paragraph(*_reasons(found, doubted), remedy)}\n  {command}"
 
 
 def _paragraph(*sentences: str) -> str:

@@ -46,8 +46,8 @@ def written_value(raw: bytes, setting: str) -> Any:
 
 def set_value(raw: bytes, setting: str, value: Value) -> bytes:
     """Return a valid spec with the value at a dotted path (D1). A list must not get shorter."""
-    advice = f"Set the value to {_render((), value)} yourself"
-    return _edit(raw, setting, value, _set_entries, advice)
+    remedy = f"Set the value to {_render((), value)} yourself"
+    return _edit(raw, setting, value, _set_entries, remedy)
 
 
 def add_entry(raw: bytes, setting: str, entry: Entry) -> bytes:
@@ -73,13 +73,13 @@ def remove(raw: bytes, setting: str, position: int | None = None) -> bytes:
 _ListEditor = Callable[[str, SequenceNode, Sequence[Any]], str]
 
 
-def _edit(raw: bytes, setting: str, value: Any, edit_list: _ListEditor, advice: str) -> bytes:
+def _edit(raw: bytes, setting: str, value: Any, edit_list: _ListEditor, remedy: str) -> bytes:
     keys = setting.split(".")
     text = _splice(decode_text(raw), keys, value, edit_list)
-    return _checked(raw, text, _with_value(yaml_text.load(raw), keys, value), setting, advice)
+    return _checked(raw, text, _with_value(yaml_text.load(raw), keys, value), setting, remedy)
 
 
-def _checked(raw: bytes, text: str, wanted: Any, setting: str, advice: str) -> bytes:
+def _checked(raw: bytes, text: str, wanted: Any, setting: str, remedy: str) -> bytes:
     """Return the text in the encoding of `raw`, if it has the wanted values (D1)."""
     encoding = "utf-8-sig" if raw.startswith(codecs.BOM_UTF8) else encoding_of(raw)
     changed = text.encode(encoding)
@@ -87,7 +87,7 @@ def _checked(raw: bytes, text: str, wanted: Any, setting: str, advice: str) -> b
         parse_spec(changed)
         if yaml_text.load(changed) == wanted:
             return changed
-    raise SpecError(setting, f"keel cannot edit a file with this YAML layout. {advice}")
+    raise SpecError(setting, f"keel cannot edit a file with this YAML layout. {remedy}")
 
 
 def _with_value(section: Any, keys: Sequence[str], value: Value) -> Any:

@@ -48,8 +48,8 @@ REVISION_BYTES = 17
 """The size of an entry's key in etcd's bucket `key`. A deletion's key has one more byte."""
 KEY, VALUE, LEASE = 1, 5, 6  # the fields of mvccpb.KeyValue
 LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
-LIST_HINT = "`keel mesh etcd backup list` shows this member's snapshots"
-BAD_FILE_HINT = f"copy the file again, or use another snapshot. {LIST_HINT}"
+LIST_REMEDY = "`keel mesh etcd backup list` shows this member's snapshots"
+BAD_FILE_REMEDY = f"copy the file again, or use another snapshot. {LIST_REMEDY}"
 
 
 class SnapshotKeys:
@@ -201,7 +201,7 @@ def _open(file: Path, name: Path) -> IO[bytes]:
     if stat.S_ISDIR(mode):
         remedy = (
             "pass a snapshot file. In a data directory of etcd, that file is member/snap/db."
-            f" {LIST_HINT}"
+            f" {LIST_REMEDY}"
         )
         raise _unreadable(f"{name} is a directory", remedy)
     if not stat.S_ISREG(mode):
@@ -224,7 +224,7 @@ def _header(source: IO[bytes], name: Path) -> boltdb.Header:
     header = boltdb.read_header(source.fileno())
     size = _size(source)
     if not size:
-        raise _unreadable(f"{name} is empty", BAD_FILE_HINT)
+        raise _unreadable(f"{name} is empty", BAD_FILE_REMEDY)
     first_page = os.pread(source.fileno(), boltdb.PAGE_SIZES[0], 0)
     if header is None and not boltdb.is_database(first_page):
         raise _no_snapshot(name)
@@ -263,14 +263,14 @@ def _errors(name: Path) -> Iterator[None]:
     except EOFError as error:
         raise _truncated(name, "the gzip stream ends early") from error
     except (ValueError, gzip.BadGzipFile, zlib.error) as error:
-        raise _unreadable(f"{name} is damaged: {error}", BAD_FILE_HINT) from error
+        raise _unreadable(f"{name} is damaged: {error}", BAD_FILE_REMEDY) from error
     except OSError as error:
-        remedy = f"check the path. {LIST_HINT}"
+        remedy = f"check the path. {LIST_REMEDY}"
         raise _unreadable(f"cannot read {name}: {error.strerror}", remedy) from error
 
 
 def _truncated(name: Path, detail: str) -> Refused:
-    return _unreadable(f"{name} is truncated: {detail}", BAD_FILE_HINT)
+    return _unreadable(f"{name} is truncated: {detail}", BAD_FILE_REMEDY)
 
 
 def _require_database(unpacked: bytes, name: Path) -> None:
@@ -287,7 +287,7 @@ def _no_snapshot(name: Path) -> Refused:
     return _unreadable(
         f"{name} is not a snapshot of etcd",
         f"if the file is an archive, or is compressed in a format other than gzip,"
-        f" unpack it first. {LIST_HINT}",
+        f" unpack it first. {LIST_REMEDY}",
     )
 
 

@@ -42,7 +42,7 @@ from keel.mesh.node import (
     space_sample,
     spec_file,
 )
-from keel.mesh.reach import current_paths, hints
+from keel.mesh.reach import address_book, current_paths
 from keel.mesh.recovery.consent import Consent
 from tests.fakes.net import FakeNet
 
@@ -90,7 +90,7 @@ RECORDS = {
     "note.json": files.CredentialNote,
     "paths.json": current_paths.Findings,
     "queue.json": pending.Queue,
-    "reach.json": hints.Hints,
+    "reach.json": address_book.AddressBook,
     "rekey.json": rekey.Progress,
     "replace.json": Consent,
     "reset.json": pending.Reset,

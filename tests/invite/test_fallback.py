@@ -32,7 +32,7 @@ def test_the_command_names_the_new_node_and_is_safe_for_a_shell(own, arguments):
 
 
 def test_a_new_node_without_a_public_address_is_told_to_edit_the_command():
-    advice = fallback.advice_for_new_node(INVITE, endpoints("172.31.0.7:51820"), 51820)
+    advice = fallback.remedy_for_new_node(INVITE, endpoints("172.31.0.7:51820"), 51820)
     assert "put that address in the command" in advice
     assert max(map(len, advice.splitlines())) <= 80
 

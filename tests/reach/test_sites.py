@@ -65,7 +65,7 @@ def test_votes_are_given_up_only_if_that_makes_every_site_dispensable(count):
         leaving = {
             step.on
             for site in site_loss.indispensable(layout, NO_REPORTS)
-            for step in site_loss.cure(layout, site).commands
+            for step in site_loss.remedy_for(layout, site).commands
             if step.command == "keel mesh leave"
         }
         assert layout.signer not in leaving

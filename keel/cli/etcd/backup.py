@@ -51,7 +51,7 @@ def now(host: Host, *, if_due: bool) -> Report:
     if not (spec.backup.copies or if_due):
         notes.append(_ONLY_HERE)
     if not readable:
-        notes.append(f"hint: {daily.UNREADABLE_HINT}")
+        notes.append(f"hint: {daily.UNREADABLE_REMEDY}")
     copied = _copy_newest(host)
     if not if_due:
         notes += sandbox.notes_on_snapshots(host)

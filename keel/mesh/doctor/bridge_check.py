@@ -69,16 +69,16 @@ def _findings(facts: Facts) -> Iterator[Problem]:
             continue
         if name.startswith(GUESTS) and not way.versions:
             evidence = f"{name} has only IPv4, and this node has no IPv4 address in the mesh"
-            cure = "on every member, set network.ipv4_range"
-            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=cure)
+            remedy = "on every member, set network.ipv4_range"
+            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=remedy)
         if way.forwarding_off:
             yield _forwarding_finding(name, way.forwarding_off)
         yield from _firewall_findings(facts, name, way)
     for name in facts.tunnels:
         if name.startswith(GUESTS):
             evidence = f"{name} is a WireGuard interface, and is not in network.bridges"
-            cure = f"add {name} to network.bridges"
-            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=cure)
+            remedy = f"add {name} to network.bridges"
+            yield finding(Code.GUESTS_BLOCKED, evidence, subject=name, detail=remedy)
 
 
 def _forwarding_finding(name: str, settings: Sequence[str]) -> Problem:

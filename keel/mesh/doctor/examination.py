@@ -63,7 +63,7 @@ from keel.mesh.node import (
     units,
 )
 from keel.mesh.node.store import Node
-from keel.mesh.node.unit_states import MASKED, unmask_hint
+from keel.mesh.node.unit_states import MASKED, unmask_remedy
 from keel.mesh.reach import reach_exchange
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.reach.messages import PathKind
@@ -382,7 +382,7 @@ class _Examination:
                 f"systemd reports the unit as {own.states[unit].enabled}",
                 subject=unit,
                 detail=MASKED,
-                remedy=unmask_hint(unit, own.states[unit]),
+                remedy=unmask_remedy(unit, own.states[unit]),
             )
             for unit in masked
         )

@@ -1,4 +1,4 @@
-"""The advice for a join whose inviter is not reachable from the new node. Pure.
+"""The remedy for a join whose inviter is not reachable from the new node. Pure.
 
 Normally the new node connects to the inviter. With `keel mesh accept`, the inviter connects to the
 new node instead. That command contains no secret.
@@ -59,7 +59,7 @@ def accept_command(invite: InviteId, own: Sequence[Endpoint], port: int) -> str:
     return f"keel mesh accept {invite[:SHOWN_ID_CHARACTERS]} {arguments}"
 
 
-def advice_for_new_node(invite: InviteId, own: Sequence[Endpoint], port: int) -> str:
+def remedy_for_new_node(invite: InviteId, own: Sequence[Endpoint], port: int) -> str:
     """Return the text that a join prints while the inviter does not respond."""
     lines = [
         "The inviter has not responded. If it is behind NAT, run this on the inviter:",

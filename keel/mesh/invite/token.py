@@ -74,7 +74,7 @@ class EtcdHint(StrEnum):
 class Token(Struct, frozen=True, kw_only=True):
     """Everything that a new node needs to join.
 
-    The expiry and the state of etcd are only hints. The inviter decides both.
+    The expiry and the state of etcd are not binding. The inviter decides both.
     """
 
     mesh: MeshId

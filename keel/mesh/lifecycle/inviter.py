@@ -65,7 +65,7 @@ class EtcdSteps(Protocol):
 
 @public_record
 class TokenEtcdInfo:
-    """What a token says about etcd. The new node pins `root`. The other fields are hints."""
+    """What a token says about etcd. The new node pins `root`. The other fields only inform."""
 
     hint: EtcdHint = EtcdHint.NONE
     root: Fingerprint | None = None

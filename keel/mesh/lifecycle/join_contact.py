@@ -27,7 +27,7 @@ FIRST_CONTACT_SECONDS = 60.0
 """Twelve WireGuard handshakes of five seconds each, which is enough on any link that works."""
 ATTENDED_SECONDS = 600.0
 """The time that a person gets to run `keel mesh accept` on the inviter."""
-TRIES_BEFORE_ADVICE = 2  # One attempt may fail on a lossy link.
+TRIES_BEFORE_REMEDY = 2  # One attempt may fail on a lossy link.
 ANSWER_SECONDS = 120.0
 """The time that a slow inviter gets for one request. A repeated request would only add to its work,
 and would get an answer without etcd's part. If the inviter is unreachable or dies, the channel
@@ -53,7 +53,7 @@ def redeem(
     prefix = addressing.prefix_of(token.mesh)
     # Packets for an endpoint inside the mesh would be routed into the tunnel itself.
     endpoints = [endpoint for endpoint in token.endpoints if endpoint.host not in prefix]
-    tries_before_advice = max(TRIES_BEFORE_ADVICE, len(endpoints))
+    tries_before_remedy = max(TRIES_BEFORE_REMEDY, len(endpoints))
     heard: WgPeerState | None = None
     tries = 0
     failure: PeerError | None = None
@@ -85,12 +85,12 @@ def redeem(
         heard = inviter_peer(host, spec, token)
         if not has_handshake(heard, since=since):
             heard = None
-        if heard is None and tries == tries_before_advice:
+        if heard is None and tries == tries_before_remedy:
             own = self_record.own_endpoints(host, spec)
-            host.console.say(fallback.advice_for_new_node(token.invite, own, wanted.port))
+            host.console.say(fallback.remedy_for_new_node(token.invite, own, wanted.port))
             if attended:
                 deadline = Deadline.after(host.clock, ATTENDED_SECONDS)
-        elif heard is not None and not was_heard and tries > tries_before_advice:
+        elif heard is not None and not was_heard and tries > tries_before_remedy:
             # The inviter has connected, so the request gets the usual time from now on.
             deadline = Deadline.after(host.clock, FIRST_CONTACT_SECONDS)
     tried = " or ".join(map(str, token.endpoints))

@@ -87,7 +87,7 @@ def notes(host: Host, inviter: Member) -> tuple[str, ...]:
         if node.key in site.keys and layout.missing_votes(site):
             return (
                 f"with this node as a voter, {site_loss.describe(layout, site)}",
-                f"hint: {site_loss.cure(layout, site)}",
+                f"hint: {site_loss.remedy_for(layout, site)}",
             )
     return ()
 

@@ -109,7 +109,7 @@ def rotate(host: Host, spec: Spec) -> Done[Rotated] | Incomplete[Rotated]:
 
 def resume(host: Host, spec: Spec) -> None:
     """Continue an open rotation in a sync. An error is only logged, so that the sync still runs."""
-    store.save_hint(host, host.paths.rekey_standby, b"")
+    store.save_optional(host, host.paths.rekey_standby, b"")
     try:
         with _locked(host):
             node = store.require(host)
@@ -367,8 +367,8 @@ def _unconfirmed(host: Host) -> list[Member]:
 
 
 def _progress(host: Host) -> Progress:
-    return store.load_hint(host, Progress, host.paths.rekey_progress) or Progress()
+    return store.load_optional(host, Progress, host.paths.rekey_progress) or Progress()
 
 
 def _note(host: Host, **changes: object) -> None:
-    store.save_hint(host, host.paths.rekey_progress, replace(_progress(host), **changes))
+    store.save_optional(host, host.paths.rekey_progress, replace(_progress(host), **changes))

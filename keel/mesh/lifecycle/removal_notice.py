@@ -22,7 +22,7 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.mesh.reach.usable_endpoints import usable
 from keel.mesh.wireguard import tunnel
 from keel.mesh.wireguard.wgconf import find_peer
@@ -39,7 +39,7 @@ def endpoint_of(
 ) -> Endpoint | None:
     """Return where to send the notice, or None if the member is to get none (T1)."""
     if member.key in node.blocked:
-        known = usable(node, (hints.load(host).of(member.key).heard_at, *member.endpoints))
+        known = usable(node, (address_book.load(host).of(member.key).heard_at, *member.endpoints))
         return known[0] if known and with_key else None
     peer = find_peer(host.wireguard.show(spec.network.wireguard.interface), member.wireguard)
     if peer is None or peer.latest_handshake is None:

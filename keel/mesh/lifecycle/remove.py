@@ -221,12 +221,12 @@ def _transfer_leadership(host: Host, node: Node, successor: Member) -> None:
 
 def _signer_notice(view: RemovalView) -> str:
     name = view.name
-    advice = f"If the disk of {name} is readable, consider starting another machine from it instead"
+    remedy = f"If the disk of {name} is readable, consider starting another machine from it instead"
     if view.has_recovery_key:
-        advice = f"After the removal, run `{view.replace_command}`"
+        remedy = f"After the removal, run `{view.replace_command}`"
     return (
         f"{name} is the signer. Until the signer is replaced, no etcd certificate can be issued,"
-        f" renewed or revoked, and etcd fails when its certificates expire. {advice}"
+        f" renewed or revoked, and etcd fails when its certificates expire. {remedy}"
     )
 
 

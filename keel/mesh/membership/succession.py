@@ -2,7 +2,7 @@
 
 A new machine gets the name of the member that it replaces, and may join before that member is
 removed. No record links the two, so every node derives the order from the roster. The order decides
-only advice and names, and never who is a member.
+only remedies and names, and never who is a member.
 
 Invariants:
 * A removed machine precedes every member. Otherwise the earlier admission comes first.

@@ -52,7 +52,7 @@ def save_offsets(host: Host, times: Iterable[datetime], *, asked: datetime) -> N
     now = host.clock.now()
     if ahead := tuple(clock_skew.ahead_by(time, asked, now).total_seconds() for time in times):
         offsets = Offsets(ahead=ahead, now=now, monotonic=host.clock.monotonic())
-        store.save_hint(host, host.paths.clocks, offsets)
+        store.save_optional(host, host.paths.clocks, offsets)
 
 
 def advance_highest_time(host: Host) -> datetime | None:
@@ -86,14 +86,14 @@ def save_highest_time(host: Host, now: datetime) -> None:
 
 def load_highest_time(host: Host) -> HighestTime | None:
     """Return None if the file is missing or damaged. `judge_clock` detects the damage."""
-    return store.load_hint(host, HighestTime, host.paths.clock)
+    return store.load_optional(host, HighestTime, host.paths.clock)
 
 
 def judge_clock(host: Host) -> Verdict:
     existed = host.files.exists(host.paths.clock)
     highest = load_highest_time(host)
     return clock_skew.judge(
-        store.load_hint(host, Offsets, host.paths.clocks),
+        store.load_optional(host, Offsets, host.paths.clocks),
         highest,
         damaged=existed and highest is None,
         now=host.clock.now(),

@@ -46,7 +46,7 @@ class Signed(StateRecord, frozen=True, kw_only=True):
 
 def load(host: Host, node: Node) -> Signed | None:
     """Return None if this boot has signed no self record with the node's key."""
-    signed = store.load_hint(host, Signed, host.paths.self_signed)
+    signed = store.load_optional(host, Signed, host.paths.self_signed)
     return signed if signed is not None and signed.key == node.key else None
 
 
@@ -89,6 +89,6 @@ def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> 
         first_at=before.first_at if before else now,
         foreign_at=now if has_foreign_record(before, node) else foreign_at,
     )
-    store.save_hint(host, host.paths.self_signed, signed)
+    store.save_optional(host, host.paths.self_signed, signed)
     if load(host, node) == before:  # /run is full. By the old note, the records would be foreign.
         host.files.remove(host.paths.self_signed)

@@ -2,7 +2,7 @@
 
 Invariants:
 * A link to a disk that is not mounted never counts as a new node or as lost data, because the
-  advice for those states would replace what is still on that disk.
+  remedies for those states would replace what is still on that disk.
 * (K1) No test writes. A write would block on a hanging disk, and fail in a monitor's sandbox.
 """
 

@@ -99,7 +99,7 @@ def plan(host: Host, spec: Spec, node: Node | None) -> Row:
 
 def current_problem(host: Host, *, lasting_seconds: float = GRACE_SECONDS) -> str | None:
     """Return why the block cannot be updated, if the problem has lasted that long."""
-    problem = store.load_hint(host, Problem, host.paths.hosts_problem)
+    problem = store.load_optional(host, Problem, host.paths.hosts_problem)
     if problem is None or host.clock.monotonic() - problem.since < lasting_seconds:
         return None
     return problem.text
@@ -157,11 +157,11 @@ def _write(host: Host, old: bytes, new: bytes) -> bool:
 
 def _note_problem(host: Host, error: DiskTrouble | StateCorrupt) -> None:
     text = _cause(host, error)
-    known = store.load_hint(host, Problem, host.paths.hosts_problem)
+    known = store.load_optional(host, Problem, host.paths.hosts_problem)
     if known is None or known.text != text:
         host.console.say(f"Could not update the members' names in {host.paths.hosts}: {text}")
         since = known.since if known else host.clock.monotonic()
-        store.save_hint(host, host.paths.hosts_problem, Problem(text=text, since=since))
+        store.save_optional(host, host.paths.hosts_problem, Problem(text=text, since=since))
 
 
 def _cause(host: Host, error: DiskTrouble | StateCorrupt) -> str:

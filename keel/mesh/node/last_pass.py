@@ -31,12 +31,12 @@ def seconds_since_tend(host: Host) -> float:
 
 
 def stamp(host: Host, path: Path) -> None:
-    store.save_hint(host, path, Stamp(monotonic=host.clock.monotonic()))
+    store.save_optional(host, path, Stamp(monotonic=host.clock.monotonic()))
 
 
 def age(host: Host, path: Path) -> float:
     """Return a stamp's age in seconds. It is infinite if the stamp is missing or invalid."""
-    last = store.load_hint(host, Stamp, path)
+    last = store.load_optional(host, Stamp, path)
     now = host.clock.monotonic()
     return math.inf if last is None or last.monotonic > now else now - last.monotonic
 
@@ -44,7 +44,7 @@ def age(host: Host, path: Path) -> float:
 def note_failed_sync(host: Host, error: KeelError) -> None:
     if not (host.dry_run or isinstance(error, LockHeld)):  # A busy lock is not a failure.
         text = f"{error.summary()}\n{error.remedy()}"
-        store.save_hint(host, host.paths.sync_failed, text.encode())
+        store.save_optional(host, host.paths.sync_failed, text.encode())
 
 
 def failed_sync(host: Host) -> tuple[str, str] | None:

@@ -24,7 +24,7 @@ class Lookups(StateRecord, frozen=True, kw_only=True):
 
 
 def load(host: Host) -> Mapping[str, Lookup]:
-    return (store.load_hint(host, Lookups, host.paths.resolved_names) or Lookups()).names
+    return (store.load_optional(host, Lookups, host.paths.resolved_names) or Lookups()).names
 
 
 def endpoints_of(host: Host, host_names: Sequence[str]) -> tuple[Endpoint, ...]:

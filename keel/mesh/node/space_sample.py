@@ -21,7 +21,7 @@ class Sample(StateRecord, frozen=True, kw_only=True):
 
 def load(host: Host, me: Member | None) -> Sample:
     """A boot deletes the file. The announced words then stay, so that no warning comes and goes."""
-    return store.load_hint(host, Sample, host.paths.space_sample) or Sample(
+    return store.load_optional(host, Sample, host.paths.space_sample) or Sample(
         quota_mb=announced.QUOTA.value_in(words_of(me)),
         low_disk=me is not None and me.speaks(LOW_DISK),
     )

@@ -108,7 +108,7 @@ def update_cache(host: Host) -> None:
         from keel.spec import yaml_text  # Slow to import.
 
         cached = CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yaml_text.load(raw))
-        store.save_hint(host, host.paths.spec_cache, cached)
+        store.save_optional(host, host.paths.spec_cache, cached)
 
 
 def make_durable(host: Host) -> None:
@@ -132,7 +132,7 @@ def _cached_backup(host: Host) -> Backup:
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
     """Return the cached spec if it is valid. If `raw` is given, the cache must match it."""
     with contextlib.suppress(SpecError):
-        cached = store.load_hint(host, CachedSpec, host.paths.spec_cache)
+        cached = store.load_optional(host, CachedSpec, host.paths.spec_cache)
         if cached is not None and (raw is None or cached.hash == hashlib.sha256(raw).hexdigest()):
             return parse.spec_of(cached.values)
     return None

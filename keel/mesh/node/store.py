@@ -231,7 +231,7 @@ def sign(
     return merge_into(host, node, (raw,))[0], (raw,)
 
 
-def save_hint(host: Host, path: Path, content: object) -> None:
+def save_optional(host: Host, path: Path, content: object) -> None:
     """Write bytes or a record that keel can do without. A full disk is only logged."""
     try:
         host.files.make_dir(host.paths.run)
@@ -241,12 +241,15 @@ def save_hint(host: Host, path: Path, content: object) -> None:
         host.console.say(f"hint: {trouble.remedy()}")
 
 
-def load_hint(host: Host, cls: type[T], path: Path) -> T | None:
+def load_optional(host: Host, cls: type[T], path: Path) -> T | None:
     """Read a file that keel can do without. A damaged file counts as missing."""
     try:
         return host.load(cls, path)
     except StateCorrupt:
         return None
+
+
+load_hint = load_optional
 
 
 def save_anyway(host: Host, path: Path, record: object) -> None:
@@ -256,7 +259,7 @@ def save_anyway(host: Host, path: Path, record: object) -> None:
         host.files.make_dir(path.parent)
         host.save(path, record)
     except DiskTrouble:
-        save_hint(host, spare, record)
+        save_optional(host, spare, record)
     else:
         host.files.remove(spare)
 

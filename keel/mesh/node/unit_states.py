@@ -18,7 +18,7 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
     etcd: UnitState
 
 
-def unmask_hint(unit: str, state: UnitState) -> str:
+def unmask_remedy(unit: str, state: UnitState) -> str:
     """Return the remedy for a masked unit. keel never removes an operator's mask."""
     option = " --runtime" if state.enabled == "masked-runtime" else ""
     return f"run `systemctl unmask{option} {unit}`, then `keel spec apply`"

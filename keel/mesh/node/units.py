@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 from keel import unit_names
 from keel.errors import ProcFailed, Refused
 from keel.mesh.node import last_pass
-from keel.mesh.node.unit_states import MASKED, OwnUnits, unmask_hint
+from keel.mesh.node.unit_states import MASKED, OwnUnits, unmask_remedy
 from keel.ports import CHANNEL_PORT, Host, UnitState
 
 
@@ -68,7 +68,7 @@ def refuse_masked(host: Host) -> None:
     names = unit_names.ENABLED_UNITS
     for unit, state in zip(names, host.units.states(*names), strict=True):
         if _fault(unit, state) == MASKED:
-            raise Refused("unit-masked", f"{unit} {MASKED}", unmask_hint(unit, state))
+            raise Refused("unit-masked", f"{unit} {MASKED}", unmask_remedy(unit, state))
 
 
 def listens(host: Host) -> bool:

@@ -29,7 +29,7 @@ class Findings(StateRecord, frozen=True, kw_only=True):
 
 
 def load_findings(host: Host) -> Findings:
-    return store.load_hint(host, Findings, host.paths.path_findings) or Findings()
+    return store.load_optional(host, Findings, host.paths.path_findings) or Findings()
 
 
 def current_paths(

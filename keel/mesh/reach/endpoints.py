@@ -2,15 +2,15 @@
 
 Invariants:
 * No listed endpoint is unspecified, a loopback, broadcast, multicast or link-local address, an
-  address in the mesh, or a relay address. So no record and no hint can direct the tunnel into
-  itself.
+  address in the mesh, or a relay address. So neither a record nor the address book can direct the
+  tunnel into itself.
 """
 
 from collections.abc import Mapping
 
 from keel.mesh.node import resolved_names, store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file
+from keel.mesh.reach import address_book
 from keel.mesh.reach.usable_endpoints import (
     is_usable as is_usable,
     published_endpoints as published_endpoints,
@@ -26,10 +26,10 @@ def direct_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[Endpoi
     The order is: given by the operator, last heard at, published by the member, resolved from the
     member's host names, and seen by other members.
     """
-    hints = hint_file.load(host)
+    book = address_book.load(host)
     endpoints = {}
     for member in store.others(node):
-        known = hints.of(member.key)
+        known = book.of(member.key)
         candidates = (
             known.manual,
             known.heard_at,
@@ -46,10 +46,10 @@ def advertised_endpoints(host: Host, node: Node) -> Mapping[SigningKey, tuple[En
 
     An endpoint that was only observed may be a NAT router that is open to one sender.
     """
-    hints = hint_file.load(host)
+    book = address_book.load(host)
     endpoints = {}
     for member in store.others(node):
-        known = hints.of(member.key)
+        known = book.of(member.key)
         resolved = resolved_names.endpoints_of(host, known.host_names)
         endpoints[member.key] = usable(node, (known.manual, *member.endpoints, *resolved))
     return endpoints

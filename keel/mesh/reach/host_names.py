@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from keel.errors import ProcFailed
 from keel.mesh.node import last_pass, resolved_names, store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.outcome import Row
 from keel.ports import Host
 from keel.spec.model import Spec
@@ -21,7 +21,7 @@ REFRESH_SECONDS = 270.0  # every fifth sync
 
 def by_member(host: Host, spec: Spec, node: Node) -> Mapping[str, tuple[str, ...]]:
     """Return the endpoints of the form HOST-NAME:PORT by member name, including this node's."""
-    known = hints.load(host)
+    known = address_book.load(host)
     names = {member.display: known.of(member.key).host_names for member in store.others(node)}
     names[node.name] = spec.network.wireguard.host_names
     return {member: names[member] for member in sorted(names) if names[member]}

@@ -7,7 +7,7 @@ Invariants:
 * (D1) A failed lookup keeps the last addresses of the name.
 * Only addresses are stored and published, so WireGuard never resolves a name. No stored address is
   a loopback, multicast or link-local address, an address in the mesh, or a relay address.
-* An answer is only a hint. WireGuard authenticates the member at whichever address is tried.
+* An answer is not trusted. WireGuard authenticates the member at whichever address is tried.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -77,7 +77,7 @@ def resolve_own(host: Host, spec: Spec, prefix: IPv6Network) -> None:
         before = resolved_names.load(host)
         after = {**before, **_merged(before, answers)}
         host.files.make_dir(host.paths.mesh)
-        store.save_hint(host, host.paths.resolved_names, Lookups(names=after))
+        store.save_optional(host, host.paths.resolved_names, Lookups(names=after))
     for name, answer in answers.items():
         if answer.problem:
             host.console.say(f"Could not resolve this node's endpoint {name}: {answer.problem}")

@@ -24,8 +24,8 @@ from keel.mesh.membership import succession
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file
-from keel.mesh.reach.hints import Hints
+from keel.mesh.reach import address_book
+from keel.mesh.reach.address_book import AddressBook
 from keel.mesh.reach.messages import MemberPath, PathKind
 from keel.mesh.reach.tolerance import LastPath
 from keel.ports import Host
@@ -43,11 +43,11 @@ def unreachable(
     silent = [member for member in store.others(node) if member.key not in responding]
     if not silent:
         return {}
-    hints = hint_file.load(host)
+    book = address_book.load(host)
     lost = {}
     for member in silent:
-        known = hints.of(member.key)
-        path = known.last_path or _direct(node, hints, member, known.heard_at)
+        known = book.of(member.key)
+        path = known.last_path or _direct(node, book, member, known.heard_at)
         if path.needs and not any(key in responding for key in path.needs):
             lost[member.key] = path
     return {
@@ -67,13 +67,13 @@ def _needs_itself(key: SigningKey, lost: Mapping[SigningKey, LastPath]) -> bool:
     return key in needed
 
 
-def to_remember(node: Node, hints: Hints, member: Member, path: MemberPath) -> LastPath | None:
+def to_remember(node: Node, book: AddressBook, member: Member, path: MemberPath) -> LastPath | None:
     """Return the last path of a member that has just responded (L1)."""
     if path.relay is not None:
         return LastPath(relayed=True, needs=(path.relay,))
     if path.kind is PathKind.DIRECT:
-        return _direct(node, hints, member, path.endpoint)
-    return hints.of(member.key).last_path
+        return _direct(node, book, member, path.endpoint)
+    return book.of(member.key).last_path
 
 
 def note_relay(host: Host, relay: SigningKey, members: Collection[Member]) -> None:
@@ -81,18 +81,18 @@ def note_relay(host: Host, relay: SigningKey, members: Collection[Member]) -> No
 
     The paths may be newer than the last sync, and these members would then count as down.
     """
-    hints, path = hint_file.load(host), LastPath(relayed=True, needs=(relay,))
-    changed = {str(one.key): replace(hints.of(one.key), last_path=path) for one in members}
-    hint_file.save(host, replace(hints, members={**hints.members, **changed}))
+    book, path = address_book.load(host), LastPath(relayed=True, needs=(relay,))
+    changed = {str(one.key): replace(book.of(one.key), last_path=path) for one in members}
+    address_book.save(host, replace(book, members={**book.members, **changed}))
 
 
-def _direct(node: Node, hints: Hints, member: Member, source: Endpoint | None) -> LastPath:
+def _direct(node: Node, book: AddressBook, member: Member, source: Endpoint | None) -> LastPath:
     """`source` is where the member's packets came from, or None if no direct packet has arrived."""
     if source and _is_neighbor(node, member, source):
         return LastPath()
     # A pair that uses IPv4 may have no IPv6.
     versions = {4} if source and source.host.version == 4 else {4, 6}
-    ways_in = {other.key for other in node.view.members if hints.of(other.key).host_names} | {
+    ways_in = {other.key for other in node.view.members if book.of(other.key).host_names} | {
         other.key
         for other in reachable(node.view.members)
         if any(endpoint.host.version in versions for endpoint in public(other.endpoints))

@@ -22,7 +22,7 @@ from keel.errors import LockHeld
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file, path_policy, peer_renewal, relay_addresses
+from keel.mesh.reach import address_book, path_policy, peer_renewal, relay_addresses
 from keel.mesh.reach.batches import Batches
 from keel.mesh.reach.current_paths import Findings
 from keel.mesh.reach.endpoints import direct_endpoints
@@ -102,7 +102,7 @@ class PathFinder:
         findings = Findings(silent=silent, relayed=relayed, one_way=one_way)
         if findings == self._findings:
             return
-        store.save_hint(self._host, self._host.paths.path_findings, findings)
+        store.save_optional(self._host, self._host.paths.path_findings, findings)
         before = self._findings or Findings()
         self._findings = findings
         if findings.relayed != before.relayed:
@@ -180,7 +180,7 @@ def _candidates(
     host: Host, node: Node, device: WgDevice, tracks: Mapping[Member, Track]
 ) -> Iterator[tuple[Member, Candidates]]:
     """Yield each member that is not heard directly, with the endpoints that may lead to it."""
-    hints = hint_file.load(host)
+    book = address_book.load(host)
     endpoints = direct_endpoints(host, node)
     numbers = relay_addresses.numbers(node.roster)
     heard = [member for member, track in tracks.items() if track.is_direct]
@@ -188,7 +188,7 @@ def _candidates(
     for member in tracks:
         if member in heard:
             continue
-        known = hints.of(member.key)
+        known = book.of(member.key)
         direct = endpoints[member.key]
         if device.backend is WgBackend.USERSPACE:
             # Some versions of wireguard-go lose packets while their peers use both IP versions.

@@ -16,7 +16,7 @@ heard nothing for 15 seconds. Such a peer is *doubtful*, and is one-way if it al
 
 Invariants:
 * (P1) The endpoint of a peer that is heard directly is never changed, unless the peer is one-way.
-  So no hint of another member can break a working direct path.
+  So no report of another member can break a working direct path.
 * (P2) A silent peer keeps its last working endpoint while it has a session. If no relay is
   available, it keeps that endpoint for three minutes. So a repaired link works again immediately.
 * A relayed peer keeps its relay between probes.

@@ -7,7 +7,7 @@ from keel.mesh.membership.members import Member
 from keel.mesh.membership.records import REACH
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file, sites
+from keel.mesh.reach import address_book, sites
 from keel.mesh.reach.current_paths import current_paths
 from keel.mesh.reach.messages import AskReach, ReachAnswer
 from keel.mesh.reach.tolerance import Topology
@@ -36,10 +36,10 @@ def find_sites(
     host: Host, node: Node, paths: Topology, silent: Collection[SigningKey]
 ) -> tuple[sites.Site, ...]:
     """A silent member stays at the site from which this node, or another member, last heard it."""
-    hints = hint_file.load(host) if silent else hint_file.Hints()
+    book = address_book.load(host) if silent else address_book.AddressBook()
     last_heard = {}
     for key in silent:
-        known = hints.of(key)
+        known = book.of(key)
         if source := known.heard_at or next(iter(known.seen.values()), None):
             last_heard[key] = source
     return sites.group(node.view.members, sites.public_addresses(paths, last_heard))

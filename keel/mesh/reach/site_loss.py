@@ -1,11 +1,11 @@
-"""Finds the sites whose loss would stop etcd, and the cure. Pure.
+"""Finds the sites whose loss would stop etcd, and the remedy. Pure.
 
 A site of one member is left out, because the fault tolerance already describes its loss.
 
 Invariants:
-* The cure takes votes away only if every site then has less than half of the votes. So at least
+* The remedy takes votes away only if every site then has less than half of the votes. So at least
   three voters remain.
-* The cure never takes the signer's vote, because the signer cannot leave.
+* The remedy never takes the signer's vote, because the signer cannot leave.
 """
 
 from collections.abc import Iterator, Sequence
@@ -64,7 +64,7 @@ def describe(layout: Layout, site: Site) -> str:
     return text
 
 
-def cure(layout: Layout, site: Site) -> Remedy:
+def remedy_for(layout: Layout, site: Site) -> Remedy:
     wrong_guess = (
         "if the guess is wrong, set node.site in /etc/keel/spec.yaml on"
         f" {join_names(site.member_names)} instead"
@@ -83,14 +83,14 @@ def _change(layout: Layout, site: Site) -> Remedy:
         return Remedy.of(
             f"add {missing} {'voter' if missing == 1 else 'voters'} elsewhere, so that at least"
             " three sites have voters and none has half of them (docs/members.md)",
-            "or move one voter from that site to a third site" if _move_cures(layout, site) else "",
+            "or move one voter from that site to a third site" if _move_helps(layout, site) else "",
         )
     voters = [m for m in site.members if m.key in layout.voters and m.display != layout.signer]
     voters.sort(key=lambda member: member.admission.time, reverse=True)
     return _join_again(voters[:missing], _inviter(layout, site))
 
 
-def _move_cures(layout: Layout, site: Site) -> bool:
+def _move_helps(layout: Layout, site: Site) -> bool:
     """Whether no site has half of the votes once a voter of this site is at a new site."""
     here, elsewhere = len(layout.voters & site.keys), len(layout.voters - site.keys)
     return 2 * max(here - 1, elsewhere, 1) < len(layout.voters)

@@ -36,7 +36,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import kick_tend, listens, start_channel
-from keel.mesh.reach import hint_updates, host_names, renumbering
+from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
@@ -67,7 +67,7 @@ def sync(
 
     `at` has the endpoints that the operator has given, by the name of the member.
     """
-    manual = hint_updates.check_manual(store.require(host), at) if at else {}
+    manual = address_updates.check_manual(store.require(host), at) if at else {}
     try:
         outcome = _sync(host, spec, manual)
     except KeelError as error:
@@ -100,14 +100,14 @@ def _sync(
     interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
     node = before = _reconcile_local(host, spec)
-    hint_updates.set_manual(host, interface, manual)
+    address_updates.set_manual(host, interface, manual)
     if self_record.is_capable(host, spec):
         alert_watch.report_silent_tend(host)
     _finish_join(host, node)
     was_away = catch_up.is_behind(host)
     node, learned, errors = exchange_rosters(host, spec, node)
     unanswered = {member: at for member, at in manual.items() if member.display in errors}
-    hint_updates.insist_on_manual(host, interface, unanswered)
+    address_updates.insist_on_manual(host, interface, unanswered)
     is_alone = bool(errors) and not learned
     if unanswered or (is_alone and (was_away or clone_watch.is_cloned(host, node))):
         # A clone may hold this node's WireGuard sessions, and a moved member may have lost them.
@@ -130,7 +130,7 @@ def _sync(
         kick_tend(host)  # The tend's steps were waiting for this node to catch up.
     hosts_file.maintain(host, spec, node)
     responders = [member for member in others(node) if member.display in reached]
-    hint_updates.refresh(host, node, interface, responders)
+    address_updates.refresh(host, node, interface, responders)
     invite_cancellation.cancel_needless(host, node, responders)
     host_names.start_lookup(host, spec, node, unreached=errors)
     downtime.note(host, node, last_running=clock_check.advance_highest_time(host))

@@ -280,5 +280,5 @@ def stage_of(host: Host) -> str | None:
     """Return None without a change. A damaged change counts as armed."""
     if not store.change_is_pending(host):
         return None
-    pending = store.load_hint(host, PendingChange, host.paths.pending_change)
+    pending = store.load_optional(host, PendingChange, host.paths.pending_change)
     return pending.stage if pending else "armed"

@@ -231,7 +231,7 @@ def update_peers(host: Host, spec: Spec, node: Node) -> None:
 
 def _change_peers(host: Host, node: Node, device: WgDevice, peers: Iterable[WgPeer]) -> None:
     """Add, change and remove peers. An error is only logged (U2)."""
-    changes = wgconf.plan_peers(_with_hints(host, node, peers), device.peers)
+    changes = wgconf.plan_peers(_with_endpoints(host, node, peers), device.peers)
     for change in changes:
         with _logging_failure(host, device):
             if isinstance(change, WgPeer):
@@ -264,7 +264,7 @@ def _logging_failure(host: Host, device: WgDevice) -> Iterator[None]:
         host.console.say(f"Failed to change a peer of {device.name}: {error.summary()}")
 
 
-def _with_hints(host: Host, node: Node, peers: Iterable[WgPeer]) -> Iterator[WgPeer]:
+def _with_endpoints(host: Host, node: Node, peers: Iterable[WgPeer]) -> Iterator[WgPeer]:
     """Give each member its most promising endpoint, which need not be a published one."""
     endpoints = direct_endpoints(host, node)
     by_peer = {member.wireguard: endpoints[member.key] for member in store.others(node)}

@@ -7,7 +7,7 @@ import pytest
 from keel.cli.status import collect_status
 from keel.mesh.monitoring.alerting import alert_watch
 from keel.mesh.monitoring.observing import liveness_file
-from keel.mesh.reach import hints as hint_file
+from keel.mesh.reach import address_book
 from keel.mesh.reach.tolerance import LastPath
 from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
@@ -72,9 +72,9 @@ def test_every_survivor_has_the_one_next_step_to_replace_the_relay(world):
 def remember_relay(world, name, *, to, relay):
     host, key = world.host(name), world.loaded(to).key
     path = LastPath(relayed=True, needs=(world.loaded(relay).key,))
-    hints = hint_file.load(host)
-    members = {**hints.members, key: replace(hints.of(key), last_path=path)}
-    hint_file.save(host, replace(hints, members=members))
+    book = address_book.load(host)
+    members = {**book.members, key: replace(book.of(key), last_path=path)}
+    address_book.save(host, replace(book, members=members))
 
 
 def test_the_public_member_is_down_even_if_it_last_responded_through_a_member_behind_nat(world):

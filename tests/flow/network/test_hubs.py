@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.record_types import replace
 from keel.types import Endpoint
 from tests.flow.arranged import given
@@ -51,7 +51,7 @@ def test_a_peer_with_one_address_of_each_version_is_no_hub(world):
 def test_a_spoke_remembers_both_the_hub_and_the_endpoint(world):
     hub_and_spokes(world)
     world.sync("b")
-    known = hints.load(world.host("b")).of(world.loaded("c").key)
+    known = address_book.load(world.host("b")).of(world.loaded("c").key)
     assert known.last_path.needs == (world.loaded("a").key,)
     assert str(known.heard_at) == "203.0.113.3:51820"
 

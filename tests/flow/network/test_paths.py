@@ -5,7 +5,7 @@ from ipaddress import IPv4Address
 import pytest
 
 from keel.mesh.node import store
-from keel.mesh.reach import hints, relay_addresses
+from keel.mesh.reach import address_book, relay_addresses
 from keel.mesh.reach.path_policy import CHECK_SECONDS
 from keel.ports import Completed, WgBackend
 from keel.types import Endpoint
@@ -262,8 +262,10 @@ def test_the_relay_address_follows_when_an_earlier_admission_arrives_late(tmp_pa
 def test_wireguard_go_keeps_to_the_ip_version_of_its_other_peers(public, backend):
     host = public.host("b")
     device(public, "b").backend = backend
-    seen = hints.MemberHints(seen={"x": Endpoint.parse("[2001:db8::3]:51820"), "y": NOWHERE})
-    hints.save(host, hints.Hints(members={public.loaded("c").key: seen}))
+    seen = address_book.MemberAddresses(
+        seen={"x": Endpoint.parse("[2001:db8::3]:51820"), "y": NOWHERE}
+    )
+    address_book.save(host, address_book.AddressBook(members={public.loaded("c").key: seen}))
     public.off("c", seconds=0)
     public.find_paths("b", seconds=60)
     tried = " ".join(endpoint_changes(public, "b"))

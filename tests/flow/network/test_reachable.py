@@ -1,8 +1,8 @@
 """Which published addresses count as a way to a member, when a and c are silent for b."""
 
 from keel.mesh.invite import fallback
-from keel.mesh.reach import hints as hint_file, last_paths
-from keel.mesh.reach.hints import Hints, MemberHints
+from keel.mesh.reach import address_book, last_paths
+from keel.mesh.reach.address_book import AddressBook, MemberAddresses
 from keel.record_types import replace
 from keel.types import Endpoint
 from tests.cases import cases
@@ -61,8 +61,8 @@ def publishing(node, addresses):
 def test_a_silent_member_may_be_running_only_between_two_routers(world, addresses, unreachable):
     host = world.host("b")
     node, (a, _, c) = publishing(world.loaded("b"), addresses)
-    heard = {one.key: MemberHints(heard_at=one.endpoints[0]) for one in (a, c)}
-    hint_file.save(host, Hints(members=heard))
+    heard = {one.key: MemberAddresses(heard_at=one.endpoints[0]) for one in (a, c)}
+    address_book.save(host, AddressBook(members=heard))
     lost = last_paths.unreachable(host, node, ())
     assert {node.name_of(key): path.needs for key, path in lost.items()} == dict.fromkeys(
         unreachable, (a.key,)

@@ -1,7 +1,7 @@
-"""`keel mesh sync --at`, after all members have moved, and the hints that a sync stores."""
+"""`keel mesh sync --at`, after all members have moved, and the addresses that a sync stores."""
 
 from keel.errors import Exit
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.types import Endpoint
 from tests.cases import cases
 from tests.flow.arranged import given
@@ -15,7 +15,7 @@ world = given(all_have_moved)
 
 
 def hints_of(world, name, about):
-    return hints.load(world.host(name)).of(world.loaded(about).key)
+    return address_book.load(world.host(name)).of(world.loaded(about).key)
 
 
 def test_the_same_command_on_every_member_restores_all_paths(world):
@@ -106,7 +106,7 @@ def test_a_blocked_member_is_refused(world):
     assert document(world, "b", SYNC_AT)[1]["rule"] == "member-blocked"
 
 
-def test_an_idle_sync_does_not_write_the_hints(world):
+def test_an_idle_sync_does_not_write_the_address_book(world):
     for name in "bc":
         typed(world, name, SYNC_AT)
     for _ in range(2):
@@ -118,7 +118,7 @@ def test_an_idle_sync_does_not_write_the_hints(world):
     assert not [effect for effect in node.effects.done if "reach.json" in effect]
 
 
-def test_a_damaged_hint_file_is_written_again(world):
+def test_a_damaged_address_book_is_written_again(world):
     world.host("b").paths.reach_hints.write_bytes(b"{")
     typed(world, "b", SYNC_AT)
     assert hints_of(world, "b", "a").heard_at == Endpoint.parse(NEW_ENDPOINT)

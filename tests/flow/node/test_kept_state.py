@@ -26,7 +26,7 @@ from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.invite.token import Token
 from keel.mesh.monitoring.alerting import alert_records
 from keel.mesh.node import clock_skew, last_pass, net_settings, store
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.mesh.reconcile import apply
 from keel.system.files import DurableFiles
 from keel.types import Secret
@@ -238,7 +238,7 @@ def write_again(host):
         save_invite(host, invite)
     host.save(host.paths.etcd_cluster, files.load_cluster(host))
     host.save(host.paths.disk_age, files.load_disk_age(host))
-    host.save(host.paths.reach_hints, hints.load(host))
+    host.save(host.paths.reach_hints, address_book.load(host))
     files.save_queue(host, files.load_queue(host))
     host.save(host.paths.learner_log, files.load_learner_log(host))
     host.save(host.paths.bootstrap_log, files.load_bootstrap_log(host))

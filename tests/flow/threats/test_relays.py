@@ -1,4 +1,4 @@
-"""What a stolen member can do with its hints about paths, and as a relay."""
+"""What a stolen member can do with its reports about paths, and as a relay."""
 
 from functools import partial
 
@@ -8,7 +8,7 @@ from keel.mesh.channel.exchange import ETCD_PATH
 from keel.mesh.membership.records import HEALTH, REACH
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
-from keel.mesh.reach import hints
+from keel.mesh.reach import address_book
 from keel.mesh.reach.messages import MemberPath, PathKind, ReachAnswer
 from keel.types import Endpoint
 from tests.fakes.clock import START
@@ -62,7 +62,7 @@ def test_a_hint_cannot_point_at_this_node_or_into_the_mesh(tmp_path):
     for endpoint in (*special, inside, "245.0.32.3:51820", ELSEWHERE):
         lie(world, "a", about="c", endpoint=endpoint)
         world.sync("b")
-        seen = codec.to_json(hints.load(world.host("b")).of(world.loaded("c").key).seen)
+        seen = codec.to_json(address_book.load(world.host("b")).of(world.loaded("c").key).seen)
         assert list(seen.values()) == ([ELSEWHERE] if endpoint == ELSEWHERE else [])
 
 
@@ -89,4 +89,4 @@ def test_a_blocked_member_is_not_used_as_a_relay(tmp_path):
     world.sync("b")
     world.find_paths(seconds=40)
     assert path(world, "b", "c") == "through d"
-    assert world.loaded("a").key not in hints.load(world.host("b")).members
+    assert world.loaded("a").key not in address_book.load(world.host("b")).members

@@ -134,7 +134,7 @@ def judge_queue(command: str, waiting: Mapping[str, float], error: str, now: flo
         return "The log is archived."
     seconds = max(0, now - min(waiting.values()))
     fact = f"{len(waiting)} MB of log have waited for up to {seconds:.0f} s."
-    if "with a different checksum" in error:  # No retry cures this error.
+    if "with a different checksum" in error:  # No retry fixes this error.
         raise Problem(
             CRITICAL,
             f"Archiving fails, because another server has used this timeline. Hint: {NEW_PATH}.",
@@ -162,7 +162,7 @@ def repository(host: Host) -> str:
 
 
 def damaged_pages(host: Host) -> str:
-    # A standby reads the list of backups only once an hour, and would report a cure too late.
+    # A standby reads the list of backups only once an hour, and would report a repair too late.
     is_damaged = Known.load(host).newest_is_damaged and bool(server.primary_segment(host))
     return judge_pages(pages.damaged_files(host), newest_is_damaged=is_damaged)
 

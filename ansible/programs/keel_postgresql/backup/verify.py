@@ -100,7 +100,7 @@ def require_newest_log(host: Host, before: Catalog) -> None:
 
 
 def gaps(host: Host) -> list[str]:
-    """pgBackRest 2.55 overlooks missing log. An old gap has no cure, so it is only a remark."""
+    """pgBackRest 2.55 overlooks missing log. An old gap is permanent, so it is only a remark."""
     histories = archive.read_histories(host)
     live = [
         one

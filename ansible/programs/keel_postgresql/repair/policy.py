@@ -69,7 +69,7 @@ def current_stall(before: Stall | None, now: Stall) -> Stall:
 
 
 def next_step(stalled_seconds: float, *, has_control_file: bool) -> Step:
-    """An interrupted rewind or copy leaves no control file, and no log can cure that."""
+    """An interrupted rewind or copy leaves no control file, and no log can repair that."""
     if stalled_seconds > COPY_SECONDS or not has_control_file:
         return Step.COPY
     return Step.READ_ARCHIVE if stalled_seconds > ARCHIVE_SECONDS else Step.WAIT

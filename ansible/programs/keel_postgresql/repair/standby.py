@@ -110,7 +110,7 @@ def take_step(host: Host, config: Config) -> None:
         primary.query("set synchronous_commit = local; select pg_current_xact_id()")
     has_control_file = (host.layout.data / "global/pg_control").exists()
     step = policy.next_step(stalled_seconds(host, stall), has_control_file=has_control_file)
-    # Neither the archive nor a copy cures a missing directory.
+    # Neither the archive nor a copy restores a missing directory.
     if step is not Step.WAIT:
         primary.require_directories()
     if step is Step.COPY and replace.copy_database(host, primary):

@@ -7,7 +7,7 @@ Invariants:
 * The source is a promoted primary. Patroni copies any host that has the lock, and the copy of a
   candidate would then count as a second host that lacks nothing.
 * No transfer begins that is known to fail.
-* After a failure that no new attempt cures, the next one waits for an hour, or for more room.
+* After a failure that no new attempt fixes, the next one waits for an hour, or for more room.
 """
 
 from __future__ import annotations

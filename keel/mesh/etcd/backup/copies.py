@@ -177,7 +177,7 @@ def load(host: Host) -> Copies:
 
 def load_with_overdue(host: Host) -> Copies:
     """Like `load`, but an overdue attempt replaces the last one at its destination (C4)."""
-    running = store.load_hint(host, Running, host.paths.running_copy)
+    running = store.load_optional(host, Running, host.paths.running_copy)
     if running is None or host.clock.monotonic() < running.overdue_at:
         return load(host)
     return _with_attempt(load(host), running.attempt)
@@ -240,7 +240,7 @@ def _copy_each(
     series = _series(host, node, taken)
     suffix = f".{format_for(wanted.recipient)}" if wanted.recipient else copy_names.PLAIN
     by_time = series.name_by_time(taken, suffix)
-    is_daily = store.load_hint(host, Daily, _daily_path(host)) == Daily(taken=taken)
+    is_daily = store.load_optional(host, Daily, _daily_path(host)) == Daily(taken=taken)
     size = host.snapshots.size(snapshots.path(host, taken))
     file, problem = _prepare(host, wanted, taken)
     for target in due:
@@ -267,7 +267,9 @@ def _copy_each(
 def _note_start(host: Host, target: SnapshotCopy, taken: datetime, size: int) -> None:
     attempt = Copied(place=_label(target), taken=taken, tried=host.clock.now(), problem=OVERDUE)
     overdue_at = host.clock.monotonic() + USUAL_SECONDS + size / SLOWEST_BYTES_PER_SECOND
-    store.save_hint(host, host.paths.running_copy, Running(attempt=attempt, overdue_at=overdue_at))
+    store.save_optional(
+        host, host.paths.running_copy, Running(attempt=attempt, overdue_at=overdue_at)
+    )
 
 
 def _series(host: Host, node: Node, taken: datetime) -> Series:

@@ -29,7 +29,7 @@ from keel.unit_names import BACKUP_UNIT
 TOLERATED = timedelta(minutes=5)
 """How long interruptions may go on without a warning."""
 CLEARS_FAILURE = "A successful `keel mesh etcd backup now` clears this warning"
-UNREADABLE_HINT = (
+UNREADABLE_REMEDY = (
     "run `keel mesh etcd backup now` to take another snapshot. If keel cannot read that snapshot"
     " either, see snapshot-unreadable in docs/trouble.md"
 )
@@ -109,12 +109,12 @@ def _refuse_unreadable(host: Host, newest: datetime) -> None:
     if readable is not None:
         instead = f"The newest readable snapshot is from {codec.format_time(readable)}"
     text = f"keel cannot read the newest snapshot of etcd: {problem}. {instead}"
-    raise Refused("snapshot-unreadable", text, UNREADABLE_HINT)
+    raise Refused("snapshot-unreadable", text, UNREADABLE_REMEDY)
 
 
 def is_due(host: Host, node: Node) -> bool:
     """Whether it is this member's turn, or time to retry a failed snapshot."""
-    failed = store.load_hint(host, Failure, host.paths.snapshot_failure)
+    failed = store.load_optional(host, Failure, host.paths.snapshot_failure)
     is_retry = failed is not None and failed.may_retry(host.clock.now())
     return is_retry or _is_turn(State(host, node))
 
@@ -154,7 +154,7 @@ def take(host: Host, spec: Spec) -> datetime:
 def _record_failure(host: Host, error: KeelError) -> None:
     now, since = host.clock.now(), None
     if isinstance(error, EtcdError | ProcFailed):
-        before = store.load_hint(host, Failure, host.paths.snapshot_failure)
+        before = store.load_optional(host, Failure, host.paths.snapshot_failure)
         since = now if before is None else before.interrupted_since
     failure = Failure(
         time=now, text=error.summary(), remedy=error.remedy(), interrupted_since=since

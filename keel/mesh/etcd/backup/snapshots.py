@@ -341,7 +341,7 @@ def _sweep(host: Host) -> None:
 
 def load_note(host: Host, taken: datetime) -> SnapshotNote | None:
     """Returns None if the note is missing or damaged. The snapshot itself may still be good."""
-    return store.load_hint(host, SnapshotNote, path(host, taken, NOTE))
+    return store.load_optional(host, SnapshotNote, path(host, taken, NOTE))
 
 
 def problem_of(host: Host, taken: datetime) -> str:

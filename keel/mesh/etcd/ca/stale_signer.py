@@ -73,13 +73,13 @@ def suspend_signing(host: Host, *, giver: SigningKey | None = None) -> None:
 
 def load_claims(host: Host) -> dict[SigningKey, float]:
     """Return the members whose reports are ignored, each with the start of that period (M3)."""
-    hint = store.load_hint(host, UnprovenClaims, host.paths.unproven_claims)
-    since = hint.since if hint else {}
+    unproven = store.load_optional(host, UnprovenClaims, host.paths.unproven_claims)
+    since = unproven.since if unproven else {}
     now = host.clock.monotonic()
     return {key: then for key, then in since.items() if 0 <= now - then < IGNORED_SECONDS}
 
 
 def ignore_claims(host: Host, members: Iterable[Member]) -> None:
     if claims := {member.key: host.clock.monotonic() for member in members}:
-        hint = UnprovenClaims(since=load_claims(host) | claims)
-        store.save_hint(host, host.paths.unproven_claims, hint)
+        unproven = UnprovenClaims(since=load_claims(host) | claims)
+        store.save_optional(host, host.paths.unproven_claims, unproven)

@@ -92,7 +92,7 @@ def _run_dpkg(host: Host, argv: Sequence[str], *, check: bool = True) -> None:
     """Run dpkg, or a program that runs dpkg (I1, I2, I3)."""
     path = _record_path(host)
     holds = host.proc.run(("apt-mark", "showhold", *PACKAGES)).stdout.decode().split()
-    if (earlier := store.load_hint(host, Installing, path)) is not None:
+    if (earlier := store.load_optional(host, Installing, path)) is not None:
         holds += earlier.held
     held = tuple(package for package in PACKAGES if package in holds)
     with host.proc.uninterrupted():

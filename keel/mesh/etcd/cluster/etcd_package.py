@@ -64,7 +64,7 @@ def refresh(host: Host, unit: UnitState | None = None) -> PackageRecord | None:
     before = _load(host)
     record = _observe(host, before, unit)
     if record is not None and record != before:
-        store.save_hint(host, host.paths.etcd_package, record)
+        store.save_optional(host, host.paths.etcd_package, record)
     return record
 
 
@@ -93,7 +93,7 @@ def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[str, Versions
 
 
 def _load(host: Host) -> PackageRecord | None:
-    return store.load_hint(host, PackageRecord, host.paths.etcd_package)
+    return store.load_optional(host, PackageRecord, host.paths.etcd_package)
 
 
 def _observe(

@@ -124,7 +124,7 @@ def in_turn(
         if not _needs_consent(own, hung=hung):
             return _until_served(host, act)
         since = host.clock.monotonic()
-        store.save_hint(host, host.paths.restart, RestartRequest(since=since))
+        store.save_optional(host, host.paths.restart, RestartRequest(since=since))
         objection = _ask_voters(host, node, own, what)
         if objection is None and host.clock.monotonic() - since < PERMISSION_SECONDS:
             return _until_served(host, act)
@@ -152,7 +152,7 @@ def preview(host: Host, node: Node, *, hung: bool = False) -> Plan:
 def answer(request: Request) -> RestartAnswer:
     """Handle the message `restart`: say whether the sender may interrupt its etcd (S1)."""
     host = request.host
-    asking = store.load_hint(host, RestartRequest, host.paths.restart)
+    asking = store.load_optional(host, RestartRequest, host.paths.restart)
     if asking is not None and 0 <= host.clock.monotonic() - asking.since < REQUEST_SECONDS:
         return RestartAnswer(why=BUSY)
     own = local_status.retested(host, local_status.health(host))

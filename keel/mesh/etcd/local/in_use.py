@@ -27,7 +27,7 @@ class Loaded(StateRecord, frozen=True, kw_only=True):
 
 def loaded_settings(host: Host) -> Loaded | None:
     """Return the record of the last start that the start guard allowed in this boot."""
-    return store.load_hint(host, Loaded, host.paths.etcd_loaded)
+    return store.load_optional(host, Loaded, host.paths.etcd_loaded)
 
 
 def quota_mb(host: Host, address: IPv6Address) -> int | None:

@@ -76,7 +76,7 @@ def inherited(state: State) -> int:
 
 def _for_foreign_data(state: State) -> int:
     """Return the least quota for the data that this member has yet to get from the others."""
-    if outgrown := store.load_hint(state.host, Outgrown, state.host.paths.etcd_outgrown):
+    if outgrown := store.load_optional(state.host, Outgrown, state.host.paths.etcd_outgrown):
         return quota_policy.for_spec(outgrown.wanted_mb)
     record = savereceived.current_record(state)
     if record is None or record.state is not RecordState.EXISTING or _has_data(state.host):
@@ -148,7 +148,7 @@ def refuse_start(host: Host, quota_mb: int | None, others: Collection[IPv6Addres
             host.files.remove(path)
         return
     is_new = not host.files.exists(path)
-    store.save_hint(host, path, outgrown)
+    store.save_optional(host, path, outgrown)
     if is_new:
         units.kick_tend(host)
     raise outgrown.refusal()
@@ -260,7 +260,7 @@ def _size_unknown(quota_mb: int) -> Refused:
 
 def wait_before_start(host: Host) -> Waiting | None:
     """Return the start guard's refusal, unless a larger quota has been installed since."""
-    outgrown = store.load_hint(host, Outgrown, host.paths.etcd_outgrown)
+    outgrown = store.load_optional(host, Outgrown, host.paths.etcd_outgrown)
     if outgrown is None or (unit_quota.installed(host) or 0) > outgrown.quota_mb:
         return None
     refusal = outgrown.refusal()

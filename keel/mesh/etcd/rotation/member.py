@@ -68,7 +68,7 @@ def follow(state: State) -> StepResult:
     waiting = _step(host, node, record)
     why = f"{node.name} is waiting for {waiting.waiting_for} ({waiting.why})" if waiting else None
     report = RotationAnswer(epoch=record.epoch, why=why)
-    store.save_hint(host, host.paths.rotation, report)
+    store.save_optional(host, host.paths.rotation, report)
     if waiting:
         return waits(waiting, is_open=True)
     signer = signer_member(State(host, node))
@@ -102,14 +102,14 @@ def _root_mismatch(host: Host, address: IPv6Address, record: SigningRecord) -> s
 
 def progress(host: Host) -> RotationAnswer:
     """Return this member's progress as of its last pass in this boot."""
-    report = store.load_hint(host, RotationAnswer, host.paths.rotation)
+    report = store.load_optional(host, RotationAnswer, host.paths.rotation)
     return report or RotationAnswer(
         epoch=0, why="the roots have not been checked since the last boot"
     )
 
 
 def load_summary(host: Host) -> RotationSummary | None:
-    return store.load_hint(host, RotationSummary, host.paths.rotation_seen)
+    return store.load_optional(host, RotationSummary, host.paths.rotation_seen)
 
 
 def may_be_open(state: State) -> bool:
@@ -120,7 +120,7 @@ def may_be_open(state: State) -> bool:
     epoch = max((record.epoch for record in records), default=None)
     if epoch is None:
         return False
-    closed = store.load_hint(state.host, Closed, state.host.paths.rotation_closed)
+    closed = store.load_optional(state.host, Closed, state.host.paths.rotation_closed)
     return closed is None or closed.epoch < epoch
 
 

@@ -51,7 +51,7 @@ def fetch(state: State, responding: Container[SigningKey]) -> RotationSummary | 
             return None  # Only the signer knows whether all members have dropped the old root.
         return _from_record(record, awaited=state.node.name_of(record.ed25519))
     if reply.rotation is None:
-        store.save_hint(host, host.paths.rotation_closed, member.Closed(epoch=reply.epoch))
+        store.save_optional(host, host.paths.rotation_closed, member.Closed(epoch=reply.epoch))
     return reply.rotation
 
 

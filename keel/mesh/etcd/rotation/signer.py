@@ -99,7 +99,7 @@ def advance(state: State) -> StepResult:
     summary = phases.RotationSummary(
         phase=status.phase, since=record.time, waits_for=(*status.waits_for, *status.exporters)
     )
-    store.save_hint(host, host.paths.rotation_seen, summary)
+    store.save_optional(host, host.paths.rotation_seen, summary)
     if status.phase is RotationPhase.SWITCHED:
         return nothing("the new root signs, and the old root is still trusted")
     if status.action is None:

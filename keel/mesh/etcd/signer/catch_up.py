@@ -170,7 +170,7 @@ def _is_behind(state: State) -> bool:
         heard = _recover_credentials(host, state.node, heard)
     others = capable_others(state.node)
     if is_majority(sum(member.key in heard for member in others), of=len(others)):
-        store.save_hint(host, host.paths.signer_compared, b"")
+        store.save_optional(host, host.paths.signer_compared, b"")
     return False
 
 

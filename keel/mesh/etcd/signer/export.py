@@ -93,7 +93,7 @@ def export(host: Host, node: Node, file: Path, ask: Callable[[], Secret]) -> Non
 
 def last_export(host: Host) -> Exported | None:
     """Return the last export, if that export has the root that signs now."""
-    last = store.load_hint(host, Exported, host.paths.signer_exported)
+    last = store.load_optional(host, Exported, host.paths.signer_exported)
     root = State(host).authority if last else None
     return last if last and root and last.root == certs.fingerprint(root.certificate) else None
 

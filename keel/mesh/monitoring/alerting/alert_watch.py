@@ -60,7 +60,7 @@ def allow_tend(host: Host, spec: Spec) -> None:
     """Let the tend run if the operator monitors this node. Without etcd, systemd would skip it."""
     is_monitored = spec.monitor != Monitor() or host.files.exists(host.paths.checks)
     if is_monitored and not host.files.exists(host.paths.monitored):
-        store.save_hint(host, host.paths.monitored, b"")
+        store.save_optional(host, host.paths.monitored, b"")
 
 
 def wake_tend_if_due(host: Host, node: Node) -> None:

@@ -31,7 +31,7 @@ ASK_FOR = timedelta(minutes=12)
 
 def report(host: Host, node: Node, channels: Collection[str]) -> None:
     """Store an alert if the other members were off with this node. Call this after a status."""
-    own = store.load_hint(host, Episode, host.paths.downtime)
+    own = store.load_optional(host, Episode, host.paths.downtime)
     if own is None:
         return
     is_late = own.until is None or abs(host.clock.now() - own.until) >= ASK_FOR

@@ -32,5 +32,5 @@ def note(host: Host, node: Node, *, last_running: datetime | None) -> None:
         alerts = load_alerts(host)
         episodes = (*alerts.episodes, off)[-MAX_HISTORY:]
         store.save_anyway(host, host.paths.alerts, replace(alerts, episodes=episodes))
-        store.save_hint(host, host.paths.downtime, off)
+        store.save_optional(host, host.paths.downtime, off)
         host.files.remove(host.paths.booted)  # One boot ends only one downtime.

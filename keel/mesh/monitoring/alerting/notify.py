@@ -281,7 +281,7 @@ def _note_delivery(
         is_cut_off = any(one.is_present and one.code in SILENT_MEMBER for one in alerts.open)
         if not alerts.failing or (error is not None and is_cut_off):
             # A failure while members were silent says nothing about the channel.
-            store.save_hint(host, host.paths.delivery_excused, b"")
+            store.save_optional(host, host.paths.delivery_excused, b"")
         elif error is not None:
             host.files.remove(host.paths.delivery_excused)
 

@@ -59,7 +59,7 @@ def request(host: Host, spec: Spec) -> Done[tuple[str, ...]] | Incomplete[tuple[
 
 def answer(host: Host, spec: Spec) -> None:
     """In the unit: send the test alert, if one is requested."""
-    if store.load_hint(host, Trial, host.paths.trial) == Trial():
+    if store.load_optional(host, Trial, host.paths.trial) == Trial():
         sent = notify.deliver(host, spec, is_trial=True)
         host.save(host.paths.trial, Trial(is_done=True, accepted=sent.value, missing=sent.missing))
 
@@ -76,7 +76,7 @@ def _run_unit(host: Host) -> Trial | None:
     for _ in range(STARTS):
         with suppress(ProcFailed, DeadlinePassed):  # The unit may have failed after the test.
             host.units.start(ALERT_UNIT)
-        trial = store.load_hint(host, Trial, host.paths.trial)
+        trial = store.load_optional(host, Trial, host.paths.trial)
         if trial is not None and trial.is_done:
             return trial
     return None

@@ -1,6 +1,6 @@
 """The remedies for etcd's quorum, its certificates and its data.
 
-keel.mesh.monitoring.deciding.disaster_advice selects them, and states their invariants. Pure.
+keel.mesh.monitoring.deciding.disaster_remedies selects them, and states their invariants. Pure.
 """
 
 from collections.abc import Collection
@@ -84,7 +84,7 @@ def with_room_first(seen: Situation, remedy: Remedy) -> Remedy:
 def with_undo_first(seen: Situation, remedy: Remedy) -> Remedy:
     """A pending network change prevents some repairs on this node.
 
-    The advice is to undo that change, because the change may be the reason why members are silent.
+    The remedy is to undo that change, because the change may be the reason why members are silent.
     """
     if Code.WINDOW_OPEN not in seen.codes:
         return remedy

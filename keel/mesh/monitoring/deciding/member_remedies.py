@@ -1,6 +1,6 @@
 """The remedies for this node and for silent members.
 
-keel.mesh.monitoring.deciding.disaster_advice selects them, and states their invariants. Pure.
+keel.mesh.monitoring.deciding.disaster_remedies selects them, and states their invariants. Pure.
 """
 
 from collections.abc import Collection, Sequence

@@ -33,14 +33,14 @@ def rows(mesh: MeshReport) -> tuple[SiteRow, ...]:
 
 
 def advice(mesh: MeshReport, etcd: EtcdReport) -> Iterator[Problem]:
-    """While a voter is down, the cure has to wait, because it changes the voters."""
+    """While a voter is down, the remedy has to wait, because it changes the voters."""
     layout = Layout(sites=mesh.sites, voters=_voters(mesh, etcd), signer=etcd.signer)
     silent = [key for key in layout.voters if etcd.roles.get(key) is not Role.VOTER]
     if len(layout.voters) - len(silent) < layout.quorum:
         return
     for site in site_loss.indispensable(layout, mesh.topology):
         if not silent:
-            remedy = site_loss.cure(layout, site)
+            remedy = site_loss.remedy_for(layout, site)
         elif layout.missing_votes(site):
             names = join_names(map(mesh.node.name_of, silent))
             remedy = Remedy.of(f"the status shows the cure once etcd serves on {names} again")

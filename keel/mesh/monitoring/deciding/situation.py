@@ -1,6 +1,6 @@
-"""The facts that the rows of the table of advice ask about. Pure.
+"""The facts that the rows of the table of remedies ask about. Pure.
 
-This module has no advice. It only names what this node has observed.
+This module has no remedies. It only names what this node has observed.
 """
 
 from collections.abc import Collection, Iterable
@@ -262,7 +262,7 @@ class Situation(Struct, frozen=True, kw_only=True):
         )
 
     def lacks_root_key(self) -> bool:
-        """Whether the warning is about this signer's missing key, or its cure needs that key."""
+        """Whether the warning is about this signer's missing key, or its remedy needs that key."""
         if self.warning.code == Code.ETCD_FAILED:
             return self.warning.reason == rule_names.SIGNER_KEY_MISSING
         return any(failure.code == rule_names.SIGNER_KEY_MISSING for failure in self.etcd.failures)

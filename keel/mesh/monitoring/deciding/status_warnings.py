@@ -8,7 +8,7 @@ from keel.mesh.lifecycle import removal_policy
 from keel.mesh.monitoring.deciding import (
     causes,
     clock_warnings,
-    disaster_advice,
+    disaster_remedies,
     disk_warnings,
     etcd_warnings,
     local_warnings,
@@ -23,7 +23,7 @@ from keel.mesh.monitoring.deciding.situation import COPIED_KEY, situations
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
-from keel.mesh.node.unit_states import MASKED, unmask_hint
+from keel.mesh.node.unit_states import MASKED, unmask_remedy
 from keel.record_types import replace
 from keel.spec.model import Spec
 
@@ -44,7 +44,7 @@ def explain(
     """Return the problems in their order, with their causes and their next steps."""
     marked = causes.mark(situations(problems, mesh, etcd, now))
     found = situations(marked, mesh, etcd, now, is_doctor=is_doctor)
-    return tuple(map(disaster_advice.advise, found))
+    return tuple(map(disaster_remedies.with_remedy_of_table, found))
 
 
 def detect(spec: Spec, mesh: MeshReport, etcd: EtcdReport, now: datetime) -> tuple[Problem, ...]:
@@ -94,7 +94,7 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
             warn(Code.TEND_SILENT, subject=node.name_of(key), detail=codec.time_text(time))
         )
     for unit, why in mesh.units.wrong.items():
-        unmask = unmask_hint(unit, mesh.units.states[unit]) if why == MASKED else ""
+        unmask = unmask_remedy(unit, mesh.units.states[unit]) if why == MASKED else ""
         found.append(warn(Code.UNIT_IDLE, subject=unit, detail=why, remedy=unmask))
     return [*found, *local_warnings.warnings(spec, mesh), *disk_warnings.low_elsewhere(mesh)]
 

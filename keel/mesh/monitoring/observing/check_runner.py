@@ -161,6 +161,6 @@ def _save(host: Host, names: Collection[str], new: Iterable[CheckResult]) -> Non
         # The run that began last wins.
         newest = {result.name: result for result in by_age if result.name in names}
         results = CheckResults(results=tuple(newest.values()))
-        store.save_hint(host, host.paths.check_results, results)
+        store.save_optional(host, host.paths.check_results, results)
         if checks.load(host) != newest:  # /run is full. The older results may say ok.
             host.files.remove(host.paths.check_results)

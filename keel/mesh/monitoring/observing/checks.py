@@ -59,7 +59,7 @@ def installed(host: Host) -> tuple[list[str], list[CheckResult]]:
 
 
 def load(host: Host) -> dict[str, CheckResult]:
-    stored = store.load_hint(host, CheckResults, host.paths.check_results) or CheckResults()
+    stored = store.load_optional(host, CheckResults, host.paths.check_results) or CheckResults()
     return {result.name: result for result in stored.results}
 
 

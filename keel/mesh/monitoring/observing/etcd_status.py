@@ -261,7 +261,7 @@ def _quotas(
         if member is None:
             continue
         if roles.get(member.key) not in (Role.VOTER, Role.LEARNER):
-            # The cure for a full database must not wait for a member that is down.
+            # The remedy for a full database must not wait for a member that is down.
             quotas[entry.name] = None if is_full else quota_of(member)
         elif member.key == node.key:
             quotas[entry.name] = space.own_quota(host, node)

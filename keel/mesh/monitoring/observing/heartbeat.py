@@ -40,7 +40,7 @@ def note_result(host: Host, error: AlertFailed | None) -> None:
     if error is None:
         host.files.remove(host.paths.heartbeat_failed)
     else:
-        store.save_hint(host, host.paths.heartbeat_failed, error.problem.encode())
+        store.save_optional(host, host.paths.heartbeat_failed, error.problem.encode())
 
 
 def last_error(host: Host, spec: Spec) -> str | None:

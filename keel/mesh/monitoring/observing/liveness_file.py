@@ -11,7 +11,7 @@ from keel.ports import Host, WgDevice
 
 
 def load(host: Host) -> Samples:
-    return store.load_hint(host, Samples, host.paths.liveness) or Samples()
+    return store.load_optional(host, Samples, host.paths.liveness) or Samples()
 
 
 def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]) -> Samples:
@@ -19,5 +19,5 @@ def update(host: Host, device: WgDevice | None, answers: Mapping[Member, object]
     answered = [member.wireguard for member in broadcast.answered(answers) if member.wireguard]
     samples = liveness.take(load(host), device, now=host.clock.monotonic(), answered=answered)
     if not host.dry_run:
-        store.save_hint(host, host.paths.liveness, samples)
+        store.save_optional(host, host.paths.liveness, samples)
     return samples

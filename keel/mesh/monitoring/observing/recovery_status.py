@@ -37,7 +37,7 @@ def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
     node, key = state.node, state.node.view.recovery_key
     if key is None:
         missing = "the mesh has no recovery key"
-        return RecoverySummary(recoverable=False, why=missing, remedy=create_key_hint(node)), None
+        return RecoverySummary(recoverable=False, why=missing, remedy=create_key_remedy(node)), None
     copy = signer_copy.newest(state)
     problem = _problem(state)
     why, remedy = problem or _too_old(node) or (None, None)
@@ -57,7 +57,7 @@ def _gap(state: State, why: str, remedy: str) -> RecoveryGap:
     )
 
 
-def create_key_hint(node: Node) -> str:
+def create_key_remedy(node: Node) -> str:
     if not node.view.members:
         return "create a new mesh"
     senior = record_builder.senior_member(node.roster)

@@ -38,9 +38,9 @@ def sample(host: Host) -> bool:
     """Update the verdict, and return whether it has changed."""
     verdict = host.paths.slow_disk
     was_slow = host.files.exists(verdict)
-    last = store.load_hint(host, Sample, host.paths.log_syncs) or Sample(syncs=LogSyncs())
+    last = store.load_optional(host, Sample, host.paths.log_syncs) or Sample(syncs=LogSyncs())
     if new := _next_sample(host, last):
-        store.save_hint(host, host.paths.log_syncs, new)
+        store.save_optional(host, host.paths.log_syncs, new)
     if new and new.slow_in_a_row:
         last_pass.stamp(host, verdict)
     elif was_slow and (new or last_pass.age(host, verdict) > last.verdict_seconds):
@@ -50,7 +50,7 @@ def sample(host: Host) -> bool:
 
 def stalls(host: Host) -> bool:
     """Whether some syncs keep being slow. That comes long before most syncs are slow."""
-    last = store.load_hint(host, Sample, host.paths.log_syncs)
+    last = store.load_optional(host, Sample, host.paths.log_syncs)
     if last is None or host.clock.monotonic() - last.at > REPEATED_VERDICT_SECONDS:
         return False
     return last.stalling_in_a_row >= STALLING_SAMPLES

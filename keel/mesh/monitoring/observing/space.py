@@ -32,7 +32,7 @@ def sample(host: Host, node: Node) -> bool:
         quota_mb=quota_mb, invocation=invocation, low_disk=low_disk, replay_mb=_replay_mb(host)
     )
     if new != last:
-        store.save_hint(host, host.paths.space_sample, new)
+        store.save_optional(host, host.paths.space_sample, new)
     return space_sample.words(new) != space_sample.words(last)
 
 

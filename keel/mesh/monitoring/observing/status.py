@@ -32,7 +32,7 @@ from keel.mesh.node import (
 )
 from keel.mesh.node.removed import refusal
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file, host_names, last_paths, path_status
+from keel.mesh.reach import address_book, host_names, last_paths, path_status
 from keel.mesh.reach.current_paths import load_findings
 from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice
@@ -84,7 +84,7 @@ def collect(
     now = host.clock.monotonic()
     responding = [member.key for member in (*broadcast.answered(answers), *small)]
     lost_paths = last_paths.unreachable(host, node, responding)
-    hints = hint_file.load(host) if len(responding) < len(answers) else hint_file.Hints()
+    book = address_book.load(host) if len(responding) < len(answers) else address_book.AddressBook()
 
     def report_on(member: Member) -> MemberReport:
         answer = answers.get(member)
@@ -105,7 +105,7 @@ def collect(
             shut=isinstance(answer, PeerError) and answer.shut,
             round_trip_seconds=round_trip,
             lost_path=lost_paths.get(member.key),
-            heard_at=hints.of(member.key).heard_at,
+            heard_at=book.of(member.key).heard_at,
             critical=survey.critical.get(member, ()),
         )
 

@@ -69,7 +69,7 @@ class Entry(Struct, frozen=True):
     """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
 
     `title` is for a subject that names a step of `keel mesh etcd tend`. An entry has no remedy if
-    the remedy always comes from the table of advice, or from the detector.
+    the remedy always comes from the table of remedies, or from the detector.
     """
 
     severity: Severity

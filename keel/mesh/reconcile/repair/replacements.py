@@ -140,7 +140,7 @@ def _marker(host: Host, _damage: StateCorrupt) -> bytes | None:
 
 def _disk_age(host: Host, _damage: StateCorrupt) -> bytes:
     """Without a spare copy the age is 0, so the disk counts as restored from a backup."""
-    return codec.dumps(store.load_hint(host, Lived, host.paths.disk_age_copy) or Lived())
+    return codec.dumps(store.load_optional(host, Lived, host.paths.disk_age_copy) or Lived())
 
 
 def _reset(host: Host, _damage: StateCorrupt) -> bytes | None:

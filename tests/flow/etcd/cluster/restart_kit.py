@@ -8,4 +8,4 @@ def asks(world, *, seconds_ago=0.0):
     """Leave a restart request on b, as a keel that was killed during a restart does."""
     host = world.host("b")
     note = restart.RestartRequest(since=host.clock.monotonic() - seconds_ago)
-    store.save_hint(host, host.paths.restart, note)
+    store.save_optional(host, host.paths.restart, note)

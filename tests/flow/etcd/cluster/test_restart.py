@@ -86,7 +86,7 @@ def test_no_voter_restarts_during_an_election(world):
     world.etcd.lead("a")
     world.etcd.election_seconds = 8.0
     host = world.host("a")
-    store.save_hint(
+    store.save_optional(
         host, host.paths.restart, codec.dumps(restart.RestartRequest(since=host.clock.monotonic()))
     )
     world.net.nodes["a"].units.stop(ETCD_UNIT)

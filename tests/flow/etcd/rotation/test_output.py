@@ -65,7 +65,7 @@ def test_a_rollback_reports_no_restart_while_members_take_turns(switched):
     roll_back(switched)
     b, c = switched.host("b"), switched.host("c")
     for name in "acac":
-        store.save_hint(b, b.paths.restart, RestartRequest(since=b.clock.monotonic()))
+        store.save_optional(b, b.paths.restart, RestartRequest(since=b.clock.monotonic()))
         c.console.waited.clear()
         switched.sync(name)
         step = switched.tend_step(name, "roots")

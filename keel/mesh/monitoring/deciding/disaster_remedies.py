@@ -3,7 +3,7 @@
 The first row of `TABLE` that matches a problem gives its remedy. A problem that matches no row is
 no disaster, and keeps the text that it was found with.
 
-The advice of a typed command depends on its arguments, and is therefore beside that command: in
+The remedy of a typed command depends on its arguments, and is therefore beside that command: in
 keel.mesh.replace.other_ways, keel.mesh.etcd.cluster.reset_checks, keel.mesh.etcd.signer.export,
 keel.mesh.lifecycle.removal_policy and keel.mesh.lifecycle.stolen.
 
@@ -129,11 +129,11 @@ def row_for(seen: Situation) -> Row | None:
     )
 
 
-def advise(seen: Situation) -> Problem:
+def with_remedy_of_table(seen: Situation) -> Problem:
     """Return the warning with its next step."""
     row = row_for(seen)
     if row is None:
         return seen.warning
     remedy = etcd.with_undo_first(seen, etcd.with_room_first(seen, row.remedy(seen)))
-    advised = with_remedy(seen.warning, members.with_old_key_last(seen, remedy))
-    return replace(advised, likely=row.likely(seen) if row.likely else "")
+    problem = with_remedy(seen.warning, members.with_old_key_last(seen, remedy))
+    return replace(problem, likely=row.likely(seen) if row.likely else "")

@@ -17,7 +17,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SELF
 from keel.mesh.monitoring.alerting import alert_watch
 from keel.mesh.monitoring.deciding import status_warnings
-from keel.mesh.monitoring.deciding.disaster_advice import TABLE, advise, row_for
+from keel.mesh.monitoring.deciding.disaster_remedies import TABLE, row_for, with_remedy_of_table
 from keel.mesh.monitoring.deciding.situation import situations
 from keel.mesh.monitoring.observing.status import collect_all
 from keel.mesh.monitoring.problems.problem import Origin
@@ -403,7 +403,7 @@ def repair_name(scratch):
 
 
 def assert_invariants(seen):
-    warning, node = advise(seen), seen.node
+    warning, node = with_remedy_of_table(seen), seen.node
     assert warning.remedy
     if row_for(seen) is None or row_for(seen).remedy.__name__ in NO_DATA:
         return

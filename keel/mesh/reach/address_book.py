@@ -1,4 +1,4 @@
-"""Reads and writes /var/lib/keel/mesh/reach.json: where the other members might be reachable.
+"""The address book, /var/lib/keel/mesh/reach.json: where the other members might be reachable.
 
 The file survives a reboot, because a node needs an endpoint before it can ask any member. keel can
 do without the file, so a damaged file counts as empty.
@@ -13,7 +13,7 @@ from keel.record_types import StateRecord
 from keel.types import Endpoint
 
 
-class MemberHints(StateRecord, frozen=True, kw_only=True):
+class MemberAddresses(StateRecord, frozen=True, kw_only=True):
     """What this node knows about one member, besides the member's self record.
 
     `manual` comes from `keel mesh sync --at`. `heard_at` is the source of the member's last direct
@@ -28,18 +28,18 @@ class MemberHints(StateRecord, frozen=True, kw_only=True):
     last_path: LastPath | None = None
 
 
-class Hints(StateRecord, frozen=True, kw_only=True):
-    members: Mapping[str, MemberHints] = {}  # by signing key
+class AddressBook(StateRecord, frozen=True, kw_only=True):
+    members: Mapping[str, MemberAddresses] = {}  # by signing key
 
-    def of(self, key: str) -> MemberHints:
-        return self.members.get(key) or MemberHints()
-
-
-def load(host: Host) -> Hints:
-    return store.load_hint(host, Hints, host.paths.reach_hints) or Hints()
+    def of(self, key: str) -> MemberAddresses:
+        return self.members.get(key) or MemberAddresses()
 
 
-def save(host: Host, hints: Hints) -> None:
-    """Write the hints if they have changed. The caller holds the lock."""
-    if hints != load(host):
-        store.save_hint(host, host.paths.reach_hints, hints)
+def load(host: Host) -> AddressBook:
+    return store.load_optional(host, AddressBook, host.paths.reach_hints) or AddressBook()
+
+
+def save(host: Host, book: AddressBook) -> None:
+    """Write the address book if it has changed. The caller holds the lock."""
+    if book != load(host):
+        store.save_optional(host, host.paths.reach_hints, book)

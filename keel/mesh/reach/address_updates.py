@@ -1,4 +1,4 @@
-"""Updates the hint file: from the answers of other members, and from `keel mesh sync --at`.
+"""Updates the address book: from the answers of other members, and from `keel mesh sync --at`.
 
 Observed endpoints travel in messages and not in roster records, because they change often.
 """
@@ -10,10 +10,10 @@ from keel.mesh.membership import members
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
-from keel.mesh.reach import hints as hint_file, hubs, last_paths, peer_renewal, reach_exchange
+from keel.mesh.reach import address_book, hubs, last_paths, peer_renewal, reach_exchange
+from keel.mesh.reach.address_book import MemberAddresses
 from keel.mesh.reach.current_paths import paths_of_peers
 from keel.mesh.reach.endpoints import is_usable
-from keel.mesh.reach.hints import MemberHints
 from keel.mesh.reach.messages import MemberPath, PathKind, ReachAnswer
 from keel.ports import Host, WgPeerState
 from keel.record_types import replace
@@ -35,17 +35,17 @@ def refresh(host: Host, node: Node, interface: str, reached: Collection[Member])
     own_sources = _direct_sources(node, own_paths.values())
     own_paths = hubs.with_hubs(host, node, interface, own_paths)
     with store.locked(host):
-        hints = hint_file.load(host)
+        book = address_book.load(host)
         updated = {}
         for key in others:
-            known = _with_reports(hints.of(key), key, reports, others)
+            known = _with_reports(book.of(key), key, reports, others)
             if member := next((member for member in reached if member.key == key), None):
                 known = _with_response(known, own_sources.get(key), answers.get(key))
-                last_path = last_paths.to_remember(node, hints, member, own_paths[key])
+                last_path = last_paths.to_remember(node, book, member, own_paths[key])
                 known = replace(known, last_path=last_path)
-            if known != MemberHints():
+            if known != MemberAddresses():
                 updated[key] = known
-        hint_file.save(host, replace(hints, members=updated))
+        address_book.save(host, replace(book, members=updated))
 
 
 def _direct_sources(node: Node, paths: Collection[MemberPath]) -> Mapping[SigningKey, Endpoint]:
@@ -57,11 +57,11 @@ def _direct_sources(node: Node, paths: Collection[MemberPath]) -> Mapping[Signin
 
 
 def _with_reports(
-    known: MemberHints,
+    known: MemberAddresses,
     key: SigningKey,
     reports: Mapping[SigningKey, Mapping[SigningKey, Endpoint]],
     others: Collection[str],
-) -> MemberHints:
+) -> MemberAddresses:
     """A new answer replaces its author's old report. Reports of former members are dropped."""
     seen = {by: at for by, at in known.seen.items() if by in others and by not in reports}
     seen |= {by: sources[key] for by, sources in reports.items() if key in sources and by != key}
@@ -69,8 +69,8 @@ def _with_reports(
 
 
 def _with_response(
-    known: MemberHints, source: Endpoint | None, answer: ReachAnswer | None
-) -> MemberHints:
+    known: MemberAddresses, source: Endpoint | None, answer: ReachAnswer | None
+) -> MemberAddresses:
     """The member has responded, so the operator's endpoint has served its purpose."""
     return replace(
         known,
@@ -111,12 +111,12 @@ def set_manual(host: Host, interface: str, endpoints: Mapping[Member, Endpoint])
     if not endpoints:
         return
     with store.locked(host):
-        hints = hint_file.load(host)
-        changed: dict[str, MemberHints] = {
-            member.key: replace(hints.of(member.key), manual=endpoint)
+        book = address_book.load(host)
+        changed: dict[str, MemberAddresses] = {
+            member.key: replace(book.of(member.key), manual=endpoint)
             for member, endpoint in endpoints.items()
         }
-        hint_file.save(host, replace(hints, members={**hints.members, **changed}))
+        address_book.save(host, replace(book, members={**book.members, **changed}))
         peers = host.wireguard.peers(interface)
         paths = paths_of_peers(host, store.require(host), peers)
         # A session that may work is kept, because the operator's endpoint may be wrong.
