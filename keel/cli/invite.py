@@ -166,8 +166,8 @@ def join_for_replacement(
         for member, invite in reconnect.invite_cut_off(host, spec, joined, etcd).items()
     }
     invites = dict(sorted(invites.items()))
-    units.kick_sync(host)
-    units.kick_tend(host)
+    units.trigger_sync(host)
+    units.trigger_tend(host)
     if joined.was_member:
         lines = [f"Reconnected {node.name} to the mesh through the new {joined.inviter.name}."]
     else:

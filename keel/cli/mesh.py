@@ -162,7 +162,8 @@ def join(
     if discard_pending and token_file is None:
         return _discard_pending(host, spec)
     token = prompt.read_token(token_file)
-    asks = token_file is None and spec_copy.may_ask(as_json)  # A script may have a terminal.
+    # With a token file nothing is asked, because a script may have a terminal too.
+    asks = token_file is None and spec_copy.may_ask(as_json)
     no_etcd = no_etcd or _declines_vote(host, spec, token, asks=asks)
     if no_etcd:
         spec = join_mode.without_etcd(spec)

@@ -135,7 +135,7 @@ def _dry_run(found: Survey, order: Order) -> Report:
 
 
 def _confirm_losses(host: Host, order: Order, found: Survey, *, yes: bool) -> None:
-    """The accepted plan has left the repairs open. Ask again only if they lose something."""
+    """Show the repairs that the first plan could not name. Ask only if they lose something."""
     if not found.must_wait:
         loses = found.needs_reset or found.needs_new_root or found.outdated_copy is not None
         _confirm(host, order, found, yes=yes or not loses)
@@ -164,7 +164,8 @@ def _confirm(host: Host, order: Order, found: Survey, *, yes: bool) -> None:
 def _cautions(found: Survey, order: Order, *, of_disks: bool = False) -> Iterator[str]:
     """What the operator has to know before the replacement. No sentence has a line break.
 
-    Only a dry run speaks `of_disks`, because a real run has that advice in its next steps.
+    `of_disks` adds a caution about the old disks. Only a dry run sets it, because a real run names
+    the disks in its next steps.
     """
     if found.lost_relay is not None:
         yield _cut_off(found, found.lost_relay)
@@ -263,7 +264,7 @@ def _paragraph(*sentences: str) -> str:
 
 
 def _already_replaced(found: Survey, order: Order) -> list[str]:
-    """With the plain name, the operator may have meant the new machine."""
+    """Say how to name the new machine, because the operator may have meant that machine."""
     return [
         f"the old {one.name} has already been replaced. If the new {one.name} is dead too, name it"
         f" as {succession.of(found.node.view, one.newcomer.key).exact_name}"
@@ -327,7 +328,7 @@ def _steps(state: State, spec: Spec, result: Replaced, joined: Collection[str]) 
 
 
 def _erase_disks(state: State, found: Survey) -> Iterator[str]:
-    """These commands are not in `next`, because a script for keel 0.4 runs those in any case."""
+    """These steps are not in `next`, because a script for keel 0.4 runs every command there."""
     signer = signer_member(state)
     holders = {one.name for one in found.targets if exposed_root.holders(state, (one.key,))}
     for name in sorted({target.name for target in found.targets}):

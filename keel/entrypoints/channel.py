@@ -125,5 +125,5 @@ def restrict_host(host: Host, send: WorkerCall) -> Host:
         raw = send(request)
         return worker_api.open_answer(raw) if request in worker_api.ANSWERED else raw
 
-    units: Units = WorkerUnits(ask, worker.KICKS)
+    units: Units = WorkerUnits(ask, worker.TRIGGERS)
     return replace(host, units=units, worker=ask)

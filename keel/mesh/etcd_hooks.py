@@ -90,7 +90,7 @@ def _hint(state: State) -> EtcdHint:
 
 
 def _expects_cluster(state: State) -> bool:
-    """A member without etcd can only rely on the automatic start of the cluster."""
+    """A member without etcd cannot see the cluster, so it assumes the automatic start."""
     if self_record.is_capable(state.host, state.spec):
         return state.cluster.stage is Stage.FORMED
     return not has_too_few_members(state.node)

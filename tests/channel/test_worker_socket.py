@@ -212,7 +212,7 @@ def test_with_a_stuck_worker_a_notification_is_lost_and_a_query_times_out(fake_w
 
 def test_the_channel_starts_each_allowed_unit_by_one_fixed_request():
     said: list[str] = []
-    units = WorkerUnits(said.append, worker.KICKS)
+    units = WorkerUnits(said.append, worker.TRIGGERS)
     units.start(TEND_UNIT, FAST_TIMER, block=False)
     units.start(SYNC_UNIT, block=False)
     units.start(PASSES_UNIT, block=False)
@@ -233,7 +233,7 @@ def test_the_channel_starts_each_allowed_unit_by_one_fixed_request():
 def test_any_other_use_of_systemd_by_the_channel_is_a_bug(beyond):
     said: list[str] = []
     with pytest.raises(Internal):
-        beyond(WorkerUnits(said.append, worker.KICKS))
+        beyond(WorkerUnits(said.append, worker.TRIGGERS))
     assert not said
 
 

@@ -31,7 +31,7 @@ from keel.record_types import public_record
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
-JOIN = "join"  # etcd's part of a join is limited like a kind of message.
+JOIN = "join"  # etcd's part of a join has its own rate limit.
 
 
 @public_record
@@ -52,7 +52,7 @@ class Handlers:
     # The following methods implement inviter.EtcdSteps.
 
     def part_for(self, host: Host, node: Node, claim: Claim) -> EtcdPart:
-        """If the limit refuses, the node still joins. Its tend requests the certificate later."""
+        """A node that exceeds the limit still joins. Its tend requests the certificate later."""
         with self.limits.taken(JOIN, claim.ed25519, JOINS, host.clock.monotonic()):
             return self.give_etcd_part(host, node, claim)
 
@@ -147,7 +147,7 @@ def _hello(
     if is_joining:
         if join_confirmation.receive(host, spec, sender, body, handlers):
             handlers.joined(host, sender)
-            units.kick_sync(host)
+            units.trigger_sync(host)
     elif body.record is not None and body.record not in store.require(host).roster.raws.values():
         merge_records(host, spec, (body.record,), sender)
     capable = self_record.is_capable(host, spec)

@@ -170,7 +170,7 @@ def _store_record(request: Request) -> etcdmsg.TakeRecordAnswer:
     if checked.again:  # A pass already works on this record, unless that pass was killed.
         host.units.start(FAST_TIMER, block=False)
     else:
-        units.kick_tend(host)
+        units.trigger_tend(host)
     return etcdmsg.TakeRecordAnswer(stage=cluster.stage, epoch=cluster.epoch)
 
 
@@ -184,17 +184,17 @@ def _enroll(request: Request) -> etcdmsg.EnrollAnswer:
         granted = signing.grant(host, node, body.enrolment)
         is_new = len(files.load_ledger(host).lines) > lines
     if merged.added:  # A relayed request may introduce a new member, which needs a peer.
-        units.kick_sync(host)
+        units.trigger_sync(host)
     # The signer's own tend repeats a relayed request while the new member is offline.
     if is_new or request.member.key != node.key:
-        units.kick_tend(host)
+        units.trigger_tend(host)
     return etcdmsg.EnrollAnswer(grant=granted)
 
 
 def _store_grant(request: Request) -> etcdmsg.TakeGrantAnswer:
     """Store the grant that the inviter fetched from the signer."""
     reply = enrol.accept_grant(request.host, request.node, request.body.grant, request.member.key)
-    units.kick_tend(request.host)
+    units.trigger_tend(request.host)
     return reply
 
 
@@ -203,7 +203,7 @@ def _queue_position(request: Request) -> etcdmsg.PlaceAnswer:
     signing.require_authority(request.host)
     position = add_learners.queue_position(request.host, request.member.key)
     if position.cluster and position.place is None:
-        units.kick_tend(request.host)
+        units.trigger_tend(request.host)
     return position
 
 
@@ -284,7 +284,7 @@ def _store_form_grant(request: Request) -> formmessages.EnrolledAnswer:
     with store.locked_node(host) as node:
         _authorize_form(host, node, request.member.key)
         checked = savereceived.store_grant(host, node, request.body.grant, trusted=True)
-    units.kick_tend(host)
+    units.trigger_tend(host)
     return formmessages.EnrolledAnswer(root=certs.fingerprint(checked.roots[0]))
 
 

@@ -16,14 +16,14 @@ from keel.mesh.node import store
 from keel.ports import Host
 from keel.unit_names import FAST_TIMER, PASSES_UNIT, SYNC_UNIT, TEND_UNIT
 
-KICKS = {
+TRIGGERS = {
     TEND_UNIT: WorkerRequest.TEND,
     SYNC_UNIT: WorkerRequest.SYNC,
     FAST_TIMER: WorkerRequest.FAST,
     PASSES_UNIT: WorkerRequest.READY,
 }
 """The units that the worker starts for the channel, with the request for each."""
-_UNITS = {request: unit for unit, request in KICKS.items()}
+_UNITS = {request: unit for unit, request in TRIGGERS.items()}
 
 
 def answer(host: Host, name: str) -> bytes:
@@ -44,6 +44,6 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(CopyAnswer(copy=data_copy.incoming(host, store.require(host))))
         case WorkerRequest.READY:
             pass  # The request has started the worker, which is all that it asks for.
-        case kick:
-            host.units.start(_UNITS[kick], block=False)
+        case trigger:
+            host.units.start(_UNITS[trigger], block=False)
     return b""

@@ -51,8 +51,8 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
         )
         node = close(host, node, state)
         tunnel.bring_up(host, spec, node)
-    units.kick_sync(host)
-    units.kick_tend(host)
+    units.trigger_sync(host)
+    units.trigger_tend(host)
     return Done(value=cancelled, changed=(f"invite/{cancelled.invite} cancelled",))
 
 

@@ -49,8 +49,8 @@ from keel.unit_names import PASSES_UNIT
 NTP_SECONDS = 3600.0
 """How long after a boot keel waits for NTP. After that, invites expire even without NTP."""
 ANSWER_RECORDS_BYTES = 320 << 10
-"""The room for records in the answer to a join. They are base64-encoded twice, and must fit into
-1 MiB together with the genesis and the certificates."""
+"""The space for records in the answer to a join. The records are base64-encoded twice, and must fit
+into 1 MiB together with the genesis and the certificates."""
 
 
 class EtcdSteps(Protocol):
@@ -81,7 +81,7 @@ def check_may_invite(host: Host, spec: Spec, *, count: int) -> None:
     """Refuse unless this node can create that many invites."""
     clock_check.refuse_wrong_clock(host)
     if spec.network.wireguard.host_names:
-        from keel.mesh.reach import host_names_lookup  # an idle sync must stay cheap
+        from keel.mesh.reach import host_names_lookup  # an idle sync skips this slow import
 
         host_names_lookup.resolve_own(host, spec, store.require(host).prefix)
     if not self_record.own_endpoints(host, spec):
@@ -103,7 +103,7 @@ def make_invite(
     member: SigningKey | None = None,
     seen_at: Endpoint | None = None,
 ) -> MadeInvite:
-    """`seen_at` is where another member hears this node. The token lists that endpoint first."""
+    """`seen_at` is this node's endpoint as another member sees it. The token lists it first."""
     check_may_invite(host, spec, count=1)
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
@@ -207,7 +207,7 @@ def redeem_request(
         claim = state.claim
         if claim is None:
             if state.successor and not node.was_capable(state.successor.replaces):
-                # A replacement must not add a voter. The new node follows its admission.
+                # A replacement must not add a voter. The admission sets the new node's mode.
                 request = replace(request, capability=Capability.NONE, enrolment=None)
             claim = _new_claim(node, request, now)
             files.save_invite(host, replace(state, phase=InvitePhase.CLAIMED, claim=claim))
@@ -261,7 +261,7 @@ def _clock_is_trustworthy(host: Host, node: Node) -> bool:
 
 
 def may_be_used(host: Host, invite: InviteState) -> bool:
-    """Whether an unused invite is from before the boot, and so may be on a restored disk."""
+    """Whether an invite that looks unused may have been used, because this disk may be restored."""
     booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
     is_unconfirmed = catch_up.is_behind(host) and invite.made < booted
     return invite.claim is None and is_unconfirmed
@@ -282,7 +282,7 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
     if Nonce(invite.invite) in used:
         raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     if may_be_used(host, invite):
-        units.kick_sync(host)
+        units.trigger_sync(host)
         command = "`keel mesh replace` again" if invite.successor else "`keel mesh invite`"
         raise Refused(
             "join-behind",
@@ -350,7 +350,7 @@ def _etcd_part(
 
 
 def _records(node: Node) -> tuple[bytes, ...]:
-    """Return the records that prove and locate the inviter, and as many other records as fit.
+    """Return the inviter's admissions and self record, and as many other records as fit.
 
     The first sync fetches the rest, so no mesh is too large to join.
     """

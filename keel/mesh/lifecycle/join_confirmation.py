@@ -11,7 +11,8 @@ Invariants:
 * (C1) A node that another member has admitted sends that chain of admissions before it confirms.
   The chain waits in the claim, and enters the roster together with the node's self record. The
   chain alone would give the node's peer a WireGuard key that the node may have rotated since.
-* Neither a ping nor a link of the chain admits a key, so no timer can overtake the chain.
+* Neither a ping nor a link of the chain admits a key. So a sync that runs meanwhile cannot complete
+  the join before the whole chain has arrived.
 """
 
 from keel.errors import KeelError, Refused
@@ -30,7 +31,7 @@ from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
-MAX_UNKNOWN_LINKS = 64  # Each link is a generation of members that this node has missed.
+MAX_UNKNOWN_LINKS = 64  # The most admissions in a chain that this node may have missed.
 
 
 def receive(host: Host, spec: Spec, key: SigningKey, hello: Hello, etcd: EtcdSteps) -> bool:
@@ -76,7 +77,7 @@ def _refuse_lost_name(host: Host, node: Node, invite: InviteState, claim: Claim)
     if not invite_cancellation.has_lost_name(node, invite):
         return
     invite_cancellation.close(host, node, invite)
-    units.kick_sync(host)  # The sync removes the peer, which this answer still needs.
+    units.trigger_sync(host)  # The sync removes the peer, which this answer still needs.
     raise Refused(
         "join-name",
         f"another machine has joined as {claim.name} since this join began",

@@ -124,7 +124,7 @@ def join(
         else:
             # A member is cut off from the mesh during the first contact, so it never waits long.
             waits = attended and before is None
-            # A refused first contact leaves only the unused keys, which the next attempt takes.
+            # A refused first contact leaves only the new keys, which the next attempt uses again.
             with after_change(changed=bool(others)), taking_back():
                 admitted, heard_at = _first_contact(host, spec, token, before, etcd, attended=waits)
         if before is None:
@@ -218,7 +218,7 @@ def discard_pending(host: Host, spec: Spec) -> Done[tuple[str, ...]]:
 def _confirm_again(
     host: Host, node: Node, token: Token, pending: PendingJoin | None
 ) -> Joined | None:
-    """Confirm the join of a node that is already in the mesh. None means: redeem the token."""
+    """Confirm the join of a node that is already in the mesh. None if the token must be used."""
     # A crash can interrupt the storing of the records, before the one that admits the inviter.
     is_unknown = node.view.by_key(token.inviter) is None
     if is_unknown and (pending is None or token.inviter not in node.view.removed):
@@ -358,7 +358,7 @@ def _keeps_admission(host: Host, before: Node, records: Roster, token: Token) ->
     if me is None or me.remover == token.inviter:
         return before.key in view.removed
     if _is_first_join(host, token.mesh) and not view.has_own_name(me):
-        host.files.write(host.paths.told_removed, b"")  # So no sync confirms this join.
+        host.files.write(host.paths.told_removed, b"")  # No sync then confirms the join.
         raise Refused(
             "join-name",
             f"this node began to join as {me.name}, and another machine has that name by now",

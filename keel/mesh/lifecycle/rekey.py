@@ -132,7 +132,7 @@ def _locked(host: Host) -> AbstractContextManager[None]:
 def _start_standby(host: Host) -> None:
     """Start a sync (K4). Before the first push, wait until that sync has loaded its code."""
     host.files.remove(host.paths.rekey_standby)
-    units.kick_sync(host)
+    units.trigger_sync(host)
     if store.require(host).uses_next_key:
         return
     for _ in attempts(host.clock, STANDBY_SECONDS, pause=0.1):

@@ -167,7 +167,7 @@ def remove(
 def _spread_again(host: Host, gone: Removed) -> Done[Removed]:
     """An interrupted run may not have sent the removal to the other members."""
     if not host.dry_run:
-        units.kick_sync(host)
+        units.trigger_sync(host)
     return Done(value=gone)
 
 

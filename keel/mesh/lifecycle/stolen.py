@@ -205,7 +205,7 @@ def _enforce(
     if node.roster.founding.address_of(subject) in listed:
         responding = listed & {node.address, *(member.address for member in told)}
         if not is_majority(len(responding), of=len(listed)):
-            units.kick_tend(host)
+            units.trigger_tend(host)
             why = f"this node reaches only {len(responding)} of etcd's {len(listed)} members"
             wait = Waiting(what=quorum_policy.removal_of(name), waiting_for="a quorum", why=why)
             return member_removal.Enforced(waiting=(wait,))

@@ -61,7 +61,7 @@ def change(host: Host, spec: Spec, name: str, *, add: bool) -> Done[Member]:
         store.save_trust(host, wanted)
         self_record.refresh(host, spec, store.require(host))
     if lifts:
-        units.kick_sync(host)  # the sync adds the member's WireGuard peer again
+        units.trigger_sync(host)  # the sync adds the member's WireGuard peer again
     what = "trusted" if add else "no longer trusted"
     return Done(value=member, changed=(f"member/{member.display} {what}",))
 
@@ -76,5 +76,5 @@ def unblock(host: Host, name: str) -> Done[Member]:
         if not lifts:
             return Done(value=member)
         store.save_trust(host, trust.without_block(node.trust, member.key))
-    units.kick_sync(host)  # the sync adds the member's WireGuard peer again
+    units.trigger_sync(host)  # the sync adds the member's WireGuard peer again
     return Done(value=member, changed=(f"member/{member.display} unblocked",))

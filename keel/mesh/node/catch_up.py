@@ -10,7 +10,7 @@ Invariants:
 
 from keel import rule_names
 from keel.errors import PeerError, Refused
-from keel.mesh.node.units import kick_sync
+from keel.mesh.node.units import trigger_sync
 from keel.ports import Host
 
 
@@ -33,7 +33,7 @@ def refuse_while_behind(host: Host, member: str) -> None:
     """While this node is catching up, start a sync and refuse the request."""
     if not is_behind(host):
         return
-    kick_sync(host)
+    trigger_sync(host)
     raise Refused(
         rule_names.CHANNEL_BEHIND,
         "the member has not synchronized with the mesh since a boot or an outage, and accepts no"

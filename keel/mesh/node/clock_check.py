@@ -19,7 +19,7 @@ from keel.mesh.node.store import Node, others
 from keel.ports import Host
 from keel.record_types import replace
 
-RUNNING_STEP = timedelta(seconds=50)  # Each sync of the timer writes the file, but no further sync.
+RUNNING_STEP = timedelta(seconds=50)  # The file is written about once a minute, not in every sync.
 UNCONFIRMED = (
     "neither a member nor NTP has confirmed the time since the boot, so no certificate is renewed"
 )
@@ -115,7 +115,7 @@ def clock_is_unconfirmed(host: Host, node: Node) -> bool:
         return False
     highest = load_highest_time(host)
     age = None if highest is None else (host.clock.now() - highest.time).total_seconds()
-    if age is not None and 0 <= age <= host.clock.monotonic():  # It was stored in this boot.
+    if age is not None and 0 <= age <= host.clock.monotonic():  # stored since the boot
         return False
     return not host.machine.clock_synchronized()
 

@@ -107,13 +107,16 @@ def _enable_units(host: Host) -> None:
         host.units.reload_configuration()
 
 
-def kick_sync(host: Host) -> None:
+def trigger_sync(host: Host) -> None:
     host.units.start(unit_names.SYNC_UNIT, block=False)
 
 
-def kick_tend(host: Host) -> None:
+def trigger_tend(host: Host) -> None:
     """Run a tend now. If a tend is already running, the fast timer starts the next one."""
     host.units.start(unit_names.TEND_UNIT, unit_names.FAST_TIMER, block=False)
+
+
+kick_sync, kick_tend = trigger_sync, trigger_tend
 
 
 def stop_units(host: Host) -> None:

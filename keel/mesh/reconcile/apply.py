@@ -111,7 +111,7 @@ def _apply_etcd(host: Host, spec: Spec, node: Node) -> Applied:
             waiting = restart.restart(host, node)
             if waiting in (None, restart.NOT_SERVING_YET):
                 steps += (spec_plan.RESTART,)
-                units.kick_sync(host)  # The sync announces the new quota.
+                units.trigger_sync(host)  # The sync announces the new quota.
             if waiting is not None:
                 left = replace(left, waiting=(*left.waiting, waiting))
     return Applied(steps=steps, left=left, restart_due=start_guard.restart_due(host))
@@ -155,7 +155,7 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
             spec_file.update_cache(host)
         announced = self_record.refresh(host, net_settings.in_force(host, spec), node)
         if Action.ANNOUNCE in due or announced.roster != node.roster:
-            units.kick_sync(host)  # Other members may inherit a setting.
+            units.trigger_sync(host)  # Other members may inherit a setting.
     if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
         steps = tuple(step for step in steps if step.action != Action.WRITE_HOSTS)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.

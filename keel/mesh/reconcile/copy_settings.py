@@ -78,7 +78,7 @@ def copy(host: Host, proposal: Proposal) -> Done[apply.Applied]:
     with after_change(changed=has_changes):
         applied = apply.apply(host)
     if has_changes:
-        units.kick_sync(host)  # The sync announces that this node now has alerts and copies.
+        units.trigger_sync(host)  # The sync announces that this node now has alerts and copies.
     return applied
 
 

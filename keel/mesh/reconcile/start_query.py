@@ -46,8 +46,8 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     replies = _ask_until_answered(host, was_away=was_away, patient=patient)
     if was_away and not catch_up.is_behind(host):
         with contextlib.suppress(KeelError):  # The timers run both passes too.
-            units.kick_sync(host)  # The sync announces this boot, which reveals a clone.
-            units.kick_tend(host)
+            units.trigger_sync(host)  # The sync announces this boot, which reveals a clone.
+            units.trigger_tend(host)
     answers = rpc.bodies(replies)
     state = State(host)
     _refuse_ended(state, answers.values())

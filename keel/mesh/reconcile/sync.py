@@ -35,7 +35,7 @@ from keel.mesh.node import (
     store,
 )
 from keel.mesh.node.store import Node, others
-from keel.mesh.node.units import kick_tend, listens, start_channel
+from keel.mesh.node.units import listens, start_channel, trigger_tend
 from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
@@ -122,12 +122,12 @@ def _sync(
         catch_up.mark_behind(host)
     if reached and node.told_removed:
         host.files.remove(host.paths.told_removed)
-        kick_tend(host)
+        trigger_tend(host)
     if _take_samples(host, node) or was_away or clone_watch.is_cloned(host, node):
         _announce_self(host, spec, reached)
     if was_away and reached:
         _resume_key_rotation(host, spec)  # This node could not sign a record before.
-        kick_tend(host)  # The tend's steps were waiting for this node to catch up.
+        trigger_tend(host)  # The tend's steps were waiting for this node to catch up.
     hosts_file.maintain(host, spec, node)
     responders = [member for member in others(node) if member.display in reached]
     address_updates.refresh(host, node, interface, responders)

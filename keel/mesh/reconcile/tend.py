@@ -60,7 +60,7 @@ STAGES = {
 MAX_ROUNDS = 3
 ROUNDS_SECONDS = 30.0  # No round begins later, because commands may be waiting for the pass.
 STATE_SECONDS = 5.0
-"""An older State is read again, because messages may have arrived while a step was waiting."""
+"""A State that is older is read again, because messages may have arrived during a wait."""
 FAST_RETRY_FOR = timedelta(minutes=5)  # After that, the etcd timer repeats a step that times out.
 
 CANNOT_RUN_ETCD = StepResult(
@@ -264,9 +264,9 @@ def _raise_alerts(current: Pass) -> StepResult:
 def _stop_removed(state: State) -> StepResult:
     """Withdraw the installed credentials of a removed member, and stop its etcd."""
     state.host.files.remove(state.host.paths.installed_credentials)
-    # Only a signed removal stops etcd. An inviter's statement is not proof enough.
+    # Only a signed removal stops etcd. An inviter's refusal does not prove a removal.
     if state.node.key in state.node.view.removed and local_etcd.is_installed(state.host):
-        # A mask would outlast a removal that proves void. The start guard refuses any start.
+        # A mask would stay even if the removal stops counting. The start guard refuses any start.
         state.host.units.stop(ETCD_UNIT)
         state.host.units.disable(ETCD_UNIT)
     raise refusal(state.host)
@@ -292,8 +292,8 @@ def _switch_fast_timer(host: Host, node: Node, steps: tuple[StepResult, ...]) ->
 def _missed_recovery_change(host: Host, steps: tuple[StepResult, ...]) -> bool:
     """Whether the step "recovery" completed its work, and has new work already.
 
-    The kick for that work met this pass. Without another pass, a signer that died within the next
-    five minutes would leave an outdated copy.
+    That work arrived while this pass was running, so systemd has started no pass for it. Without
+    another pass, a signer that died within the next five minutes would leave an outdated copy.
     """
     completed = {step.name for step in steps if step.result in (Result.NOTHING, Result.DONE)}
     if tend_steps.RECOVERY.name not in completed:

@@ -349,7 +349,7 @@ def merge_records(
         node, merged = store.merge_locked(host, before, records)
         if merged.added and sender in node.view.removed:
             # The sender is leaving, and needs its peer for this answer. The sync removes the peer.
-            units.kick_sync(host)
+            units.trigger_sync(host)
         elif merged.added:
             update_peers(host, spec, node)
             ipv4_differs = _ipv4_addresses(spec, node) != _ipv4_addresses(spec, before)
@@ -359,11 +359,11 @@ def merge_records(
                 or number_differs
                 or renumbering.has_happened(before.roster, node.roster)
             ):
-                units.kick_sync(host)  # The sync updates the addresses, the rules and the names.
+                units.trigger_sync(host)  # The sync updates the addresses, the rules and the names.
     if any(node.roster.entries[record].kind in URGENT for record in merged.added):
-        units.kick_tend(host)
+        units.trigger_tend(host)
     if sender is not None and _has_new_key(before, node, sender):
-        units.kick_sync(host)  # The sync passes the key on to a member that has missed it.
+        units.trigger_sync(host)  # The sync passes the key on to a member that has missed it.
     return node, merged.added
 
 

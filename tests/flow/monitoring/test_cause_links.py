@@ -7,7 +7,6 @@ import pytest
 from keel.errors import PeerError
 from keel.mesh.monitoring.deciding.causes import CONDITIONS, mark
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
-from keel.mesh.monitoring.deciding.etcd_warnings import DATA_MISSING
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.situation import situations
 from keel.mesh.monitoring.problems.catalog import CATALOG, finding, note, warn
@@ -16,6 +15,7 @@ from keel.mesh.monitoring.problems.links import ANY_CODE, When
 from keel.mesh.reach.tolerance import LastPath
 from keel.outcome import Waiting
 from keel.record_types import replace
+from keel.rule_names import ETCD_DATA_MISSING
 from tests.flow.monitoring.reports_kit import healthy_voter
 
 
@@ -89,7 +89,7 @@ HOLDS = {
     When.MEMBER_IS_DEAD_NAMESAKE: ([TWICE, B_DOWN], {"down": "b", "namesake": "c"}),
     When.MEMBER_IS_AWAITED: ([WAITS, B_DOWN], {"down": "b", "waiting": waits_for("b")}),
     When.SUCCESSOR_IS_UNVERIFIED: ([ETCD_DOWN, MOVED], {"unverified_successor": "b"}),
-    When.LOST_DATA_COSTS_QUORUM: ([NO_QUORUM, ETCD_DOWN], {"obstacle": DATA_MISSING}),
+    When.LOST_DATA_COSTS_QUORUM: ([NO_QUORUM, ETCD_DOWN], {"obstacle": ETCD_DATA_MISSING}),
     When.SILENCE_COSTS_QUORUM: ([NO_QUORUM, ALL_SILENT], BOTH),
     When.MEMBER_IS_FIRST_MISSING_VOTER: ([NO_QUORUM, B_DOWN], BOTH),
     When.OWN_CLOCK_IS_OUTVOTED: ([ENDS, CLOCK], {"ahead": "bc"}),
@@ -118,7 +118,11 @@ FAILS = [
     (When.MEMBER_IS_AWAITED, [WAITS, B_DOWN], {"down": "b", "waiting": waits_for("c")}),
     (When.SUCCESSOR_IS_UNVERIFIED, [ETCD_DOWN, MOVED], {}),
     (When.LOST_DATA_COSTS_QUORUM, [NO_QUORUM, ETCD_DOWN], {}),
-    (When.LOST_DATA_COSTS_QUORUM, [NO_QUORUM, ETCD_DOWN], {"down": "b", "obstacle": DATA_MISSING}),
+    (
+        When.LOST_DATA_COSTS_QUORUM,
+        [NO_QUORUM, ETCD_DOWN],
+        {"down": "b", "obstacle": ETCD_DATA_MISSING},
+    ),
     (When.SILENCE_COSTS_QUORUM, [NO_QUORUM, ALL_SILENT], RELAYED),
     (When.MEMBER_IS_FIRST_MISSING_VOTER, [NO_QUORUM, B_DOWN], {"down": "b"}),
     (When.MEMBER_IS_FIRST_MISSING_VOTER, [warn(Code.ETCD_STARTING), B_DOWN], BOTH),

@@ -201,7 +201,7 @@ def _ask_candidates(
         except Refused as error:  # An impostor must not block the real signer.
             refusals.append(error)
     if refusals:
-        raise refusals[0]  # Its hint names the way out.
+        raise refusals[0]  # Its remedy says what to do.
     return errors
 
 

@@ -136,7 +136,7 @@ def issue(
     )
     store.merge_into(host, node, (node.seal(CRL, record),))
     host.files.write(host.paths.etcd_crl, der)
-    units.kick_sync(host)
+    units.trigger_sync(host)
     return number
 
 
@@ -196,8 +196,8 @@ def handle_revoke(request: Request) -> RevokeAnswer:
         stale = bool(grants) and grants[-1].time - asked.time > clock_skew.LIMIT
         number = 0 if stale or not grants else revoke(host, node, asked.ed25519, Reason.CESSATION)
     if merged.added:
-        units.kick_sync(host)
-    units.kick_tend(host)  # also before a refusal, because the pass revokes removed members (V5)
+        units.trigger_sync(host)
+    units.trigger_tend(host)  # also before a refusal, because the pass revokes removed members (V5)
     if not grants:
         raise Refused("revocation-unknown", f"no certificate was issued to {name}", SEE_STATUS)
     if stale:

@@ -259,7 +259,8 @@ def _refuse_full_branch(node: Node, key: SigningKey, ledger: Ledger, now: dateti
 def full_branch(
     node: Node, key: SigningKey, lines: Iterable[GrantLine], limit: int
 ) -> SigningKey | None:
-    """Return the head of the member's branch if `limit` or more of `lines` belong to that branch.
+    """Return the first member of the member's branch if `limit` or more of `lines` belong to that
+    branch.
 
     A member that is in several branches needs room in only one of them.
     """

@@ -270,7 +270,7 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
             any_id = EtcdMemberId(int.from_bytes(host.random.bytes(8)))
             host.save(host.paths.learner_log, learner_plan.retire(log, asker.key, any_id))
         raw = cluster_record.sign(host, node, members, learner=asker.key)
-    units.kick_tend(host)  # The tend promotes the learner.
+    units.trigger_tend(host)  # The tend promotes the learner.
     return replace(answer, record=raw)
 
 

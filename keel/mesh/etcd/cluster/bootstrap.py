@@ -82,7 +82,7 @@ def confirm_join(host: Host, key: SigningKey) -> None:
             host.save(
                 host.paths.bootstrap_log, bootstraps.confirm(files.load_bootstrap_log(host), key)
             )
-    units.kick_tend(host)
+    units.trigger_tend(host)
 
 
 def is_under_way(host: Host, removed: frozenset[SigningKey]) -> bool:
@@ -269,8 +269,9 @@ def _with_attempt_of(record: ClusterRecord, node: Node, log: BootstrapLog) -> Bo
 def note_formed(host: Host, node: Node, record: ClusterRecord) -> BootstrapLog:
     """Log the record's cluster as formed, even if a restored log names an earlier cluster.
 
-    A cluster that has gone on without knowing of a reset has the higher epoch, so that reset does
-    not end it (keel.mesh.etcd.cluster.reset_record). Its signer stays with it.
+    A cluster that has kept running without knowing of a reset has the higher epoch, so the reset
+    does not end that cluster (keel.mesh.etcd.cluster.reset_record). Its signer keeps its log
+    unchanged.
     """
     log, own = files.load_bootstrap_log(host), files.load_cluster(host)
     if log.formed:

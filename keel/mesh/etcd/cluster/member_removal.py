@@ -10,8 +10,8 @@ Invariants:
 * Any member of etcd completes a removal that is in the roster. It removes one member at a time, and
   reads the list again after each.
 * (R3) Two removals on opposite sides of a partition must not end the cluster together. So a removal
-  without a quorum is refused while an unreachable member with precedence could make the other. Only
-  --end-cluster overrides that refusal.
+  without a quorum is refused while an unreachable member with precedence could make the opposite
+  removal. Only --end-cluster overrides that refusal.
 """
 
 from collections.abc import Callable, Sequence
@@ -167,7 +167,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
         return Enforced()
     if not node.was_capable(key):
         if host.files.names(host.paths.roots):  # The signer's pass revokes a client's certificates.
-            units.kick_tend(host)
+            units.trigger_tend(host)
         return Enforced()
     holds: list[str] = []
     waiting: list[Waiting] = []
@@ -184,7 +184,7 @@ def finish_removal(host: Host, node: Node, key: SigningKey, name: str) -> Enforc
             waiting.append(result)
         else:
             holds.append(result)
-    units.kick_tend(host)
+    units.trigger_tend(host)
     return Enforced(holds=tuple(holds), waiting=tuple(waiting))
 
 

@@ -211,12 +211,12 @@ def answer(host: Host, member: Member, body: object) -> object:
                 certificate = sign(host, member, body.name, body.request)
                 has_recovery_key = store.require(host).view.recovery_key is not None
             if has_recovery_key:
-                units.kick_tend(host)  # to give the other members the new ledger
+                units.trigger_tend(host)  # to give the other members the new ledger
             return messages.SignCredentialAnswer(certificate=certificate)
         case messages.RevokeCredential():
             with store.locked(host):
                 number = revoke(host, store.require(host), member, body.name, body.certificate)
-            units.kick_tend(host)  # to distribute the CRL
+            units.trigger_tend(host)  # to distribute the CRL
             return RevokeAnswer(crl_number=number)
         case _:
             return messages.CredentialsAnswer(credentials=_list_newest(host))

@@ -166,7 +166,7 @@ def _make_root(host: Host) -> None:
     with store.locked_node(host) as node:
         reservationfile.reserve(host, spec_file.load(host), node, node.key)
         signing.publish_first_root(host)
-    units.kick_sync(host)
+    units.trigger_sync(host)
 
 
 def _set_root_aside(host: Host) -> None:

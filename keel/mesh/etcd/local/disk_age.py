@@ -52,7 +52,7 @@ def _has_old_state(host: Host, node: Node | None, remembered: int = 0) -> bool:
 
 
 def _note_lost_records(host: Host, node: Node) -> None:
-    """A signer's ledger went back in time with its state. The caller holds the lock."""
+    """Record that a restored signer's ledger may lack certificates. The caller holds the lock."""
     if _has_old_state(host, node) and State(host, node).authority is not None:
         lost_records.note(host, node.key)
 
@@ -78,14 +78,14 @@ def count_disk_age(state: State) -> StepResult:
         return nothing("the age of a restored disk is not counted")
     start = loaded.invocation if (loaded := in_use.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
-    outruns_copy = clone_watch.is_cloned(host, node)
-    counted = _counted_lately(host, start) and not outruns_copy
+    has_clone = clone_watch.is_cloned(host, node)
+    counted = _counted_lately(host, start) and not has_clone
     if counted and _is_published(host, node) and not _lacks_notes(state):
         return nothing("the disk age was counted less than an hour ago")
     status = local_status.status(host)
-    if status is None or not (status.leader or outruns_copy):
+    if status is None or not (status.leader or has_clone):
         return nothing("the disk age is not counted while this node's etcd is not serving")
-    if catch_up.is_behind(host) and not outruns_copy:
+    if catch_up.is_behind(host) and not has_clone:
         return done("the disk age is counted after this node's next sync", is_open=True)
     with store.locked(host):
         _note_member_id(host, status)
@@ -103,11 +103,11 @@ def count_disk_age(state: State) -> StepResult:
     return nothing("the disk age is up to date")
 
 
-def outrun_all(host: Host, node: Node) -> None:
+def jump_ahead(host: Host, node: Node) -> None:
     """Raise the count above any that a member may remember (A1). The caller holds the lock.
 
-    A member that is away may later prove that this disk was once restored. No count rises as fast
-    as the clock's seconds.
+    An offline member may later prove that this disk was once restored. The new count is at
+    least the time in seconds, and no count rises that fast.
     """
     _note_lost_records(host, node)
     age = files.load_disk_age(host)
@@ -115,6 +115,9 @@ def outrun_all(host: Host, node: Node) -> None:
     # A disk age without cluster.json would look as if that file had been lost.
     host.save(host.paths.etcd_cluster, files.load_cluster(host))
     files.save_disk_age(host, replace(age, counter=counter))
+
+
+outrun_all = jump_ahead
 
 
 def _lacks_notes(state: State) -> bool:

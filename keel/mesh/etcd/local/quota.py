@@ -150,7 +150,7 @@ def refuse_start(host: Host, quota_mb: int | None, others: Collection[IPv6Addres
     is_new = not host.files.exists(path)
     store.save_optional(host, path, outgrown)
     if is_new:
-        units.kick_tend(host)
+        units.trigger_tend(host)
     raise outgrown.refusal()
 
 

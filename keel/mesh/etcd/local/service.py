@@ -139,7 +139,7 @@ def reconcile(host: Host, node: Node, own: LocalStatus | None = None) -> Plan:
             break
         action = Action(remaining.steps[0].action)
         if action is previous is Action.START_ETCD:
-            break  # etcd has ended at once, as a removed member does. The next pass tries again.
+            break  # etcd has exited at once, as a removed member does. The next pass tries again.
         previous = action
         _execute(host, state.spec, node, action)
         if action in DONE:

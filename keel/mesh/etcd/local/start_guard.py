@@ -15,7 +15,8 @@ Invariants:
 * (S2) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
   program that reads it, and the installation of a package makes no restart due.
 * etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
-* Only the first query goes to all members. So silent members cost a start one timeout together.
+* Only the first query goes to all members. So a start waits for one timeout, however many members
+  are silent.
 * A failed write never prevents a start with data, unless one of etcd's files is missing. The
   cluster may need this voter, and etcd's data may be on another disk.
 * `refuse_next_start` makes each check of the guard that needs no other member. So keel does not
@@ -61,7 +62,8 @@ from keel.unit_names import ETCD_UNIT
 
 ADDRESS_SECONDS = 60.0  # At a boot, the mesh address may appear after etcd's unit has started.
 AWAITED_SECONDS = 20.0
-"""Slow machines need that long for the member list, without which the start is refused."""
+"""The wait for etcd's member list. A slow machine needs that long, and no start is allowed without
+the list."""
 
 
 class PeerReport(Struct, frozen=True, kw_only=True):
@@ -182,7 +184,7 @@ def _options_for_start(host: Host) -> Etcd:
 
 
 def _installed_version(host: Host) -> str | None:
-    """A slow machine must not keep etcd from starting, so a timeout keeps the installed form."""
+    """Return etcd's version, or None after a timeout. A slow machine must not prevent a start."""
     try:
         return host.machine.etcd_version()
     except DeadlinePassed:
@@ -294,7 +296,8 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
 
 def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView:
     """The data may be an old copy, or from before a reset."""
-    # A copy that must wait sends no query: each packet takes the tunnel from the original.
+    # A copy that must wait sends no query, because each of its packets would redirect the members'
+    # tunnels from the original to the copy.
     view = _with_roster(host, view, None)
     if view.removed or view.clone_check:
         return view
@@ -433,7 +436,7 @@ def _tls_files(state: State, address: IPv6Address) -> dict[str, Secret]:
 
 
 def _valid_server(state: State, address: IPv6Address) -> Credential | None:
-    """Return the client port's certificate if it is valid. It may expire without the signer."""
+    """Return the client port's certificate if it is valid. Only the signer can renew it."""
     if state.server is None:
         return None
     _, credential = state.server

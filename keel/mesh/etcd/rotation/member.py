@@ -127,7 +127,7 @@ def may_be_open(state: State) -> bool:
 def answer(request: Request) -> RotationAnswer:
     """Handle the message `rotation`."""
     if load_summary(request.host) is not None:  # on the signer, during a rotation
-        units.kick_tend(request.host)
+        units.trigger_tend(request.host)
     return verify_progress(request.host, request.node)
 
 

@@ -264,7 +264,7 @@ def replace_now(
             f"to confirm, run `keel mesh etcd replace-ca-now --confirm {node.name}`",
         )
     if resumes:
-        units.kick_tend(host)
+        units.trigger_tend(host)
         return ending
     with store.locked_node(host) as node:
         root = _make_root(host, node, None)
@@ -322,7 +322,7 @@ def _deciding(host: Host, record: SigningRecord | None) -> Iterator[Node]:
             )
         yield store.require(host)
     signer_record.follow(host)
-    units.kick_tend(host)
+    units.trigger_tend(host)
 
 
 def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:

@@ -142,7 +142,7 @@ def _until_root_loaded(host: Host, node: Node, members: Iterable[Member]) -> Wai
 
 
 def _serves(host: Host, node: Node, member: Member) -> bool:
-    """An etcd that hangs, or waits for a quorum, completes no handshake either."""
+    """Whether the member's etcd has a leader. A failed handshake does not show that it stopped."""
     answers = rpc.bodies(ask(host, node, [member] if member.key != node.key else []))
     return member in member_list.with_leader(host, node, answers)
 

@@ -148,7 +148,7 @@ def take_over(host: Host, state: signer_state.SignerState) -> None:
 
 def _announce(host: Host) -> None:
     signer_record.follow(host)
-    units.kick_tend(host)  # The pass asks the members what was signed in the meantime.
+    units.trigger_tend(host)  # The pass asks the members what was signed in the meantime.
     node = store.require(host)
     raw = files.load_signing_envelope(host) or b""
     broadcast.push_records(host, node, store.others(node), (raw,))
@@ -177,7 +177,7 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
 
 
 def _refuse_responding(state: State, member: Member) -> NoReturn:
-    """Advise a move only if the member is still the signer. It may have handed over its keys."""
+    """Suggest a move only if the member is still the signer. It may have handed over its keys."""
     answers = health_probe.probe(state, (member,))
     _refuse_outdated(state, answers)
     name = member.display
@@ -258,7 +258,7 @@ def replace_root_now(host: Host) -> None:
 
     The caller has checked that the old signer is gone, and that the members will accept this node.
     """
-    from keel.mesh.etcd.ca import revocation  # The status imports this module.
+    from keel.mesh.etcd.ca import revocation  # slow, and the status does not need it
 
     with State(host).locked() as current:
         node = current.node
@@ -319,7 +319,7 @@ def _way_to_new_root(
     trust = f"keel mesh trust add --root {node.name}"
     if view.recovery_key is not None:
         remedy = when(Case.LOST, [name], run(commands.replace(view, [previous]), "instead"))
-        if previous not in view.removed or offline:  # A removal needs the key anyway.
+        if previous not in view.removed or offline:  # The removal needs the recovery key.
             return remedy
         no_key = f"without the recovery key, run `{trust}` on {join_names(untrusting)}"
         return Remedy.of(remedy, f"{no_key}, and try again")

@@ -153,7 +153,7 @@ def handle_sign_on(request: Request) -> RotationAnswer:
         store.merge_locked(host, store.require(host), (request.body.record,))
     signer_record.follow(host)
     signing.require_authority(host)
-    units.kick_tend(host)  # The pass asks the members what was signed in the meantime.
+    units.trigger_tend(host)  # The pass asks the members what was signed in the meantime.
     return RotationAnswer(epoch=signer.signer_epoch(State(host)))
 
 

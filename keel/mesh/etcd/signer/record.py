@@ -220,7 +220,7 @@ def follow(host: Host, confirmed: Iterable[SignerRecord] = ()) -> StepResult:
         if on_disk and on_disk != roots:
             host.files.write(host.paths.etcd_trust, bundle.encode_bundle(roots))
     if published:
-        units.kick_sync(host)
+        units.trigger_sync(host)
     if published or newer is not None:
         signs = f"{node.name_of(record.ed25519)} signs with root g{record.signs}"
         return done(f"applied signing record {record.epoch}, by which {signs}", is_open=True)

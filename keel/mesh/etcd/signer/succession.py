@@ -131,7 +131,7 @@ def _walk(
 
 
 def _is_guarantor(node: Node, signer_key: SigningKey | None, key: SigningKey) -> bool:
-    """Return whether this node takes the word of `key` on who succeeds this signer (A4)."""
+    """Return whether this node trusts `key` to name this signer's successor (A4)."""
     if signer_key is None or signer_key not in node.view.removed:
         return key == signer_key
     return trust_store.may_ask(node.trust, key) or removed_with_key(node, signer_key, by=key)
@@ -156,7 +156,8 @@ def ask_guarantors(state: State) -> list[SignerRecord]:
     """Return the signers that the guarantors follow, as their cluster records name them.
 
     The roster keeps only the newest records of each signer. So the records between this node's
-    state and the present may be gone. A guarantor could sign a record itself, so its word suffices.
+    state and the present may be gone. A guarantor could sign a record itself, so its answer is
+    enough.
     """
     node, signer_key = state.node, signer.verified_signer(state)
     asked = [peer for peer in store.others(node) if _is_guarantor(node, signer_key, peer.key)]

@@ -72,7 +72,7 @@ def wake_tend_if_due(host: Host, node: Node) -> None:
         return  # The next run of `keel mesh etcd tend` reports the damage.
     if due:
         host.files.remove(host.paths.alerts_checked)
-        units.kick_tend(host)
+        units.trigger_tend(host)
 
 
 def _is_alert_due(host: Host, node: Node, local: EtcdStatus | None) -> bool:

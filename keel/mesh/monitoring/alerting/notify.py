@@ -332,7 +332,7 @@ def _identify(channel: AlertChannel) -> tuple[str, str]:
     match channel:
         case WebhookChannel(url=url):
             return f"webhook {_short_hash(url)}", f"webhook to {urlsplit(url).hostname}"
-        case AppriseChannel(url=url):  # Even the host's place in such a URL may have a token.
+        case AppriseChannel(url=url):  # Even the host part of such a URL may be a secret.
             return f"apprise {_short_hash(url)}", f"Apprise to {url.partition(':')[0]}"
         case MailChannel(to=to):
             return f"mail {to}", f"mail to {to}"
