@@ -1,17 +1,17 @@
 """Runs scenarios, each in a separate process and lab.
 
 Invariants:
-(N1) A scenario passes if it ran and raised nothing. A scenario is never retried. It starts only
-     once the standard link is measured to be in range, and is void if that never happens.
-(N2) Scenarios run in parallel, because they mostly wait for links and timers. They are independent.
-     If the load distorts the standard link, the measurement before the scenario detects that.
-     A heavy scenario counts as several. Appliances use CPU time even while they wait, so a run with
-     too many scenarios at once takes longer in all.
-(N3) A scenario whose process dies or hangs has failed. The other scenarios continue.
-(N4) If the sources lack an earlier release, a scenario that needs that release is left out, and
-     its result says why.
-(N5) A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
-(N6) In guests, each scenario has a guest and a processor of its own, and shares no snapshot.
+* A scenario passes if it ran and raised nothing. A scenario is never retried. It starts only once
+  the standard link is measured to be in range, and is void if that never happens.
+* (N1) Scenarios run in parallel, because they mostly wait for links and timers. They are
+  independent. If the load distorts the standard link, the measurement before the scenario detects
+  that. A heavy scenario counts as several. Appliances use CPU time even while they wait, so a run
+  with too many scenarios at once takes longer in all.
+* (N2) A scenario whose process dies or hangs has failed. The other scenarios continue.
+* (N3) If the sources lack an earlier release, a scenario that needs that release is left out, and
+  its result says why.
+* A scenario also fails if one of keel's units used more memory than its MemoryMax= allows.
+* (N4) In guests, each scenario has a guest and a processor of its own, and shares no snapshot.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Result:
 
 
 def without_history(scenarios: Iterable[Scenario], require: Callable[[str], None]) -> list[Result]:
-    """Return a result for each scenario for whose commit `require` raises NoHistory (N4)."""
+    """Return a result for each scenario for whose commit `require` raises NoHistory (N3)."""
     left_out = []
     for one in scenarios:
         if release := sources.RELEASES.get(one.image):
@@ -123,7 +123,7 @@ def run_scenario(scenario: Scenario, run: int, seed: int) -> Result:
     except VoidLink as error:
         verdict, why = "void", str(error)
         report.note(why)
-    except Exception as error:  # noqa: BLE001 - any exception becomes the scenario's result (N3)
+    except Exception as error:  # noqa: BLE001 - any exception becomes the scenario's result (N2)
         verdict, why = "failed", reason(error)
         report.note(traceback.format_exc())
     report.note(f"-- {verdict}")
@@ -138,7 +138,7 @@ def run_scenario(scenario: Scenario, run: int, seed: int) -> Result:
 
 
 def run_in_guest(scenario: Scenario, run: int, seed: int) -> Result:
-    """Like run_scenario, but in a guest (N6). The result has the host's seconds and CPU time."""
+    """Like run_scenario, but in a guest (N4). The result has the host's seconds and CPU time."""
     build_images([scenario])  # The checkout may have changed, and a guest cannot build.
     begun = time.monotonic()
     try:
@@ -185,7 +185,7 @@ def run_selected(
     ended: Ended = lambda _: None,
     in_guests: bool = False,
 ) -> list[Result]:
-    """Build the images, and run the scenarios that these sources can run (N4)."""
+    """Build the images, and run the scenarios that these sources can run (N3)."""
     runnable, left_out = split_by_history(chosen)
     for result in left_out:
         ended(result)
@@ -210,7 +210,7 @@ def run_all(
     clean: Callable[[Scenario, int], None] | None = None,
     ended: Ended = lambda _: None,
 ) -> list[Result]:
-    """Run each scenario in its own process and lab, `at_once` in parallel (N2, N3)."""
+    """Run each scenario in its own process and lab, `at_once` in parallel (N1, N2)."""
     run = os.getpid()
     each = partial(_run_apart, run=run, work=work, clean=clean or _take_down)
     try:
@@ -243,7 +243,7 @@ def in_turns(
 def next_to_start(
     waiting: Sequence[Scenario], running: Collection[Scenario], at_once: int
 ) -> Scenario | None:
-    """Return the first scenario that fits beside the running ones (N2). Any scenario fits alone."""
+    """Return the first scenario that fits beside the running ones (N1). Any scenario fits alone."""
 
     def places(scenario: Scenario) -> int:
         return HEAVY_PLACES if scenario.is_heavy else 1
@@ -270,7 +270,7 @@ def _run_apart(
 
 
 def run_in_child(work: Work, name: str, run: int, seconds: float) -> tuple[Result | None, str]:
-    """Run `work` in a child process. Return its result, or None and how the child ended (N3)."""
+    """Run `work` in a child process. Return its result, or None and how the child ended (N2)."""
     receiver, sender = SPAWN.Pipe(duplex=False)
     process = SPAWN.Process(target=work, args=(name, run, sender))
     process.start()

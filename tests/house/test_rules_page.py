@@ -3,6 +3,7 @@
 import ast
 import re
 
+from keel import rule_names
 from tests.house import rules_page
 from tests.house.docs_kit import DOCS, modules
 
@@ -35,3 +36,35 @@ def test_every_function_that_passes_a_rule_on_is_searched():
     }
     assert "rejected_as" in passing
     assert passing <= rules_page.CALLS.keys()
+
+
+def test_each_constant_is_a_rule_or_the_prefix_of_one():
+    for name, value in vars(rule_names).items():
+        if name.startswith("ANY_"):
+            assert any(rule.startswith(value) for rule in rules_page.rules()), name
+        elif name.isupper() and isinstance(value, str):
+            assert value in rules_page.rules(), name
+
+
+def operands_beside_a_rule(node):
+    """Return the expressions with which this node compares the rule of an error."""
+    match node:
+        case ast.Compare(left=ast.Attribute(attr="rule" | "reason"), comparators=operands):
+            return operands
+        case ast.Call(func=ast.Attribute(value=ast.Attribute(attr="rule" | "reason"))):
+            return node.args
+        case ast.Call(func=ast.Attribute(attr="explaining")):
+            return node.args
+    return []
+
+
+def test_no_flow_compares_a_rule_with_a_literal():
+    found = [
+        f"{path}:{part.lineno}"
+        for path, tree in modules().items()
+        for node in ast.walk(tree)
+        for operand in operands_beside_a_rule(node)
+        for part in ast.walk(operand)
+        if isinstance(part, ast.Constant)
+    ]
+    assert found == [], "use a constant of keel.rule_names"

@@ -249,9 +249,6 @@ def load_optional(host: Host, cls: type[T], path: Path) -> T | None:
         return None
 
 
-load_hint = load_optional
-
-
 def save_anyway(host: Host, path: Path, record: object) -> None:
     """Write a file that is needed to report a full disk. If the write fails, write it to /run."""
     spare = host.paths.run / path.name

@@ -116,9 +116,6 @@ def trigger_tend(host: Host) -> None:
     host.units.start(unit_names.TEND_UNIT, unit_names.FAST_TIMER, block=False)
 
 
-kick_sync, kick_tend = trigger_sync, trigger_tend
-
-
 def stop_units(host: Host) -> None:
     host.units.stop(unit_names.FAST_TIMER)  # Usually a pass stops this timer.
     for unit in (

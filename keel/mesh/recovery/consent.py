@@ -1,13 +1,13 @@
 """The surviving members' part in `keel mesh replace`: they check the plan, and consent to it.
 
 Invariants:
-(N1) A member consents to one `replace` at a time.
-(N2) `replace` asks the members one after another in the order of their keys, itself included. So
-     when two commands run at once, the first member that both ask lets exactly one continue.
-(N3) A consent ends when its command releases it, when its node is removed or declared dead, after
-     CONSENT_SECONDS, or with a reboot. It can therefore never block a mesh permanently.
-(N4) A command that is refused also releases the consents to an earlier, interrupted run. Its hint
-     may name another member, which would otherwise send the operator back.
+* A member consents to one `replace` at a time.
+* (N1) `replace` asks the members one after another in the order of their keys, itself included. So
+  when two commands run at once, the first member that both ask lets exactly one continue.
+* (N2) A consent ends when its command releases it, when its node is removed or declared dead, after
+  CONSENT_SECONDS, or with a reboot. It can therefore never block a mesh permanently.
+* A command that is refused also releases the consents to an earlier, interrupted run. Its hint may
+  name another member, on which those consents would otherwise block the command.
 """
 
 from collections.abc import Iterable, Sequence
@@ -15,6 +15,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.channel.handler_types import Request
@@ -76,18 +77,18 @@ def answer(request: Request) -> Agreed:
 
 def check(host: Host, node: Node, sender: SigningKey, asked: AskReplacement) -> None:
     """Refuse if another member is replacing members, or has replaced these."""
-    given = store.load_hint(host, Consent, host.paths.replace_consent)
+    given = store.load_optional(host, Consent, host.paths.replace_consent)
     if given is not None and given.to != sender and _is_binding(host, node, given, asked):
         name = node.name_of(given.to)
         raise Refused(
-            "replace-busy",
+            rule_names.REPLACE_BUSY,
             f"`keel mesh replace` has been started on {name}, and blocks other members for up to"
             f" {CONSENT_SECONDS / 60:.0f} minutes",
             f"let that command finish. If it was interrupted, run it again on {name}",
         )
     if gone := [node.name_of(key) for key in asked.dead if key in node.view.removed]:
         raise Refused(
-            "replace-overtaken",
+            rule_names.REPLACE_OVERTAKEN,
             f"another member has just removed {', '.join(gone)}",
             "run the same command again",
         )
@@ -112,14 +113,14 @@ def refuse_living(host: Host, node: Node, dead: Iterable[SigningKey]) -> None:
     if living:
         names = join_names(member.display for member in living)
         raise Refused(
-            "replace-answers",
+            rule_names.REPLACE_ANSWERS,
             f"cannot replace {names}: {node.name} can still reach {names}",
             f"switch {names} off first. To retire a working machine, run `keel mesh leave` on it",
         )
 
 
 def collect(host: Host, node: Node, survivors: Sequence[Member], asked: AskReplacement) -> None:
-    """Get the consent of this node and of each survivor (N2). A refusal releases all consents."""
+    """Get the consent of this node and of each survivor (N1). A refusal releases all consents."""
     by_key = {member.key: member for member in survivors}
     try:
         for key in sorted((node.key, *by_key)):
@@ -134,7 +135,7 @@ def collect(host: Host, node: Node, survivors: Sequence[Member], asked: AskRepla
 
 
 def release(host: Host, node: Node, survivors: Iterable[Member]) -> None:
-    """A member that does not get this message lets its consent expire (N3)."""
+    """A member that does not get this message lets its consent expire (N2)."""
     _release(host, node.key)
     asked = AskReplacement(stage=Stage.RELEASE)
     rpc.poll(host, node, survivors, asked, REPLACEMENT, Agreed, timeout_seconds=rpc.PING_SECONDS)
@@ -142,10 +143,10 @@ def release(host: Host, node: Node, survivors: Iterable[Member]) -> None:
 
 def objection(error: PeerError) -> Refused:
     """A survivor's refusal or failure, as this node's refusal: nothing has changed yet."""
-    if error.reason.startswith("replace-"):
+    if error.reason.startswith(rule_names.ANY_REPLACE):
         return Refused(error.reason, error.text, error.remedy())
     text = f"{error.member} did not consent: {error.text}"
-    return Refused("replace-no-consent", text, error.remedy())
+    return Refused(rule_names.REPLACE_NO_CONSENT, text, error.remedy())
 
 
 def _ask(host: Host, node: Node, member: Member, asked: AskReplacement) -> None:
@@ -156,7 +157,7 @@ def _ask(host: Host, node: Node, member: Member, asked: AskReplacement) -> None:
 
 
 def _consent(host: Host, sender: SigningKey, asked: AskReplacement) -> None:
-    with store.locked_node(host) as node:  # N1
+    with store.locked_node(host) as node:
         check(host, node, sender, asked)
         host.files.make_dir(host.paths.run)
         host.save(host.paths.replace_consent, Consent(to=sender, since=host.clock.monotonic()))
@@ -164,12 +165,12 @@ def _consent(host: Host, sender: SigningKey, asked: AskReplacement) -> None:
 
 def _release(host: Host, sender: SigningKey) -> None:
     with store.locked(host):
-        given = store.load_hint(host, Consent, host.paths.replace_consent)
+        given = store.load_optional(host, Consent, host.paths.replace_consent)
         if given is not None and given.to == sender:
             host.files.remove(host.paths.replace_consent)
 
 
 def _is_binding(host: Host, node: Node, given: Consent, asked: AskReplacement) -> bool:
-    """N3."""
+    """Whether the consent still holds: it is recent, and its node is neither removed nor dead."""
     is_gone = given.to in asked.dead or node.view.by_key(given.to) is None
     return not is_gone and host.clock.monotonic() - given.since < CONSENT_SECONDS

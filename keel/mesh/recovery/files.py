@@ -5,8 +5,8 @@ the file from any other member without trusting it. The files are outside the ro
 ledger can outgrow a record, and because the files of a replaced key must be deletable.
 
 Invariants:
-(F1) A file is stored only if its hash is the one that was asked for.
-(F2) A file is used only if its content still has the hash in its name.
+* A file is stored only if its hash is the one that was asked for.
+* (F1) A file is used only if its content still has the hash in its name.
 """
 
 import hashlib
@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import PeerError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
@@ -50,7 +51,7 @@ def save(host: Host, data: bytes) -> FileRef:
 
 
 def load(host: Host, ref: FileRef) -> bytes | None:
-    """None if the file is missing or damaged (F2)."""
+    """None if the file is missing or damaged (F1)."""
     with suppress(StateCorrupt):
         data = host.files.read(host.paths.recovery / ref.digest, max_bytes=ref.size)
         if data is not None and _digest(data) == ref.digest:
@@ -72,16 +73,16 @@ def obtain(host: Host, node: Node, ref: FileRef, members: Iterable[Member]) -> b
         try:
             data = _download(host, node, member, ref, deadline)
         except PeerError as error:
-            late = member if error.reason == "timeout" else late
+            late = member if error.reason == rule_names.TIMEOUT else late
             continue
-        if _digest(data) == ref.digest:  # F1
+        if _digest(data) == ref.digest:
             save(host, data)
             return data
         late = member if deadline.passed(host.clock) else late
     if late is not None:
         text = "the transfer of a recovery file timed out"
         remedy = f"try again. If the link is too slow, run the command on {late.display}"
-        raise PeerError(late.display, "timeout", text, remedy=remedy)
+        raise PeerError(late.display, rule_names.TIMEOUT, text, remedy=remedy)
     return None
 
 

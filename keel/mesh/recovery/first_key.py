@@ -1,9 +1,9 @@
 """The checks and the plan for the recovery key that `keel mesh create` makes with the mesh.
 
 Invariants:
-(F1) A key file or a recipient that cannot be used is refused before the mesh is created.
-(F2) `create` never replaces a recovery key. It only makes the key of a mesh that has none, so
-     running it again completes a `create` that was interrupted between the mesh and the key.
+* (F1) A key file or a recipient that cannot be used is refused before the mesh is created.
+* `create` never replaces a recovery key. It only makes the key of a mesh that has none, so running
+  it again completes a `create` that was interrupted between the mesh and the key.
 """
 
 from pathlib import Path

@@ -5,12 +5,13 @@ pairs follow. One signs removals that count on every member. The signer's files 
 other (keel.mesh.recovery.signer_copy). The roster names both public keys.
 
 Invariants:
-(K1) The seed and the private keys that follow from it are never written to a disk unencrypted.
-(K2) The operator's key file is written first, the encrypted seed second, and the record last. So
-     the mesh never has a recovery key that nobody can use.
-(K3) Only this command and `keel mesh create` name a recovery key. `backup.recipient` never becomes
-     one.
-(K4) A key file that was replaced never becomes the recovery key again, because it may have leaked.
+* The seed and the private keys that follow from it are never written to a disk unencrypted.
+* (K1) The operator's key file is written first, the encrypted seed second, and the record last. So
+  the mesh never has a recovery key that nobody can use.
+* (K2) Only this command and `keel mesh create` name a recovery key. `backup.recipient` never
+  becomes one.
+* (K3) A key file that was replaced never becomes the recovery key again, because it may have
+  leaked.
 """
 
 import hashlib
@@ -127,7 +128,7 @@ def refuse_older_members(
 def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:
     """Return the public key for a file that this command wrote, or None if there is no file.
 
-    Any other file is refused (K3), and so are a damaged file (K2) and a key that was replaced (K4).
+    Any other file is refused (K2), and so are a damaged file (K1) and a key that was replaced (K3).
     """
     if not host.files.exists(file):
         store.refuse_missing_directory(file)

@@ -4,8 +4,8 @@ The record ends the power of votes and of the previous key. If its author died w
 the seed, the new key would be useless too.
 
 Invariants:
-(D1) An offered file has no effect until a record in the roster names its hash.
-(D2) Offers are small, and a member accepts none once it has MAX_FILES recovery files.
+* An offered file has no effect until a record in the roster names its hash.
+* Offers are small, and a member accepts none once it has MAX_FILES recovery files.
 """
 
 from msgspec import Struct
@@ -45,6 +45,6 @@ def answer(request: Request) -> Received:
     """Handle `recovery-seed`."""
     host = request.host
     with store.locked(host):
-        if len(host.files.names(host.paths.recovery)) < MAX_FILES:  # (D2)
+        if len(host.files.names(host.paths.recovery)) < MAX_FILES:
             files.save(host, request.body.seed)
     return Received()

@@ -184,7 +184,7 @@ def publish(state: State) -> bool:
             time=host.clock.now(),
         )
         store.merge_locked(host, node, (node.seal(SIGNER_COPY, record),))
-    units.kick_sync(host)
+    units.trigger_sync(host)
     return True
 
 
@@ -195,7 +195,7 @@ def _needs_new_copy(state: State) -> bool:
 
 
 def _may_be_behind(host: Host) -> bool:
-    """C3."""
+    """Whether this signer's files may be out of date, as after its disk was restored."""
     return catch_up.is_behind(host) or etcd_files.load_restored(host) is not None
 
 

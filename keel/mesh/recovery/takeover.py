@@ -1,16 +1,17 @@
 """How `keel mesh replace` makes this node the signer: with a copy of the keys, or with a new root.
 
 Invariants:
-(T1) A node that is behind another survivor takes over only with a new root, and only if it must
-     reset etcd. Its copy of the keys would bring back a replaced root.
-(T2) A new root is created only if no reachable copy has the key of a root that this node can sign
-     with. The new root replaces the other roots at once, because etcd may have no quorum.
-(T3) This node removes the old signer with the recovery key before it publishes a new root. The
-     members accept the root because of that removal (keel.mesh.etcd.signer.succession).
+* (T1) A node that is behind another survivor takes over only with a new root, and only if it must
+  reset etcd. Its copy of the keys would bring back a replaced root.
+* (T2) A new root is created only if no reachable copy has the key of a root that this node can sign
+  with. The new root replaces the other roots at once, because etcd may have no quorum.
+* This node removes the old signer with the recovery key before it publishes a new root. The members
+  accept the root because of that removal (keel.mesh.etcd.signer.succession).
 """
 
 from contextlib import suppress
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe
@@ -36,7 +37,7 @@ def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
     ahead = [member.display for member in answers if answers[member].holder_epoch > epoch]
     if ahead and not (may_make_root and succession.claimant(state) is None):
         raise succession.unconfirmed(state) or Refused(
-            "signer-newer",
+            rule_names.SIGNER_NEWER,
             f"{ahead[0]} knows of a change of the signer or of the root certificate that this node"
             " has not accepted",
             run(again, on=ahead[0]),
@@ -62,7 +63,8 @@ def take_over_with_new_root(host: Host, keys: Unlocked) -> None:
             pairs, now = (node.identity.signing, keys.signing), host.clock.now()
             removal = record_builder.new_key_removal(node.roster, *pairs, previous, now=now)
             records = (dsse.encode(removal),)
-            node, _ = store.merge_locked(host, node, records)  # (T3)
+            # The members accept the new root only because of this removal.
+            node, _ = store.merge_locked(host, node, records)
     if records:
         broadcast.push_records(host, node, store.others(node), records)
     export.replace_root_now(host)

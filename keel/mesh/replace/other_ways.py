@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.majority import is_majority
 from keel.mesh.etcd.cluster import reset_checks
@@ -118,7 +119,7 @@ def _if_lost(node: Node, retry: Retry, why: str = "") -> Remedy:
 
 def without_quorum(retry: Retry, offline: Sequence[Member]) -> Refused:
     return Refused(
-        "reset-silent",
+        rule_names.RESET_SILENT,
         f"etcd has no quorum, and {list_names(offline)} did not respond either",
         _revive_or_name(retry, offline),
     )
@@ -126,7 +127,7 @@ def without_quorum(retry: Retry, offline: Sequence[Member]) -> Refused:
 
 def too_few(retry: Retry, offline: Sequence[Member]) -> Refused:
     return Refused(
-        "replace-too-few",
+        rule_names.REPLACE_TOO_FEW,
         "a new signer needs to hear from more than half of the other members that can run etcd",
         _revive_or_name(retry, offline),
     )

@@ -1,17 +1,17 @@
 """Carries out `keel mesh replace`.
 
 Invariants:
-(R1) Nothing changes before every responding survivor has consented (keel.mesh.recovery.consent).
-(R2) The dead members are removed first. From then on they cannot reach a survivor, and no later
-     step waits for them.
-(R3) Each step finds out from the disk whether it is still needed. So the same command completes a
-     run that was interrupted anywhere.
-(R4) The tokens are created last. A new machine therefore never joins a mesh without a signer or a
-     quorum, and never meets the dead member under its own name.
-(R5) The successor of a relay is the exception to R2 and R4, if members are cut off without it. Its
-     token is created first, and a later run does the rest (keel.mesh.replace.successor_first).
-(R6) Once that successor has joined, a refusal that may pass by itself is waited for. If it remains,
-     the command exits with 4, so that a program runs the command again.
+* (R1) Nothing changes before every responding survivor has consented (keel.mesh.recovery.consent).
+* (R2) The dead members are removed first. From then on they cannot reach a survivor, and no later
+  step waits for them.
+* Each step finds out from the disk whether it is still needed. So the same command completes a run
+  that was interrupted anywhere.
+* The tokens are created last. A new machine therefore never joins a mesh without a signer or a
+  quorum, and never meets the dead member under its own name.
+* (R3) The successor of a relay is the exception to this order, if members are cut off without it.
+  Its token is created first, and a later run does the rest (keel.mesh.replace.successor_first).
+* (R4) Once that successor has joined, the command waits for the end of a temporary refusal. If the
+  refusal remains, the command exits with 4, so that a program runs the command again.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -19,6 +19,7 @@ from contextlib import suppress
 
 from msgspec import Struct, structs
 
+from keel import rule_names
 from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast, silence
@@ -55,8 +56,8 @@ REPAIRING_PASS_SECONDS = 300.0
 """The takeover starts a tend, which has far more work than an ordinary one."""
 WAIT_SECONDS = 3600.0
 """The time that a person gets for the next command on another machine."""
-MAY_NEED_OPERATOR = ("replace-busy", "reset-unread")
-PASSING = ("replace-overtaken", "replace-no-consent", *MAY_NEED_OPERATOR)
+MAY_NEED_OPERATOR = (rule_names.REPLACE_BUSY, rule_names.RESET_UNREAD)
+PASSING = (rule_names.REPLACE_OVERTAKEN, rule_names.REPLACE_NO_CONSENT, *MAY_NEED_OPERATOR)
 """A member that has just reconnected may be catching up, may lose its new path for a moment, or may
 be finishing the same command."""
 
@@ -78,7 +79,7 @@ def replace(
 ) -> Replaced:
     """`confirm` shows the plan, and raises unless the operator accepts it.
 
-    If the result has `found.must_wait`, nothing was removed yet (R5). Continue with `wait`.
+    If the result has `found.must_wait`, nothing was removed yet (R3). Continue with `wait`.
     """
     host = silence.remembering(host)
     with host.locks.hold(host.paths.replace_lock, what="`keel mesh replace`"):
@@ -101,7 +102,7 @@ def replace(
 
 
 def _release_earlier_run(host: Host, node: Node) -> None:
-    """Any member may have consented to an interrupted run (keel.mesh.recovery.consent, N4)."""
+    """Any member may have consented to an interrupted run (keel.mesh.recovery.consent)."""
     consent.release(host, node, store.others(node))
 
 
@@ -113,7 +114,7 @@ def _synchronize(host: Host, spec: Spec, node: Node) -> None:
 def _agree(
     host: Host, spec: Spec, order: Order, confirm: Callable[[Survey], None], begun: Survey
 ) -> Survey:
-    """Return a survey that the operator has confirmed, and the survivors have accepted (R1, R6)."""
+    """Return a survey that the operator has confirmed, and the survivors have accepted (R1, R4)."""
     deadline = Deadline.after(host.clock, replace_survey.SYNC_SECONDS)
     reported: set[str] = set()
     while True:
@@ -177,7 +178,7 @@ def wait(
 
 
 def _stage(found: Survey) -> tuple[SigningKey | None, bool] | None:
-    """What decides the operator's next commands."""
+    """Return the facts on which the operator's next commands depend."""
     lost = found.lost_relay
     if lost is None or not found.must_wait:
         return None
@@ -257,14 +258,15 @@ def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     # The survey has only assumed these two changes (R1).
     signer_record.follow_newer(host)
     invite_cancellation.cancel_needless(host, found.node, ())
-    if found.must_wait and found.lost_relay is not None:  # R5
+    # The relay's successor joins first, and reconnects the members (R3).
+    if found.must_wait and found.lost_relay is not None:
         relay = found.lost_relay.relay
         invites = () if relay.newcomer else (_invite(host, spec, order, found, relay),)
         port = spec.network.wireguard.port
         commands = next_commands.while_cut_off(found, order, found.lost_relay, invites, port)
         return Replaced(found=found, invites=invites, next_commands=tuple(commands))
     if found.dead:
-        _remove(host, spec, found)  # R2
+        _remove(host, spec, found)  # No later step then waits for a dead member (R2).
     with after_change(changed=bool(found.dead) or found.takes_over):
         return _repair(host, spec, order, found)
 
@@ -293,7 +295,7 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     with suppress(KeelError):  # the timer retries, and reports the error
         signer_copy.maintain(State(host))
     invites = [_invite(host, spec, order, found, one) for one in found.awaited]
-    units.kick_tend(host)
+    units.trigger_tend(host)
     commands = _commands_after_removal(host, found, invites)
     return Replaced(
         found=found, invites=tuple(invites), waiting=tuple(waiting), next_commands=commands
@@ -303,7 +305,7 @@ def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
 def _commands_after_removal(
     host: Host, found: Survey, invites: Sequence[InviteState]
 ) -> tuple[NextCommand, ...]:
-    """A run that has nothing to do names them too, because the earlier output may be lost."""
+    """Return the next commands. A repeated run names them too, as the first output may be lost."""
     is_signer = State(host).authority is not None
     return tuple(next_commands.after_removal(found, invites, is_signer=is_signer))
 
@@ -345,7 +347,7 @@ def _catch_up(host: Host) -> None:
 
 
 def _invite(host: Host, spec: Spec, order: Order, found: Survey, target: Target) -> InviteState:
-    """R4, R5."""
+    """Return the invite for the target's successor. An earlier invite is reused if it works."""
     if target.invite is not None:
         if not inviter.may_be_used(host, target.invite):
             return _with_current_endpoints(host, spec, target.invite)

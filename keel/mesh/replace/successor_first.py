@@ -65,7 +65,7 @@ def find(
     silent = [member for member in store.others(node) if member not in survivors]
     for target in sorted(targets, key=lambda one: (one.newcomer is None, one.invite is None)):
         if target.member and target.newcomer:
-            cut_off = [member for member in silent if member != target.newcomer]  # F2
+            cut_off = [member for member in silent if member != target.newcomer]
         else:
             cut_off = [one for one in silent if _needed(node, lost.get(one.key), target)]
         if cut_off:

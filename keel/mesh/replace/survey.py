@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import PeerError, Refused
 from keel.mesh.channel import broadcast, rpc, silence
 from keel.mesh.etcd.ca import health_probe
@@ -45,7 +46,7 @@ from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
-NEEDS_MORE_MEMBERS = ("reset-silent", "replace-too-few")
+NEEDS_MORE_MEMBERS = (rule_names.RESET_SILENT, rule_names.REPLACE_TOO_FEW)
 """The refusals that end when the members that are cut off have reconnected."""
 SYNC_SECONDS = 90.0
 """A member that has just reconnected refuses requests until its sync, which waits for the dead."""
@@ -132,7 +133,7 @@ def begin(host: Host, order: Order) -> Survey:
     try:
         targets = tuple(replace_targets.resolve(node.roster, node.view, invites, order.names, now))
     except Refused as refusal:
-        if refusal.rule != "member-ambiguous":
+        if refusal.rule != rule_names.MEMBER_AMBIGUOUS:
             raise
         raise other_ways.names_several(refusal, node, retry, order.names) from None
     retry = replace(retry, dead=tuple(target.key for target in targets))
@@ -189,7 +190,7 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
     try:
         found = replace(found, survivors=_ask_members(host, found))
     except Refused as refusal:
-        if refusal.rule != "replace-answers":
+        if refusal.rule != rule_names.REPLACE_ANSWERS:
             raise
         signer = lost_signer.last_signer(State(host, node))
         raise other_ways.names_living(refusal, node, found.retry, signer) from None
@@ -251,18 +252,19 @@ def _needs_reset(host: Host, found: Survey) -> bool:
     refusal = surveyed.refusal
     if refusal is None:
         return True
-    if refusal.rule in ("reset-has-leader", "reset-has-quorum"):
+    if refusal.rule in (rule_names.RESET_HAS_LEADER, rule_names.RESET_HAS_QUORUM):
         return False
-    if refusal.rule == "reset-no-signer" and _signer_is_dead(state, found):
+    if refusal.rule == rule_names.RESET_NO_SIGNER and _signer_is_dead(state, found):
         return True
     fallen_silent = [one for one in found.survivors if surveyed.states.get(one) == "silent"]
-    if refusal.rule == "reset-silent" and fallen_silent:
+    if refusal.rule == rule_names.RESET_SILENT and fallen_silent:
         raise Refused(
-            "replace-no-consent",
+            rule_names.REPLACE_NO_CONSENT,
             f"{list_names(fallen_silent)} responded at first, but did not report the state of etcd",
             "wait a few seconds, then run the same command again",
         )
-    if refusal.rule == "reset-silent" and _offline(found):  # The silent member may be blocked.
+    # The silent member may be blocked.
+    if refusal.rule == rule_names.RESET_SILENT and _offline(found):
         raise other_ways.without_quorum(found.retry, _maybe_dead(found))
     raise refusal
 
@@ -349,7 +351,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
             state, found.retry, found.survivors, is_futile=found.have_joined
         )
         return found  # etcd has died altogether, and only the mesh is left
-    # No other member can reset etcd, and a new root brings no replaced root back.
+    # No other member can reset etcd, and a new root is safe, because it revives no replaced root.
     must_act = found.needs_reset and found.keys is not None and order.read_export is None
     try:
         is_behind = takeover.check_behind(state, found.retry.command(), may_make_root=must_act)
@@ -378,7 +380,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         try:
             signer_record.draft_takeover(host, found.node, found.signer_files, skip=skip)
         except Refused as refusal:
-            if refusal.rule != "signer-state" or order.read_export is None:
+            if refusal.rule != rule_names.SIGNER_STATE or order.read_export is None:
                 raise
             raise other_ways.with_unusable_export(
                 refusal, found.node, found.retry, _signer_name(state), needs_reset=found.needs_reset

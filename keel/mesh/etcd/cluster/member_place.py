@@ -17,6 +17,7 @@ Invariants:
 
 from datetime import timedelta
 
+from keel import rule_names
 from keel.errors import PeerError, Refused, after_change
 from keel.mesh import etcdstate
 from keel.mesh.channel import broadcast, rpc
@@ -151,7 +152,7 @@ def _fetch_record(host: Host, node: Node) -> Done[str] | Waiting:
         why = answer.why or "the signer has not sent the list of etcd members yet"
         return Waiting(what=NEW_PLACE, waiting_for=answer.waiting_for or "the signer", why=why)
     with after_change(), store.locked(host):  # The signer has changed etcd's member list.
-        disk_age.outrun_all(host, node)
+        disk_age.jump_ahead(host, node)
         _leave_other_cluster(State(host, node), answer.record)
         savereceived.store_record(host, node, answer.record)
         queue = files.load_queue(host)
@@ -191,7 +192,7 @@ def _ask_signer(host: Host, node: Node, *, dry_run: bool) -> ReplaceAnswer:
             host, node, signer, REPLACE, question, ReplaceAnswer, timeout_seconds=REPLACE_SECONDS
         ).body
     except PeerError as error:
-        if error.reason.startswith("replace-"):
+        if error.reason.startswith(rule_names.ANY_REPLACE):
             raise Refused(error.reason, error.text, error.remedy()) from error
         if not broadcast.answered({signer: error}):
             error.advice = revive_or_replace(node.view, signer)

@@ -4,13 +4,13 @@ The checks before a reset are in keel.mesh.etcd.cluster.reset_checks. The parts 
 the other members are in keel.mesh.etcd.cluster.reset_record.
 
 Invariants:
-(Z3) The old data is only read, and later moved aside. It is never deleted.
-(Z4) The new cluster has a new ID, so a returning member of the old cluster cannot join with its
-     old data.
-(Z5) The order is: stop etcd, save a snapshot, prepare the new data, get the signer's record, save
-     reset.json, swap the data. A reset that is interrupted before reset.json is saved has to be run
-     again. After that, the command or the tend completes the reset.
-(Z6) A reset that a later reset has superseded is never completed.
+* The old data is only read, and later moved aside. It is never deleted.
+* The new cluster has a new ID, so a returning member of the old cluster cannot join with its old
+  data.
+* (Z1) The order is: stop etcd, save a snapshot, prepare the new data, get the signer's record, save
+  reset.json, swap the data. A reset that is interrupted before reset.json is saved has to be run
+  again. After that, the command or the tend completes the reset.
+* A reset that a later reset has superseded is never completed.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,6 +18,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import (
     DeadlinePassed,
     EtcdError,
@@ -193,7 +194,7 @@ def resume(state: State) -> StepResult:
             host.files.remove(leftover)
         if reset_record.has_ended(state):
             with store.locked(host):
-                disk_age.outrun_all(host, state.node)
+                disk_age.jump_ahead(host, state.node)
         return reset_record.follow(state)
     _swap_data(host, begun)
     if not _serves(host):
@@ -206,7 +207,7 @@ def save_only(host: Host) -> tuple[Path, SnapshotNote]:
     """Save everything in this member's log as a snapshot. Restart etcd if it was running."""
     if local_status.sees_leader(host, patiently=True):
         raise Refused(
-            "reset-has-leader",
+            rule_names.RESET_HAS_LEADER,
             "--only-snapshot is for a cluster without a leader, but etcd has a leader",
             "run `keel mesh etcd backup now` to take a snapshot of the running cluster",
         )
@@ -238,9 +239,9 @@ def load_begun(host: Host, path: Path) -> Reset | None:
 def inspect_own_data(host: Host) -> LogAnswer:
     """Describe this member's log to another survivor. Data replaced by hand does not count."""
     if why := _why_foreign(host):
-        raise Refused("reset-no-data", why, data_identity.REPLACED)
+        raise Refused(rule_names.RESET_NO_DATA, why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
-    # No voter has the ID 0. So the log of a restored disk is compared, but is no vote.
+    # No voter has the ID 0. So the log of a restored disk is compared, but counts for no voter.
     return replace(log, member=0) if disk_age.is_restored(host, store.require(host)) else log
 
 
@@ -284,7 +285,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
             host.save(host.paths.etcd_marker, etcdstate.marker_for(new_cluster))
         if host.files.exists(host.paths.etcd_next_data):
             host.files.rename(host.paths.etcd_next_data, host.paths.etcd_data)
-        disk_age.outrun_all(host, store.require(host))
+        disk_age.jump_ahead(host, store.require(host))
         host.files.write(host.paths.etcd_record, signed.record)
         host.save(host.paths.etcd_cluster, new_cluster)
 
@@ -292,7 +293,7 @@ def _swap_data(host: Host, signed: Reset) -> None:
 def _begin(
     host: Host, node: Node, dead: Sequence[str], prepare_signer: PrepareSigner | None
 ) -> Reset:
-    """Prepare the new cluster's data next to the old data, and get the signer's record (Z5)."""
+    """Prepare the new cluster's data next to the old data, and get the signer's record (Z1)."""
     clock_check.refuse_wrong_clock(host)
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
@@ -380,6 +381,6 @@ def _read_logs(
     for member, reply in replies.items():
         if not isinstance(reply, KeelError):
             logs[member] = reply.body
-        elif isinstance(reply, PeerError) and reply.reason == "reset-no-data":
+        elif isinstance(reply, PeerError) and reply.reason == rule_names.RESET_NO_DATA:
             logs[member] = None
     return logs

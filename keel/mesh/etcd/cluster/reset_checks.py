@@ -11,6 +11,7 @@ Invariants:
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
+from keel import rule_names
 from keel.errors import PeerError, Refused
 from keel.majority import is_majority
 from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
@@ -63,7 +64,7 @@ def refuse_blocked(node: Node, members: Iterable[Member], again: Again) -> None:
         name = member.display
         unblock = run(f"keel mesh unblock {name}")
         raise Refused(
-            "reset-silent",
+            rule_names.RESET_SILENT,
             f"cannot reset the cluster: {name} is blocked on this node, and may be running",
             Remedy.of(
                 when(Case.TRUSTED, [name], unblock, run(again(()), "again")),
@@ -79,15 +80,15 @@ def refuse_unwilling(listed: Iterable[Member], replies: Replies, again: Again) -
         if not isinstance(reply, PeerError) or reply.signed_at is None:
             continue
         text = f"cannot reset the cluster: {name} is running, but refuses requests: {reply.text}"
-        cure = Remedy.of(reply.remedy())
+        remedy = Remedy.of(reply.remedy())
         if is_catching_up(reply):
             text = (
                 f"cannot reset the cluster: {name} is running, but has not synchronized with the"
                 " mesh"
             )
-            cure = Remedy.of(run("keel mesh sync", on=name), run(again(()), "again"))
+            remedy = Remedy.of(run("keel mesh sync", on=name), run(again(()), "again"))
         without = when(Case.DATA_LOST, [name], f"switch {name} off", run(again([member])))
-        raise Refused("reset-silent", text, Remedy.of(cure, without))
+        raise Refused(rule_names.RESET_SILENT, text, Remedy.of(remedy, without))
 
 
 def refuse_answers(
@@ -109,7 +110,7 @@ def refuse_answers(
         names = list_names(unread)
         without = Remedy.of(f"switch {names} off", run(again(unread)))
         raise Refused(
-            "reset-unread",
+            rule_names.RESET_UNREAD,
             f"cannot read etcd's log on {names}, which may have the newest data",
             Remedy.of(
                 f"fix the cause that `journalctl -u keel-passes` shows on {names}, and try again",
@@ -118,7 +119,7 @@ def refuse_answers(
         )
     if silent := [m for m in listed if m not in (me, *answers, *gone)]:
         raise Refused(
-            "reset-silent",
+            rule_names.RESET_SILENT,
             f"cannot reset the cluster: {list_names(silent)} did not respond, and may be"
             " temporarily offline rather than lost",
             Remedy.of(
@@ -135,7 +136,7 @@ def refuse_logs(
     """Refuse a reset that is unnecessary (Z1), or that would lose acknowledged writes (Z2)."""
     if not logs and not has_log:
         raise Refused(
-            "reset-no-data",
+            rule_names.RESET_NO_DATA,
             "cannot reset the cluster: no member that responds has etcd's data",
             "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
             " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
@@ -149,7 +150,7 @@ def refuse_logs(
     alive = [m for m, log in logs.items() if log.member in voters]
     if is_majority(len(alive), of=len(voters)) and not is_replaced:
         raise Refused(
-            "reset-has-quorum",
+            rule_names.RESET_HAS_QUORUM,
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",
             Remedy.of(
                 *(run("keel mesh etcd tend", on=name) for name in sorted(m.display for m in alive)),
@@ -158,7 +159,7 @@ def refuse_logs(
         )
     if not has_log:
         raise Refused(
-            "reset-no-data",
+            rule_names.RESET_NO_DATA,
             f"cannot reset the cluster on {me.display}, which has lost etcd's data",
             run(again(()), on=newest.display),
         )
@@ -199,16 +200,16 @@ def refuse_without_signer(state: State, answers: Answers, gone: Collection[Membe
         remedy = run(commands.replace(view, dead), "instead")
         if gone:  # Unlike a reset, that command removes them.
             remedy = when(Case.LOST, (member.display for member in gone), remedy)
-        raise Refused("reset-no-signer", refusal.summary(), remedy)
+        raise Refused(rule_names.RESET_NO_SIGNER, refusal.summary(), remedy)
     if signer is None:
         raise Refused(
-            "reset-no-signer",
+            rule_names.RESET_NO_SIGNER,
             "cannot reset the cluster: this node does not know which member is the signer",
             f"run `keel mesh sync`, then run this command again. If that fails, {start_over}",
         )
     name = signer.display
     raise Refused(
-        "reset-no-signer",
+        rule_names.RESET_NO_SIGNER,
         f"cannot reset the cluster: the signer {name} does not respond",
         revive_or_replace(view, signer, gone),
     )

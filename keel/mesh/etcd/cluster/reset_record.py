@@ -3,20 +3,20 @@
 The record is part of the roster. So a member that returns gets the record from any other member.
 
 Invariants:
-(Y1) The signer signs a new cluster only for a survivor with a valid grant, and only if no member
-     that responds to the signer has a leader.
-(Y2) After a reset, a survivor of the older cluster cannot reset again while a member of the newer
-     cluster responds. The logs of different clusters cannot be compared.
-(Y3) The new cluster is in the signer's log before its record is signed. The record of the reset is
-     in the signer's roster before the survivor gets the cluster record.
-(Y4) A record of a reset counts only if a trusted root has signed it, and only against a cluster
-     with a lower epoch.
-(Y5) A member stops its etcd before it records that it has abandoned the old cluster. Its data stays
-     on its disk.
-(Y6) The signer signs the record again with each new root. So a member that has missed a reset and
-     a change of the root needs no replaced root to verify the record.
-(Y7) A reset that is in the signer's log but not in its roster was interrupted, and no member has
-     acted on it (Y3). The signer drops that reset once its old cluster has a leader again.
+* The signer signs a new cluster only for a survivor with a valid grant, and only if no member that
+  responds to the signer has a leader.
+* (Y1) After a reset, a survivor of the older cluster cannot reset again while a member of the newer
+  cluster responds. The logs of different clusters cannot be compared.
+* (Y2) The new cluster is in the signer's log before its record is signed. The record of the reset
+  is in the signer's roster before the survivor gets the cluster record.
+* (Y3) A record of a reset counts only if a trusted root has signed it, and only against a cluster
+  with a lower epoch.
+* (Y4) A member stops its etcd before it records that it has abandoned the old cluster. Its data
+  stays on its disk.
+* (Y5) The signer signs the record again with each new root. So a member that has missed a reset and
+  a change of the root needs no replaced root to verify the record.
+* (Y6) A reset that is in the signer's log but not in its roster was interrupted, and no member has
+  acted on it (Y2). The signer drops that reset once its old cluster has a leader again.
 """
 
 import contextlib
@@ -25,6 +25,7 @@ from datetime import timedelta
 
 from cryptography import x509
 
+from keel import rule_names
 from keel.errors import Refused
 from keel.mesh import etcdstate
 from keel.mesh.channel.handler_types import Request
@@ -83,7 +84,7 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:
             _publish(host, node, formation, savereceived.parse_record(record).epoch)
-    units.kick_sync(host)
+    units.trigger_sync(host)
     return record
 
 
@@ -95,7 +96,7 @@ def _publish(host: Host, node: Node, formation: FormationId, epoch: int) -> None
 
 
 def _needs_signing(state: State) -> bool:
-    """Whether a reset created the signer's cluster, and the signing root has not said so (Y6).
+    """Whether a reset created the signer's cluster, and the signing root has not said so (Y5).
 
     The old record is not verified, because the new record repeats only the signer's own log.
     """
@@ -117,12 +118,12 @@ def _sign_again(state: State) -> StepResult:
             # The roster would take a record with the same epoch for the record that it has.
             host.save(host.paths.bootstrap_log, replace(log, epoch=log.epoch + 1))
             _publish(host, current.node, log.formed, log.epoch + 1)
-    units.kick_sync(host)
+    units.trigger_sync(host)
     return done("signed the record of the last reset with the new root")
 
 
 def _is_unannounced(state: State) -> bool:
-    """Whether the signer's log names a new cluster that no record in the roster announces (Y7)."""
+    """Whether the signer's log names a new cluster that no record in the roster announces (Y6)."""
     if state.authority is None or state.cluster.stage is not Stage.FORMED:
         return False
     log, own = state.bootstrap_log, state.cluster.formation
@@ -141,9 +142,9 @@ def _drop_unannounced(state: State) -> StepResult:
 
 
 def follow(state: State) -> StepResult:
-    """Stop etcd and abandon its cluster if a reset has replaced that cluster (Y5).
+    """Stop etcd and abandon its cluster if a reset has replaced that cluster (Y4).
 
-    On the signer, keep the record of the last reset verifiable (Y6).
+    On the signer, keep the record of the last reset verifiable (Y5).
     """
     if _needs_signing(state):
         return _sign_again(state)
@@ -184,7 +185,7 @@ def is_replaced(state: State) -> bool:
 def refuse_living(with_leader: Iterable[Member]) -> None:
     if names := list_names(with_leader):
         raise Refused(
-            "reset-has-leader",
+            rule_names.RESET_HAS_LEADER,
             f"cannot reset a running cluster: etcd has a leader, as reported by {names}",
             "do not reset the cluster. Run `keel mesh status`, and follow its hints for the"
             " members that are down",
@@ -194,7 +195,7 @@ def refuse_living(with_leader: Iterable[Member]) -> None:
 def _refuse_older(
     host: Host, node: Node, log: bootstraps.BootstrapLog, survivor: Member, answers: Answers
 ) -> None:
-    """Refuse a survivor of an older cluster while a member of the newest cluster responds (Y2).
+    """Refuse a survivor of an older cluster while a member of the newest cluster responds (Y1).
 
     The survivor of the last reset counts as such a member while it may be installing its data.
     After that time its command was interrupted, and another survivor may have a newer log.
@@ -231,6 +232,6 @@ def _verified(node: Node, roots: Sequence[x509.Certificate]) -> list[ResetRecord
     resets = []
     for entry in node.roster.entries.values():
         if entry.kind == RESET:
-            with contextlib.suppress(Refused):  # Any member can spread a forged record (Y4).
+            with contextlib.suppress(Refused):  # Any member can spread a forged record (Y3).
                 resets.append(verifygrants.read_reset(entry.raw, roots))
     return resets

@@ -117,9 +117,6 @@ def jump_ahead(host: Host, node: Node) -> None:
     files.save_disk_age(host, replace(age, counter=counter))
 
 
-outrun_all = jump_ahead
-
-
 def _lacks_notes(state: State) -> bool:
     """Whether cluster.json still lacks the member ID, or the present count of the data."""
     cluster = state.cluster
