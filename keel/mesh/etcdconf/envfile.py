@@ -8,9 +8,9 @@ Invariants:
 * All settings are environment variables. etcd does not start if a flag repeats a variable.
 * These are never set: --listen-client-http-urls (gRPC would skip the CRL),
   --client-cert-allowed-hostname (it breaks the JSON gateway), cipher suites (etcd rejects them with
-  TLS 1.3), and a wildcard address. The CRL, fixed in 3.5.32:
-  https://github.com/etcd-io/etcd/pull/22021 The gateway, seen in 3.5.16:
-  https://github.com/etcd-io/etcd/issues/15755
+  TLS 1.3), and a wildcard address.
+  The CRL, fixed in 3.5.32: https://github.com/etcd-io/etcd/pull/22021
+  The gateway, seen in 3.5.16: https://github.com/etcd-io/etcd/issues/15755
 * The heartbeat and the TLS settings are the same on every member. So members with different
   election timeouts work together.
 * No value contains a character that systemd would unquote. So etcd reads what keel wrote.
