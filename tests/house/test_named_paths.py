@@ -42,8 +42,8 @@ def test_every_path_in_the_text_exists(page):
 
 
 def test_a_wrong_path_is_found():
-    text = "`keel/old_formats.py`, `keel/mesh/old_formats.py` and `netns/chek NAME`"
-    assert missing(text, BASES[DESIGN]) == ["keel/mesh/old_formats.py", "netns/chek"]
+    text = "`keel/old_formats.py`, `keel/mesh/old_formats.py` and `netns/absent NAME`"
+    assert missing(text, BASES[DESIGN]) == ["keel/mesh/old_formats.py", "netns/absent"]
 
 
 def test_every_entry_of_the_tree_in_the_design_exists():
