@@ -25,8 +25,10 @@ from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import REPLACEMENT, check_length
 from keel.mesh.node import store
+from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
 from keel.ports import Host
+from keel.remedy import Remedy, run
 from keel.types import NodeName, SigningKey
 
 CONSENT_SECONDS = 900.0
@@ -146,7 +148,11 @@ def objection(error: PeerError) -> Refused:
     if error.reason.startswith(rule_names.ANY_REPLACE):
         return Refused(error.reason, error.text, error.remedy())
     text = f"{error.member} did not consent: {error.text}"
-    return Refused(rule_names.REPLACE_NO_CONSENT, text, error.remedy())
+    remedy = Remedy.of(error.remedy())
+    if is_catching_up(error):  # The survey has waited already, so that member's sync is failing.
+        sync = run("keel mesh sync", "and follow its hint", on=error.member)
+        remedy = Remedy.of(sync, "then run this command again")
+    return Refused(rule_names.REPLACE_NO_CONSENT, text, remedy)
 
 
 def _ask(host: Host, node: Node, member: Member, asked: AskReplacement) -> None:
