@@ -4,8 +4,10 @@ Python passes any value. etcd would decode a `str` key as base64, "off" would co
 `timedelta` would be sent as its text. A value that has only one meaning is converted, such as 60.0
 or "60" for an int. Any other value is refused.
 
-Two kinds of value pass unchanged. One is an object for a Protocol, such as a clock. The other is
-None for an object or for bytes: it fails at its first use, and etcd reads it as an empty value.
+These values pass unchecked:
+* Any object in place of a Protocol, such as a clock.
+* None in place of an object. The function fails when it first uses that argument.
+* None in place of bytes. etcd reads None as an empty value.
 """
 
 import dataclasses
@@ -33,7 +35,7 @@ _annotations = cache(get_type_hints)
 
 
 class WrongType(BadValue, TypeError):
-    """The text has no value, because the value may be a secret."""
+    """The message names only the argument's type, because its value may be a secret."""
 
     code = "wrong-type"
 
@@ -83,7 +85,7 @@ def _read(name: str, value: Any, annotation: Any) -> object:
         return value
     if not isinstance(value, origin):
         raise WrongType(name, origin.__name__, value)
-    return _read_fields(name, value, kind) if _is_built_by_programs(kind) else value
+    return _read_fields(name, value, kind) if _is_built_by_callers(kind) else value
 
 
 def _bare(annotation: Any) -> Any:
@@ -171,8 +173,12 @@ def _read_mapping(name: str, mapping: object, key_kind: object, value_kind: obje
 
 
 @cache
-def _is_built_by_programs(kind: Any) -> bool:
-    """A Struct with other than simple fields, such as a Node, comes from keel itself."""
+def _is_built_by_callers(kind: Any) -> bool:
+    """Whether callers construct this record themselves, so that its fields must be checked too.
+
+    Callers construct dataclasses, and Structs that have only simple fields. Any other Struct, such
+    as a Node, comes from keel itself.
+    """
     if isinstance(kind, type) and issubclass(kind, Struct):
         return all(_is_simple(_bare(field)) for field in kind.__annotations__.values())
     return dataclasses.is_dataclass(kind)

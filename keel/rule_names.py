@@ -1,7 +1,9 @@
-"""The rules of refusals on which flows branch. Programs match rules, so a value never changes.
+"""Constants for the rules that keel's own code tests for.
 
-The refusal and the flow use the same constant, so that the type checker finds a misspelling. Any
-other rule is written out where it is raised. docs/rules.md lists all rules.
+A rule is the identifier of a refusal (`Refused.rule`). Other programs match rules too, so a value
+never changes. The code that raises a rule and the code that tests for it use the same constant, so
+that the type checker finds a misspelling. Any other rule is written out where it is raised.
+docs/rules.md lists all rules.
 """
 
 CHANNEL_BEHIND = "channel-behind"

@@ -39,7 +39,7 @@ _NOT_IN_MAIL = re.compile(r"[ \[\]()<>:;\\]")  # the syntax of a header, not of 
 _ADDRESS_LITERAL = re.compile(r"\[[\w.:]+\]")  # as in ops@[192.0.2.1]
 _SECRET_KEYS = frozenset({"url", "argv", "heartbeat"})
 _ETCD = model.Etcd()
-MAX_KEEPALIVE = 25  # a member becomes suspect after 25 s without a packet
+MAX_KEEPALIVE = 25  # after 25 s without a packet, keel suspects that a member is down
 
 S = TypeVar("S", bound=Struct)
 Reader = Callable[[object, str], Any]
@@ -140,7 +140,11 @@ def _mapping(value: object, path: str, keys: tuple[str, ...]) -> Mapping[str, An
 
 
 def _may_be_secret(item: object, keys: tuple[str, ...]) -> bool:
-    """In braces, a comma or a missing space turns the rest of a value into a key with no value."""
+    """Whether an unknown key with the value `item` may really be a piece of a secret.
+
+    Inside YAML's braces, a comma in a URL or a missing space after a colon turns the text that
+    follows into a key with no value.
+    """
     return item is None and not _SECRET_KEYS.isdisjoint(keys)
 
 
@@ -320,7 +324,7 @@ def _url_text(value: object, path: str) -> str:
 
 
 def _apprise_url(value: object, path: str) -> str:
-    """Only Apprise can check the rest. A token may be where other URLs have a host and a port."""
+    """Check only the form SCHEME://..., because such a URL may have an API key as its host."""
     text = _url_text(value, path)
     if not _SERVICE_URL.fullmatch(text):
         raise SpecError(path, "expected a URL for Apprise, such as ntfys://HOST/TOPIC")

@@ -1,4 +1,8 @@
-"""Verifies, encrypts and decrypts snapshot files. It reads in pieces, so any file size works."""
+"""Verifies, encrypts and decrypts snapshot files. It reads in pieces, so any file size works.
+
+keel.ports.snapshots describes the methods that have no docstring here. Some imports are made
+inside the methods, so that commands which need no snapshot start faster.
+"""
 
 import hashlib
 import os
@@ -37,7 +41,7 @@ class SnapshotDisk:
             return os.read(descriptor, DIGEST_BYTES) == digest.digest()
 
     def read_through(self, path: Path, name: Path) -> Iterator[int]:
-        from keel.system import snapshot_file  # an idle command must stay cheap
+        from keel.system import snapshot_file  # slow to import
 
         return snapshot_file.read_through(path, name)
 
@@ -50,13 +54,13 @@ class SnapshotDisk:
             os.fsync(file.fileno())
 
     def encrypt(self, source: Path, target: Path, recipient: WgKey) -> None:
-        from keel.system import sealing  # an idle command must stay cheap
+        from keel.system import sealing  # slow to import
 
         self._convert(source, target, lambda plain, out: sealing.encrypt(plain, out, recipient))
 
     def decrypt(self, source: Path, target: Path, private: Secret) -> bool:
         """Returns False if the file is for another key. Raises BadSignature if it is damaged."""
-        from keel.system import sealing  # an idle command must stay cheap
+        from keel.system import sealing  # slow to import
 
         return self._convert(source, target, partial(sealing.decrypt, private=private))
 
@@ -88,12 +92,13 @@ class SnapshotDisk:
     def directory_program(self) -> tuple[str, ...]:
         """The command that runs keel.system.copy_directory with the running interpreter."""
         code = 'from keel.__main__ import guarded; guarded("keel.system.copy_directory")'
-        if sys.flags.no_site:  # The packaged keel has chosen Debian's libraries.
+        # The packaged keel runs with -IS and sets sys.path itself, to use only Debian's libraries.
+        if sys.flags.no_site:
             return (sys.executable, "-IS", "-c", f"import sys; sys.path = {sys.path!r}; {code}")
         return (sys.executable, "-P", "-c", code)
 
     def full_size(self, path: Path) -> int | None:
-        from keel.system import boltdb  # a sync must stay cheap
+        from keel.system import boltdb  # slow to import
 
         with files.disk_errors(path), disk.open_descriptor(path, os.O_RDONLY) as descriptor:
             header = boltdb.read_header(descriptor)

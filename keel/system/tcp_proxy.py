@@ -8,8 +8,8 @@ Invariants:
   clients wait in the socket's queue.
 * A connection ends when the server closes it, so the server's timeouts apply to the client.
 * (Y1) A connection ends if the client does not answer the server's hello in time. etcd would wait
-  forever, so clients that never finish a TLS handshake would take all places. Fixed in etcd 3.5.33:
-  https://github.com/etcd-io/etcd/pull/22160
+  forever, so clients that never finish a TLS handshake would use up the limit of connections.
+  Fixed in etcd 3.5.33: https://github.com/etcd-io/etcd/pull/22160
 """
 
 import asyncio
@@ -28,7 +28,7 @@ async def serve(
     limit: int = MAX_CONNECTIONS,
     handshake_seconds: float = HANDSHAKE_SECONDS,
 ) -> None:
-    """Run until cancelled. The listeners share the limit, and each reserves a place in advance."""
+    """Run until cancelled. The listeners share `limit`, and each one counts as a connection."""
     free = asyncio.Semaphore(limit)
     async with asyncio.TaskGroup() as tasks:
         for listener in listeners:

@@ -1,7 +1,9 @@
-"""Checks each step of the way from a bridge or a guests' interface to the mesh. Pure.
+"""Checks that packets from a bridge, or from an interface for guests, can reach the mesh. Pure.
 
 keel cannot send a packet from a container or a guest. So the result is "ok" only if keel's rules
 admit every bridge, the kernel forwards, and no other firewall sees the packets.
+
+An interface is "listed" if `network.bridges` in the spec names it.
 
 An unlisted bridge is no finding, because only the operator knows which containers need the mesh.
 The status adds the warning for a bridge that seems to be renamed or mistyped. An unlisted WireGuard
@@ -32,7 +34,7 @@ KEEP_ROUTE = (
 
 
 class Way(Struct, frozen=True, kw_only=True):
-    """The facts about one listed interface."""
+    """What decides whether the packets of one listed interface can reach the mesh."""
 
     fault: str | None
     """Why the interface is unsuitable. `keel spec apply` refuses such an interface, but it may have
@@ -45,7 +47,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     interface: str  # the mesh's
     bridges: Bridges
     ways: Mapping[str, Way]
-    tunnels: Sequence[str]  # the unlisted WireGuard interfaces that could be listed
+    tunnels: Sequence[str]  # unlisted WireGuard interfaces that `network.bridges` would accept
     tables: Sequence[Table]  # those of other programs
     has_legacy_firewall: bool
 
@@ -93,7 +95,10 @@ def _forwarding_finding(name: str, settings: Sequence[str]) -> Problem:
 
 
 def _firewall_findings(facts: Facts, name: str, way: Way) -> Iterator[Problem]:
-    """A firewall that admits a single port is no finding."""
+    """Report a firewall that drops all TCP packets from this interface to the mesh.
+
+    keel does not know which ports the operator needs, so one open port is enough.
+    """
     mesh = facts.interface
     packet = Packet(
         hook="forward", version=4, protocol="tcp", port=None, interface=name, forwarded_to=mesh

@@ -12,13 +12,16 @@ NOTE = ".note"
 def set_aside(host: Host, path: Path, *, became: str, instead: bytes | None) -> None:
     """Keep a copy of the damaged file, and replace the file atomically with `instead`.
 
-    `became` is the text of the note. If `instead` is None, the file is removed.
+    `became` is the text of the note: what was wrong with the file, and what keel has done about it.
+    If `instead` is None, the file is removed.
     """
     host.files.make_dir(host.paths.damaged)
     copy = host.paths.damaged / "_".join(path.relative_to(host.paths.root / "var/lib").parts)
     host.files.write(copy.with_name(copy.name + NOTE), f"{path}\n{became}\n".encode())
     raw = readable(host, path)
-    if raw is not None:  # Copy the file, because etcd's marker may be on another file system.
+    # A rename cannot cross file systems, and the marker in etcd's data may be on another disk. So
+    # only a file that cannot be read is renamed instead of copied.
+    if raw is not None:
         host.files.write(copy, raw)
     elif host.files.exists(path):
         host.files.remove(copy)

@@ -156,7 +156,8 @@ def _apply_mesh(host: Host, spec: Spec) -> tuple[Step, ...]:
         announced = self_record.refresh(host, net_settings.in_force(host, spec), node)
         if Action.ANNOUNCE in due or announced.roster != node.roster:
             units.trigger_sync(host)  # Other members may inherit a setting.
-    if not hosts_file.update(host, spec, node):  # A failure was reported, and is no completed step.
+    # `update` reports its own failure. The step counts as completed only if the file has changed.
+    if not hosts_file.update(host, spec, node):
         steps = tuple(step for step in steps if step.action != Action.WRITE_HOSTS)
     if Action.ENABLE in due:  # This is outside the lock, because the started units take it.
         units.start_units(host)

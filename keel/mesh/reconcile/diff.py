@@ -43,13 +43,13 @@ ETCD_NOW: Mapping[str, str] = {
 class Action(StrEnum):
     """The steps of apply's Plan, in the order in which they are taken."""
 
-    RESET = "change-network"
+    RESET = "change-network"  # Starts a pending change. Unrelated to a reset of etcd.
     WRITE_CHANNEL = "write-channel-address"
-    RAISE = "raise-interface"
-    BOUND_TCP = "bound-tcp"
+    RAISE = "raise-interface"  # Brings up the interface, or corrects its settings.
+    BOUND_TCP = "bound-tcp"  # Limits TCP's retransmissions on the whole host.
     UNBOUND_TCP = "unbound-tcp"
     ENABLE = "enable-unit"
-    KEEP_CHANNELS = "keep-channels"
+    KEEP_CHANNELS = "keep-channels"  # Saves a copy of the alert channels.
     WRITE_HOSTS = "write-hosts"
     ANNOUNCE = "publish-site"  # The value is a part of the JSON output.
 
@@ -64,9 +64,11 @@ class NodeView(Struct, frozen=True, kw_only=True):
     bbr: Bbr = Bbr.MISSING
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
-    awaits_confirmation: bool = False  # A network change is on trial.
+    awaits_confirmation: bool = False  # A network change is pending.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
-    words: tuple[str, ...] | None = None  # What this node has announced. None if it was removed.
+    words: tuple[str, ...] | None = None
+    """The settings that this node has announced (keel.mesh.membership.announced). None if this node
+    was removed from the mesh."""
 
 
 class Difference(Struct, frozen=True):
@@ -150,7 +152,8 @@ def _interface(spec: Spec, view: NodeView) -> Iterator[Difference]:
         pairs["keepalive"] = (" ".join(map(str, keepalives)), str(wireguard.keepalive))
     for name, (now, wanted) in pairs.items():
         action = Action.RESET if name in guarded else Action.RAISE
-        # A value that was set by hand is not in force, because the next sync undoes it.
+        # Somebody may have set the spec's new value on the interface by hand. The next sync would
+        # undo that, so the last confirmed value is shown as the current one.
         is_by_hand = name in guarded and now == wanted and not view.awaits_confirmation
         shown = str(getattr(in_force, name)) if is_by_hand else now
         yield Difference(f"wireguard.{name}", shown or ABSENT, wanted, action)
@@ -166,7 +169,8 @@ def _access(spec: Spec, view: NodeView) -> Iterator[Difference]:
 
 def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
     yield _tcp_bound(spec, view)
-    if view.device and view.bbr is not Bbr.MISSING:  # `apply` may be unable to load the module.
+    # A kernel without BBR's module is no difference, because `apply` may be unable to load it.
+    if view.device and view.bbr is not Bbr.MISSING:
         yield Difference("bbr", view.bbr.value, spec.network.bbr.value, Action.RAISE)
     yield _channel_address(view)
     yield _alert_channels(spec, view)

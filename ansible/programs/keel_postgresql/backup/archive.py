@@ -1,4 +1,4 @@
-"""Reads which log the archive has, and chooses the backup and the timeline of a restore."""
+"""Lists the archived write-ahead log, and chooses the backup and the timeline of a restore."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ Histories = Mapping[int, Sequence[policy.Fork]]
 
 
 def read_histories(host: Host) -> dict[int, list[policy.Fork]]:
-    """Return the timelines that have log. An interrupted restore leaves one without."""
+    """Return the history of each timeline that has archived segments, and of its ancestors.
+
+    An interrupted restore leaves a history file without any segment. Such a timeline is left out.
+    """
     names = pgbackrest.archived(host)
     files = names & {f"{name[:8]}.history" for name in names if "." not in name}
     histories: dict[int, list[policy.Fork]] = {}
@@ -62,7 +65,8 @@ def choose(
             "Only a deposed primary has made backups, and no later log fits them. "
             "Hint: give no time, to restore that host's last state."
         )
-    # Without a better backup, the newest state is restored as far as possible, and reports its gap.
+    # If all backups are abandoned, the newest one is used. The restore replays as much of the log
+    # as it can, and reports a gap if it finds one.
     backup = policy.choose_backup(live or backups, target)
     return backup, policy.choose_timeline(backup, histories, target)
 
@@ -70,7 +74,10 @@ def choose(
 def sound_substitute(
     host: Host, damaged: Backup, backups: Sequence[Backup], histories: Histories
 ) -> Backup:
-    """Return an earlier backup without damaged pages that leads to the same state, if one does."""
+    """Return the newest earlier backup that has no damaged pages and can replace `damaged`.
+
+    The archive must have all of the log between the two. Without such a backup, return `damaged`.
+    """
     sound = [one for one in backups[: backups.index(damaged)] if not one.has_damaged_pages]
     is_archived = lookup(host)
     leading = (one for one in reversed(sound) if connects(one, damaged, histories, is_archived))

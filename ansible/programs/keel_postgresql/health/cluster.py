@@ -6,7 +6,8 @@
     spare              commits would continue without this host
     successor          this host is the primary, or a switchover to it is safe
 
-Prints one line, and exits like a Monitoring Plugin.
+Prints one line, and exits like a Monitoring Plugin. "The guard" is Patroni's hook that allows or
+refuses each promotion (keel_postgresql.failover.guard).
 
 Invariants:
 * The checks get their hosts from the inventory, because Patroni's list forgets a dead host. They do
@@ -15,8 +16,9 @@ Invariants:
   shows a dead host as streaming until its key expires.
 * (H2) For the playbooks, etcd must also list a standby in the quorum. Patroni hands over to no
   other.
-* No gate approves a switchover that the guard would refuse for a lack of hosts.
-* No hint offers to drop the data of a host that a primary has passed over.
+* `spare` and `successor` approve no switchover that the guard would refuse for a lack of hosts.
+* No hint offers to drop the data of a host that a promotion has left out, because that host may
+  have commits that the primary lacks.
 """
 
 from __future__ import annotations
@@ -179,7 +181,7 @@ def running_timelines(cluster: Cluster) -> dict[str, int | None]:
 def require_switchover(cluster: Cluster, known: Record, primary: str) -> None:
     """Refuse a switchover that the guard would refuse for a lack of hosts.
 
-    After a switchover, the former primary reports as a standby.
+    The primary counts among those hosts, because it reports to the guard once it is a standby.
     """
     try:
         known.foresee(dict.fromkeys(running_timelines(cluster)))

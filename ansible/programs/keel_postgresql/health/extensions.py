@@ -21,7 +21,7 @@ def column(host: Host, sockets: Path, database: str, query: str) -> list[str]:
 
 
 def judge(host: Host, sockets: Path) -> str:
-    """Raises Problem and Failure."""
+    """Return the text for "ok". Raises Problem if something is missing, or Failure if unknown."""
     try:
         databases = column(host, sockets, "postgres", DATABASES)
     except SqlError as error:

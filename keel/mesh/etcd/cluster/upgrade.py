@@ -49,10 +49,10 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     member does not report the revision.
     """
 
-    members: tuple[Database, ...]  # In the order in which they should be upgraded.
+    members: tuple[Database, ...]  # Each member's name and status, in the order of the upgrades.
     running: dict[str, str]
     installed: dict[str, str]
-    own: Database
+    own: Database  # This member's entry in `members`.
     gets: str  # The version that this member runs after the upgrade.
     packages: tuple[str, ...]  # What apt must install. Empty if `gets` is completely installed.
     is_due: bool
@@ -118,10 +118,10 @@ def _versions(
     return running, installed
 
 
-def _is_behind(host: Host, runs: str, gets: str) -> bool:
-    if "-" in runs and "-" in gets:  # Both versions include a revision.
-        return host.machine.is_newer(gets, than=runs)
-    return parse_version(runs) < parse_version(gets)
+def _is_behind(host: Host, running: str, wanted: str) -> bool:
+    if "-" in running and "-" in wanted:  # Both versions include a revision.
+        return host.machine.is_newer(wanted, than=running)
+    return parse_version(running) < parse_version(wanted)
 
 
 def plan(host: Host, node: Node, survey: Upgrade) -> Plan:
@@ -216,7 +216,7 @@ def _refuse_learners(host: Host) -> None:
     """Refuse a newer series while the database marks a voter as a learner (U2).
 
     etcd 3.5.16 leaves that mark after a promotion, and 3.6 relies on the mark. A newer 3.5 clears
-    the mark. On the member that was upgraded last, it does so only after the others have restarted.
+    the mark, but the member that was upgraded last keeps it until the others have restarted.
 
     Fixed in 3.5.20: https://github.com/etcd-io/etcd/issues/19557
     Fixed in 3.5.24 for a mark from an older member: https://github.com/etcd-io/etcd/issues/20793

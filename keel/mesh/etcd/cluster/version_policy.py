@@ -39,12 +39,13 @@ def mismatch(name: str, installed: str, running: Collection[str]) -> tuple[str, 
 
 
 def _run_together(one: Version, other: Version) -> bool:
+    """Whether both versions can be in one cluster. BESIDE has each series' oldest partner."""
     older, newer = sorted((one, other))
     return older[:2] == newer[:2] or (newer[:2] in BESIDE and older >= BESIDE[newer[:2]])
 
 
 class Versions(Struct, frozen=True, kw_only=True):
-    """Whole package versions. `available` is set only if apt offers a newer version."""
+    """Package versions with Debian's revision. `available` is set only if apt has a newer one."""
 
     running: str
     installed: str

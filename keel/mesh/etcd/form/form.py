@@ -1,14 +1,16 @@
 """`keel mesh etcd form`: queries every member, then executes the plan of `form_plan`.
 
-The command reserves the members, creates the root, and issues the members' certificates. Then it
-runs a pass of `keel mesh etcd tend`, which bootstraps the cluster. After an interruption, the
-command continues from the state that it finds.
+The command first reserves the members: a reserved member refuses the same command from any other
+node (keel.mesh.etcdstate.reservationfile). The command then creates the root, issues the members'
+certificates, and runs a pass of `keel mesh etcd tend`, which bootstraps the cluster. After an
+interruption, the command continues from the state that it finds.
 
 Invariants:
 * The order is: reserve all members, create the root, issue certificates, release the members. No
   pass of the etcd timer runs on this node during these steps.
-* (F1) The root is created under the lock under which this node renews its own reservation. So a
-  command that was suspended creates no root after this node has accepted another root.
+* (F1) This node renews its own reservation and creates the root without releasing the lock in
+  between. If this node has accepted another root while the command was suspended, the renewal
+  fails, and no second root is created.
 * (F2) If one reservation fails, the command releases every member that it has asked. A member that
   misses the release is free again after ten minutes.
 * (F3) Once the root exists, this node keeps its own reservation until all certificates are
@@ -182,7 +184,7 @@ def _set_root_aside(host: Host) -> None:
 
 
 def _enrol(host: Host, members: Sequence[Member]) -> dict[str, KeelError]:
-    """Fetch each member's certificate request, and send the grant. Return the errors by name."""
+    """Fetch and sign each member's request, and send the certificate. Return the errors by name."""
     if not members:
         return {}
     node = store.require(host)

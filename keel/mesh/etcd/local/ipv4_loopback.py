@@ -28,7 +28,7 @@ def is_loaded(host: Host) -> bool:
 
 
 def competitor(host: Host, spec: Spec) -> str | None:
-    """Describe the program that has the port, if the spec requests the port and etcd lacks it."""
+    """Describe the other program that listens on 127.0.0.1:2379, if the spec wants etcd there."""
     if spec.etcd.ipv4_loopback is Switch.OFF or is_loaded(host):
         return None
     return host.machine.ipv4_loopback_listener(CLIENT_PORT)

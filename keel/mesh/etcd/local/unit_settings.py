@@ -1,4 +1,7 @@
-"""Finds out what the operator's changes to etcd.service mean for the next start of etcd."""
+"""Finds out what the operator's changes to etcd.service mean for the next start of etcd.
+
+`runs` has the unit's commands, user and environment, as `systemctl show` prints them.
+"""
 
 from os.path import realpath
 
@@ -17,7 +20,10 @@ def harmful_change(host: Host, runs: UnitRuns) -> str | None:
 
 
 def limits_slow_requests(host: Host, runs: UnitRuns) -> bool:
-    """Whether keel's drop-in must leave the threshold for slow requests to the operator."""
+    """Whether the operator has set the time after which etcd logs a request as slow.
+
+    Only a setting that would conflict with keel's own counts. keel's drop-in then omits its own.
+    """
     variables = environment_of(host, runs).variables
     return etcd_overrides.limits_slow_requests(runs, variables, _etcd_env(host))
 
@@ -37,5 +43,6 @@ def ignored_defaults(host: Host, runs: UnitRuns) -> tuple[str, ...]:
 
 
 def _etcd_env(host: Host) -> bytes:
+    """Return the content of the etcd.env that keel has installed, or b"" if there is none."""
     env = host.overlay.laid(etcd_overrides.ENV_FILE)
     return env.reveal() if env else b""

@@ -1,10 +1,11 @@
 """Whether another member has stored the key of the signer's newest root, in encrypted form.
 
-keel.mesh.recovery.signer_copy makes the copy, and asks the members for it.
+keel.mesh.recovery.signer_copy makes the copy, and asks the members whether they have stored it. The
+signer keeps a positive answer as a note: the file `copied` in the root's directory.
 
 Invariants:
 (B1) A root is noted as copied only after another member has reported a file with the root's key.
-(B2) The note names the recovery key that opens the file. So it ends when that key is replaced.
+(B2) The note names the recovery key that opens the copy. A new recovery key makes the note invalid.
 """
 
 from contextlib import suppress
@@ -24,7 +25,10 @@ from keel.ports import Host
 
 
 def keepers(node: Node) -> list[Member]:
-    """Return the other members that can store a copy. An unfinished join must not cause a wait."""
+    """Return the other members that can store a copy.
+
+    A member without a self record has not finished its join, and the signer must not wait for it.
+    """
     return [member for member in store.others(node) if member.self_record is not None]
 
 
@@ -53,7 +57,8 @@ def until_copied(state: State) -> tuple[Waiting, ...]:
 def note_copied(host: Host, number: int, key: RecoveryKey) -> None:
     """Note that another member has a file with this root's key, which `key` opens (B1, B2)."""
     with store.locked(host):
-        if host.files.exists(host.paths.generation(number)):  # The signer may have moved.
+        # The root's directory is gone if another member has become the signer in the meantime.
+        if host.files.exists(host.paths.generation(number)):
             host.files.write(_note_path(host, number), key.key.encode())
 
 

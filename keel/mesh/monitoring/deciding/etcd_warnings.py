@@ -60,7 +60,7 @@ DEFAULTS_FILE = "/etc/default/etcd"
 COPYING = "is copying the data, and is not serving yet"
 CHECK_FIREWALL = f"Check that no firewall blocks TCP port {PEER_PORT} inside the mesh"
 
-# Values of `StatusWarning.reason`.
+# A value of `Problem.reason`.
 OWN_RENEWAL = "own-renewal"  # This node renews the certificate without the signer.
 HIGH_MEMORY_PERCENT = 60  # On 512 MB, the kernel, systemd and keel need most of the rest.
 KILL_SHOWN_FOR = timedelta(hours=1)

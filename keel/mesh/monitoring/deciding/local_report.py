@@ -37,7 +37,8 @@ class RecoveryGap(Struct, frozen=True, kw_only=True):
 
     why: str
     remedy: str
-    last_change: datetime  # The last event after which this node has to fetch a file.
+    last_change: datetime
+    """When the recovery files last changed, or this node joined. Fetching them takes some time."""
     is_root_uncopied: bool  # This signer has put a root in force whose key no other member has.
 
 
@@ -47,9 +48,11 @@ class LocalReport(Struct, frozen=True, kw_only=True):
     time: datetime
     directories: Sequence[PrivateDirectory] = ()
     unusable_disk: UnusableDisk | None = None
-    full_directory: Path | None = None
-    low_directory: Path | None = None
-    has_unproven_clone: bool = False  # This node has seen a clone that the roster does not show.
+    full_directory: Path | None = None  # A directory whose disk is full.
+    low_directory: Path | None = None  # A directory whose disk has little free space.
+    has_unproven_clone: bool = False
+    """This node has noticed a running copy of itself, but the roster lacks the proof: two
+    conflicting records that are signed with this node's key."""
     damaged_files: Sequence[tuple[str, str]] = ()  # The path, and what became of the file.
     failed_sync: tuple[str, str] | None = None  # The error, and its remedy.
     hosts_error: str | None = None
@@ -57,12 +60,13 @@ class LocalReport(Struct, frozen=True, kw_only=True):
     recovery_gap: RecoveryGap | None = None
 
     is_joining: bool = False
-    inviter: SigningKey | None = None  # None if the join has just completed.
+    inviter: SigningKey | None = None  # Set only while a join is unfinished.
     unfinished_restore: UnfinishedRestore | None = None
 
     has_saved_relay_table: bool = False  # in /etc/nftables.conf
-    firewall_tables: Sequence[str] | None = None  # None if unknown, or without the interface.
+    firewall_tables: Sequence[str] | None = None  # None if unknown, or if WireGuard is down.
     can_relay: bool = True
     is_proxy_down: bool = False
     bridges: Bridges | None = None  # None without `network.bridges`.
-    ipv4_routes: Sequence[tuple[IPv4Network, str | None]] = ()  # Only with an IPv4 range.
+    ipv4_routes: Sequence[tuple[IPv4Network, str | None]] = ()
+    """Each route's destination and interface. Empty if this node has no `network.ipv4_range`."""

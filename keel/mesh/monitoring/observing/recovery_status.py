@@ -1,4 +1,7 @@
-"""Whether this node could replace dead members, and what removed members may still have."""
+"""Finds out whether the recovery key would work on this node.
+
+It also finds the removed members that may still have a root's key or a valid certificate.
+"""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -53,7 +56,10 @@ def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
 
 def _gap(state: State, why: str, remedy: str) -> RecoveryGap:
     return RecoveryGap(
-        why=why, remedy=remedy, last_change=_last_change(state), is_root_uncopied=_is_exposed(state)
+        why=why,
+        remedy=remedy,
+        last_change=_last_change(state),
+        is_root_uncopied=_is_root_uncopied(state),
     )
 
 
@@ -65,7 +71,7 @@ def create_key_remedy(node: Node) -> str:
     return f"run `keel mesh recovery-key FILE`{where}, and store FILE outside the mesh"
 
 
-def _is_exposed(state: State) -> bool:
+def _is_root_uncopied(state: State) -> bool:
     """Whether this signer has put a root in force without a copy of its key on another member."""
     record = state.signing_record
     at_once = record is not None and record.direction is Direction.NOW
@@ -84,7 +90,7 @@ def _problem(state: State) -> tuple[str, str] | None:
     node, signer, copy = state.node, signer_of(state), signer_copy.newest(state)
     if not _has_age(state):
         return "the program age is not installed", "run `apt install age`"
-    if _is_exposed(state):
+    if _is_root_uncopied(state):
         (waiting,) = root_copy.until_copied(state)
         return waiting.why, "run `keel mesh etcd tend` while at least one other member is online"
     if signer is not None:
@@ -109,7 +115,7 @@ def _has_age(state: State) -> bool:
 
 
 def _last_change(state: State) -> datetime:
-    """Return the time of the last event after which this node has to fetch a file."""
+    """Return when the recovery files last changed, or when this node joined, if that is later."""
     node, me = state.node, state.node.me
     events = (node.view.recovery_key, signer_copy.newest(state), state.signing_record)
     return max(event.time for event in (*events, me.admission if me else None) if event)
@@ -129,7 +135,8 @@ def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
         node.name_of(loss.signer)
         for loss in lost_records.current(state)
         if lost_records.affects_revocation(state, loss)
-        # A member that joined after the backup has no line in the ledger.
+        # The signer's files were restored from a backup. A member that joined after that backup
+        # is not in the ledger, so only the roster shows its removal.
         or any(was_removed_after(node, key, loss.noticed) for key in node.view.removed)
     )
     return (*noted, *_replaced_signers(state))
@@ -138,9 +145,12 @@ def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
 def _replaced_signers(state: State) -> tuple[str, ...]:
     """Return the former signers whose last certificates for removed members may still be valid.
 
-    An export lacks what was signed after it, and a dead member cannot report its certificates.
-    Nobody knows their serials, so only a new root or their expiry ends them. A signer's copies for
-    the recovery key follow every change within seconds, so they count only if the ledger has a gap.
+    The file from `keel mesh etcd signer export` lacks the certificates that were signed later, and
+    a dead member cannot report its own. Nobody knows the serials of those certificates, so they
+    stay valid until they expire or the root is replaced.
+
+    The copy that a signer encrypts to the recovery key is at most seconds out of date. A signer
+    that made such copies is therefore returned only if the ledger has a gap.
     """
     node, now = state.node, state.host.clock.now()
     copied = {copy.ed25519 for copy in node.roster.bodies(SignerCopy)}
@@ -159,7 +169,11 @@ def _replaced_signers(state: State) -> tuple[str, ...]:
 
 
 def _has_gap(state: State, former: SigningKey, takeover: SigningRecord) -> bool:
-    """Whether this signer's ledger lacks a certificate that `former` owed a removed member."""
+    """Whether the ledger lacks a certificate that `former` may have signed for a removed member.
+
+    Each member that has completed its join and can run etcd should have two certificates there: an
+    intermediate, and one for etcd's client port.
+    """
     node = state.node
     if state.authority is None:
         return False
@@ -167,12 +181,12 @@ def _has_gap(state: State, former: SigningKey, takeover: SigningRecord) -> bool:
     if root is None:
         return False
     lines = [line for line in state.ledger.lines if line.generation == takeover.signs]
-    granted = {line.ed25519 for line in lines if line.event is Event.GRANTED}
-    with_port = {line.ed25519 for line in lines if line.event is Event.CREDENTIAL}
+    with_intermediate = {line.ed25519 for line in lines if line.event is Event.GRANTED}
+    with_credential = {line.ed25519 for line in lines if line.event is Event.CREDENTIAL}
     last_entry = max((line.time for line in lines if line.time < takeover.time), default=None)
-    confirmed = {record.ed25519 for record in node.roster.bodies(SelfRecord)}
+    joined = {record.ed25519 for record in node.roster.bodies(SelfRecord)}
     return any(
-        key in confirmed - (granted & with_port)
+        key in joined - (with_intermediate & with_credential)
         and node.was_capable(key)
         and was_removed_after(node, former, admission.time - _ROUNDING)
         and was_removed_after(node, key, (last_entry or root.not_valid_before_utc) - _ROUNDING)

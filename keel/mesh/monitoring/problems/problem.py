@@ -35,9 +35,9 @@ class Origin(Enum):
 class Scope(Enum):
     """Which members see a warning."""
 
-    NODE = auto()  # Only this node, which therefore tells the other members if it is critical.
+    NODE = auto()  # Only this node, which therefore reports a critical warning to the others.
     MESH = auto()  # The other members see the same fault.
-    OUTAGE = auto()  # Like MESH, and such warnings are one event if they begin together.
+    OUTAGE = auto()  # Like MESH. Outages that begin within TOGETHER are alerted as one incident.
 
 
 class Topic(StrEnum):
@@ -69,7 +69,8 @@ class Entry(Struct, frozen=True):
     """`text` and `remedy` are templates with the fields `subject`, `detail` and `title`.
 
     `title` is for a subject that names a step of `keel mesh etcd tend`. An entry has no remedy if
-    the remedy always comes from the table of remedies, or from the detector.
+    the remedy always comes from keel.mesh.monitoring.deciding.disaster_remedies, or from the
+    function that finds the problem.
     """
 
     severity: Severity
@@ -81,7 +82,8 @@ class Entry(Struct, frozen=True):
     explained_by: Links = {}
     """The possible causes, the best first. A display lists the problem below its cause."""
     implied_by: Mapping[Code | None, When] = {}
-    """The problems that already say the same. A display then leaves this problem out."""
+    """The problems that already say the same. A display then leaves this problem out.
+    The key None (`links.ANY_CODE`) stands for a problem with any code."""
 
 
 critical = partial(Entry, Severity.CRITICAL)
@@ -104,7 +106,7 @@ class Problem(Struct, frozen=True, kw_only=True):
     """The steps for the likely case, if `remedy` also covers rare cases."""
     subject: str = ""
     reason: str = ""
-    """Which of the code's causes this is, usually as the rule of a refusal."""
+    """Tells apart the cases that share one code. It is usually the `rule` of a `Refused` error."""
     evidence: tuple[str, ...] = ()
     since: datetime | None = None
     """When the problem began. If that is unknown, the alert counts from the first detection."""
