@@ -116,6 +116,8 @@ def unblock_first(seen: Situation) -> Remedy:
 
 
 def restart_without_removed(seen: Situation) -> Remedy:
+    if seen.lacks_root_key():  # This signer could not sign the new cluster.
+        return restore_root_key(seen)
     if seen.is_down():  # A reset is refused while a voter is silent.
         return start_or_replace(seen)
     why = "to start a new etcd cluster without the removed voters"
