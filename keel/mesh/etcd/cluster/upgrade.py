@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from keel import rule_names
-from keel.errors import Refused, after_change
+from keel.errors import ProcFailed, Refused, after_change
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca.health_probe import capable_others
@@ -221,9 +221,11 @@ def _refuse_learners(host: Host) -> None:
     Fixed in 3.5.20: https://github.com/etcd-io/etcd/issues/19557
     Fixed in 3.5.24 for a mark from an older member: https://github.com/etcd-io/etcd/issues/20793
     """
-    database = str(host.paths.etcd_data / "member/snap/db")
-    output = host.proc.run((*COUNT_LEARNERS, database), timeout_seconds=600.0, check=False).stdout
-    if output.strip(b"0\n"):
+    argv = (*COUNT_LEARNERS, str(host.paths.etcd_data / "member/snap/db"))
+    search = host.proc.run(argv, timeout_seconds=600.0, check=False)
+    if search.returncode not in (0, 1):  # grep exits with 1 if nothing matches.
+        raise ProcFailed(argv, search.returncode, search.stderr.decode(errors="replace"))
+    if search.stdout.strip(b"0\n"):
         raise Refused(
             "upgrade-learners",
             "cannot upgrade to a newer series: this member's database still marks a voter as a"

@@ -6,6 +6,7 @@ import pytest
 
 from keel.mesh.etcd.backup import snapshots
 from keel.ports import Completed
+from keel.ports.processes import Completed
 from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document, typed
@@ -129,7 +130,9 @@ def test_the_next_series_requires_a_recent_release_on_every_member(world):
     grep = world.net.nodes["c"].proc.answers
     grep["grep",] = b"2\n"
     assert "marks a voter as a learner" in upgrade(world, "c")[1]
-    grep["grep",] = b"0\n"
+    grep["grep",] = Completed(returncode=2, stdout=b"", stderr=b"grep: db: Input/output error")
+    assert "Input/output error" in upgrade(world, "c")[1]
+    grep["grep",] = Completed(returncode=1, stdout=b"0\n", stderr=b"")
     for name in "cab":
         assert upgrade(world, name)[0] == 0
     assert runs(world) == ["3.6.14"] * 3
