@@ -528,16 +528,14 @@ class FakeEtcd:
                 cluster.formed = True
 
     def led(self, process: Process) -> bool:
-        """Whether its cluster has a leader that it hears."""
-        leader = next(
-            (
-                each
-                for each in self.processes.values()
-                if each.cluster is process.cluster and each.member == process.cluster.leader
-            ),
-            None,
+        """Whether its cluster has a leader that it hears. A copied machine has the same ID."""
+        cluster = process.cluster
+        return any(
+            each.cluster is cluster
+            and each.member == cluster.leader
+            and self.reaches(process, each)
+            for each in self.processes.values()
         )
-        return leader is not None and self.reaches(process, leader)
 
     def _publish(self, process: Process, member: Member) -> None:
         process.published = True
@@ -584,10 +582,10 @@ class FakeEtcd:
         if member.id in seen_by.inactive:
             return False
         for process in self.processes.values():
-            if process.cluster is seen_by.cluster and process.member == member.id:
+            is_member = process.cluster is seen_by.cluster and process.member == member.id
+            if is_member and self.reaches(seen_by, process):
                 since = max(process.started_at, self.net.healed_at)
-                steady = self.net.clock.monotonic() - since >= HEALTHY_SECONDS
-                return self.reaches(seen_by, process) and (steady or process is seen_by)
+                return self.net.clock.monotonic() - since >= HEALTHY_SECONDS or process is seen_by
         return False
 
 
@@ -903,7 +901,9 @@ class FakeGateway:
 
     def _reached(self, timeout_seconds: float) -> Process:
         self._world.settle()
-        for process in self._world.processes.values():
+        processes = self._world.processes
+        in_order = (processes[name] for name in self._world.net.nodes if name in processes)
+        for process in in_order:  # An original comes before its copy, as in `owner_of`.
             mine = process.node is self._caller
             if mine and self._address in (LOCALHOST, process.address):
                 return process

@@ -2,7 +2,7 @@
 
 WireGuard gives a tunnel to the machine that has made the last handshake. So each of the two gets
 the tunnels whenever keel runs on it, and they take turns in between. A member behind NAT keeps its
-tunnel, because its router drops the packets from the other machine's address.
+tunnel to the original, because its router drops the packets from the copy's address.
 """
 
 from functools import partial
@@ -63,7 +63,7 @@ class Clones:
 
     def _has_lost_tunnel(self, machine, peer):
         """A twin takes no tunnel if it is off, has another key by now, or lacks that peer."""
-        if machine not in self._displaced or not self._site.is_public(peer):
+        if machine not in (self._displaced if self._site.is_public(peer) else self.originals):
             return False
         nodes = self._site.nodes
         own, wanted = _keys(nodes[machine]), _keys(nodes[peer])
