@@ -60,7 +60,8 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     remembered = _keep_proof(state, records)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     running = [member for member, answer in answers.items() if answer.etcd is not None]
-    unknown = [one for one in replies if one not in answers and not _timed_out(replies[one])]
+    failed = (one for one in replies if one.capable and one not in answers)
+    unknown = [one for one in failed if not _timed_out(replies[one])]
     return PeerReport(
         remembered_age=remembered,
         may_serve=tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running))),

@@ -210,17 +210,15 @@ def _ask_until_leader(
 
 
 def _is_conclusive(statuses: Statuses) -> bool:
-    """A follower's database may lag, so only the leader shows that the data fits."""
-    return any(_leads(status) or not status.leader for status in statuses.values())
+    """A follower's database may lag, and a member without a leader may be the only one."""
+    return any(map(_leads, statuses.values()))
 
 
 def _find_outgrown(host: Host, quota_mb: int, statuses: Statuses) -> Outgrown | None:
     """Compare the quota with the databases of other members."""
     for address, status in statuses.items():
         size = status.db_size_bytes  # A member that lags gets the whole file, with its unused part.
-        if not status.leader:
-            return None
-        if quota_policy.holds(quota_mb, size):
+        if not status.leader or quota_policy.holds(quota_mb, size):
             continue
         # An announced quota may be outdated, but a member without an alarm has room for its file.
         least_mb = 0 if status.alarms else size >> 20
@@ -239,8 +237,8 @@ def _must_hear_leader(
     members = [member for member in store.others(node) if member.address in others]
     if all((quota_of(member) or 0) <= quota_mb for member in members):
         return False
-    if statuses:  # These are followers, so the cluster has a quorum without this member.
-        return True
+    if any(status.leader for status in statuses.values()):
+        return True  # The cluster has a quorum without this member.
     answers = rpc.poll(
         host, node, members, Probe(), PROBE, ProbeAnswer, timeout_seconds=PROBE_SECONDS
     )

@@ -306,10 +306,7 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView
     alone = is_only_member and view.cluster.stage is Stage.STARTING
     report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
-    if report is None:
-        return view
-    may_serve = tuple(one for one in report.may_serve if one in _other_members(view))
-    return replace(view, may_serve=may_serve)
+    return replace(view, may_serve=report.may_serve if report else ())
 
 
 def _with_roster(host: Host, view: StartView, report: PeerReport | None) -> StartView:
