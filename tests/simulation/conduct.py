@@ -118,6 +118,8 @@ class Conduct:
             self._needs_removed_voter() or site.clones.running()
         ):  # A copy takes tunnels at any time.
             return None
+        if site.timeouts.slow and line.startswith("mesh etcd replace-ca-now"):
+            return None  # Its plan stops writes until the members have the record of the new root.
         if site.serving_cluster() and DRASTIC.match(line):
             said = site.nodes[machine].console.said
             said.clear()
