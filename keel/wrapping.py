@@ -51,7 +51,10 @@ def for_stream(text: str, stream: TextIO) -> str:
 
 
 def fit(text: str, columns: int) -> str:
-    """Break the lines that are too long. The rest hangs below the text after the label."""
+    """Break the lines that are too long.
+
+    If a line begins with a label such as "hint: ", its continuation is indented by that width.
+    """
     lines = []
     for line in text.split("\n"):
         lines += [line] if _length(line) <= columns else _hanging(line, columns)

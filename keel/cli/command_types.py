@@ -148,11 +148,12 @@ class Command(Struct, frozen=True, kw_only=True):
 def reads(
     example: str, *arguments: Argument, **fields: Any
 ) -> Callable[[Callable[..., Answer]], Command]:
-    """Return a decorator that turns a function into a Command."""
+    """Return a decorator that turns a function into a read-only Command."""
     return lambda run: Command(run=run, example=example, arguments=arguments, **fields)
 
 
 changes = partial(reads, changes=True)
+"""Like `reads`, for a command that changes something and therefore has --dry-run."""
 
 
 class Entry(Struct, frozen=True):

@@ -67,6 +67,7 @@ def compose(
 
         return page_server.serve(port, first, clock)
 
+    # The private etcd is a second, temporary etcd that runs on a copy of a member's data.
     def private_client(port: int) -> tuple[GatewayClient, Path]:
         pems = newest_client_files(host)
         return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member

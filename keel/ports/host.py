@@ -48,15 +48,15 @@ class Host(Struct, frozen=True, kw_only=True):
     console: Console
     channel: Channel
     etcd_at: EtcdAt
-    overlay: LocalEtcd
+    overlay: LocalEtcd  # This machine's etcd: its unit, its files and its data.
     snapshots: SnapshotFiles
     open_snapshot: OpenSnapshot
-    open_member: OpenMember
+    open_member: OpenMember  # Runs a temporary etcd on a copy of a member's data.
     alerts: Alerts
     worker: WorkerCall
     serve_page: Callable[[int, "Page"], AbstractContextManager["PageServer"]]
     dry_run: bool = False
-    on_begin: Callable[[], None] = lambda: None
+    on_begin: Callable[[], None] = lambda: None  # Tells the entry point that changes begin.
 
     def begin(self, *steps: Plan | Row) -> None:
         """A command calls this after its checks and before its first change. A dry run ends here,

@@ -157,7 +157,7 @@ def without_effect(runs: UnitRuns, etcd_env: bytes) -> tuple[str, ...]:
 
 
 def limits_slow_requests(runs: UnitRuns, environment: Mapping[str, str], etcd_env: bytes) -> bool:
-    """Whether the operator has set that threshold in a form that conflicts with keel's variable."""
+    """Whether the operator has set SLOW_REQUEST in a form that conflicts with keel's variable."""
     flags = _flags(_arguments(runs), environment)
     added = environment.keys() - unit_syntax.variables_in(etcd_env).keys()
     return SLOW_REQUEST in added or SLOW_REQUEST in flags or OLD_SLOW_REQUEST in flags

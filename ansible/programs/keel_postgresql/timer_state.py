@@ -1,4 +1,4 @@
-"""What one pass of the timer leaves for the next. A boot deletes it."""
+"""The files that one pass of postgresql-repair.timer leaves for the next. A boot deletes them."""
 
 from __future__ import annotations
 

@@ -15,7 +15,8 @@ FROM_STATUS = "`keel mesh status` shows this"
 
 
 _SOUNDS_HEALTHY = (Topic.SETUP, Topic.ROUTES, Topic.FIREWALL, Topic.STATUS)
-"""Without a finding, these checks have a `detail` that a warning would contradict."""
+"""Without a finding, these checks have a `detail` such as "no other warning". `combine` replaces
+that text when it adds a problem of the status."""
 
 
 class Check(Struct, frozen=True):
@@ -55,7 +56,10 @@ def of_error(topic: Topic, error: KeelError) -> Check:
 
 
 def with_evidence(problem: Problem) -> Problem:
-    """The text of a problem of the status already has the measured values."""
+    """Name `keel mesh status` as the evidence for a problem that has no other evidence.
+
+    That is enough, because the problem's text already has the measured values.
+    """
     kind = "advice" if problem.is_advice else "problem"
     if problem.origin is Origin.WARNING:
         kind = "critical warning" if problem.severity is Severity.CRITICAL else "warning"
@@ -74,6 +78,9 @@ def combine(checks: Iterable[Check], of_status: Iterable[Problem]) -> tuple[Chec
 
 
 def in_order(checks: Iterable[Check]) -> list[tuple[Topic, Problem]]:
-    """A wrong clock is a cause, but an unconfirmed clock is a consequence of silent members."""
+    """Return the findings in the order of their checks, but an unconfirmed clock last.
+
+    A wrong clock is a cause, but an unconfirmed clock is a consequence of silent members.
+    """
     findings = [(check.topic, finding) for check in checks for finding in check.findings]
     return sorted(findings, key=lambda pair: pair[1].code == Code.CLOCK_UNCONFIRMED)

@@ -5,9 +5,9 @@ The result of the firewall check is "ok" only without such a gap.
 Invariants:
 * Each member, port and direction needs a packet of its own. A reply does not prove a new
   connection, because it passes by another rule.
-* (P1) A path on which keel cannot send is a gap if a firewall may filter that path. Only
-  WireGuard's port is judged by the rules of nftables, because no member can open a new flow through
-  NAT.
+* (P1) A path on which keel cannot send is a gap if a firewall may filter that path. The exception
+  is a new peer's first packet to WireGuard's port, which no member can imitate through NAT. For
+  that packet, keel.mesh.doctor.firewall_check reads the rules of nftables instead.
 """
 
 from collections.abc import Iterator
@@ -37,7 +37,8 @@ def gaps(firewall: Firewall, needs: Needs) -> Iterator[str]:
     heard = {flow.remote for flow in arrived}
     if silent := [name for name, address in needs.members.items() if address not in heard]:
         yield f"saw no packet from {join_names(silent)}"
-    # Only the packets that this node has sent to itself are new. They have a remote address.
+    # A relayed member's packets may pass as replies. So only the test packets count, which this
+    # node has sent to itself through a relay. Only their flows have a remote address.
     relayed = firewall.counts_of(udp_kind(needs, "input", needs.interface))
     if not any(flow.remote and count.passed for flow, count in relayed.items()):
         yield "saw no relayed packets"
@@ -77,7 +78,7 @@ def _on_loopback(needs: Needs) -> Iterator[tuple[str, Flow]]:
 def _untestable(firewall: Firewall, needs: Needs) -> Iterator[str]:
     """Yield the paths that keel cannot test, and that a firewall may filter (P1).
 
-    The channel's sandbox keeps the members from calling over IPv4.
+    The other members send test packets from the channel, whose sandbox lets no IPv4 packet out.
     """
     if firewall.has_legacy:
         yield f"cannot read whether iptables-legacy admits new peers to UDP port {needs.udp_port}"

@@ -1,5 +1,8 @@
 """Requests and answers of /v1/etcd about grants, etcd's members and a reset.
 
+A grant is a member's intermediate certificate, with the roots and the revocation list. An epoch is
+a sequence number: the cluster record and the signing record each have their own.
+
 A field of type bytes holds a certificate or a CRL in DER, or else an encoded envelope.
 """
 
@@ -45,7 +48,7 @@ class ProbeAnswer:
         window_open: Whether a network change on the member is waiting for its confirmation.
         stage: How far the member has come in joining the cluster.
         epoch: The epoch of the member's cluster record; 0 if the member lacks that record.
-        holder_epoch: The epoch of the signer's statement that the member has accepted, or 0.
+        holder_epoch: The epoch of the signing record that the member has accepted, or 0.
         crl_number: The number of the member's revocation list, or 0.
         sees_leader: Whether the member's etcd has a leader.
         formation: The ID of the bootstrap or reset that created the member's cluster.
@@ -273,8 +276,11 @@ class RotationAnswer(Struct, frozen=True, kw_only=True):
 
 
 class LogAnswer(Struct, frozen=True, kw_only=True):
-    """The end of a member's raft log. `revision` and `records` describe the database, which may
-    lag behind the log."""
+    """The end of a member's raft log.
+
+    `revision` and `records` describe the database, which may lag behind the log. They are its
+    newest revision and its number of entries, as `etcdutl snapshot status` reports them.
+    """
 
     term: int
     index: int

@@ -1,10 +1,13 @@
 """Keeps this node's self record consistent with its spec, its keys and its trust roots.
 
+A self record is a member's signed description of itself in the roster. A clone is a second machine
+that runs with this node's keys (keel.mesh.node.clone_watch).
+
 Invariants:
 * A new self record has a higher counter than the newest known one, and no lower disk age.
 * (R1) A node that is catching up signs no record. Its disk may come from a backup, so its next
-  counter may already be in use. The exception is the answer to a clone, because the clone may be
-  what keeps this node from catching up.
+  counter may already be in use. It does sign after it has seen a clone's record, because the clone
+  may be what keeps this node from catching up.
 * (R2) A node never publishes a WireGuard key that belongs to another member.
 """
 
@@ -74,6 +77,7 @@ def due(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> SelfRecord | N
         endpoints=own_endpoints(host, spec),
         capability=own_capability(host, spec),
         roots=trust_store.operator_roots(node.trust),
+        # A message gains no field, so `versions` also announces the settings and the disk's state.
         versions=(*VERSIONS, *settings, *_faults(host), *space_sample.words(space)),
         lived=max(lived, me.lived),
         counter=max(last.counter if last else 0, signed.counter if signed else 0) + 1,
@@ -94,14 +98,18 @@ def refresh(host: Host, spec: Spec, node: Node, *, lived: int = 0) -> Node:
     if body is None:
         return node
     records = [node.seal(SELF, body)]
-    if clone_watch.is_cloned(host, node):  # Two records with the same counter are the proof.
+    if clone_watch.is_cloned(host, node):
+        # Two records with the same counter make every member warn about the clone.
         records.append(node.seal(SELF, replace(body, time=body.time + timedelta(seconds=1))))
     clone_watch.note(host, node, body, records)
     return store.merge_into(host, node, records)[0]
 
 
 def disk_age_in(node: Node, raw: bytes | None) -> int:
-    """Return the disk age in a record from another member, or 0 if this node did not sign it."""
+    """Return the disk age in another member's copy of this node's self record.
+
+    Returns 0 if the copy is missing, or if this node did not sign it.
+    """
     try:
         envelope = dsse.decode(raw or b"", max_bytes=KINDS[SELF].max_bytes)
         record = dsse.open_as(SelfRecord, envelope, SELF, node.key)

@@ -60,7 +60,7 @@ ETCD = _step("etcd", "local etcd", RunBy.ETCD_MEMBERS)
 ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS)
 ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS)
 SERVED = _step("served", "certificate in use", RunBy.ETCD_MEMBERS_AND_CLIENTS)
-# This step has no work. Programs expect it.
+# This step does nothing. It stays because programs that read the tend's JSON may expect its name.
 SUPERSEDED = _step("superseded", "old intermediate certificates", RunBy.ETCD_MEMBERS)
 
 # Certificates for others

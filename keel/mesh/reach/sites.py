@@ -37,7 +37,10 @@ class Site(Struct, frozen=True, kw_only=True):
 
 
 def public_addresses(topology: Topology, last_heard: Mapping[SigningKey, Endpoint]) -> Addresses:
-    """Return where each member is heard from. `last_heard` counts if nobody hears the member."""
+    """Return the public addresses from which each member's packets arrive.
+
+    For a member that no node hears now, the address is taken from `last_heard`.
+    """
     heard = defaultdict(list)
     for report in topology.reports.values():
         for path in report.values():

@@ -1,9 +1,10 @@
 """Tells the playbook, before its first change, whether the database can get a primary by itself.
 
 Standard input has JSON. `listing` is etcdctl's JSON with Patroni's keys, or is empty if they are
-unknown. `has_data` says for each host of the run whether it has the database, and `with_old_data`
-names those on which a repair keeps data. Patroni may be stopped on those hosts, so
-this program asks no server.
+unknown. `has_data` says for each host of this playbook run whether it has the database.
+`with_old_data` names the hosts on which a repair has put aside data that may have more commits.
+
+Patroni may be stopped on any of the hosts, so this program asks no server.
 """
 
 from __future__ import annotations
@@ -48,7 +49,8 @@ def stranded(
         host, value("config"), history=value("history") or [], failsafe=value("failsafe")
     )
     timelines = {name: members.get(name, {}).get("timeline") for name in available}
-    # Only Patroni's own election lets the last primary lead alone, and this key decides that.
+    # The last primary needs no other host only if Patroni itself elects it. Patroni does so unless
+    # its key `sync` names another leader.
     elects_last = known.last is not None and value("sync").get("leader") in (known.last.name, None)
     try:
         known.foresee(timelines, with_old_data=with_old_data, may_lead_alone=elects_last)

@@ -68,6 +68,8 @@ NO_CLUSTER = "the etcd cluster has not started yet"
 
 
 class ClusterSnapshot(Struct, frozen=True, kw_only=True):
+    """One observation of the cluster's members. It is unrelated to a snapshot of etcd's data."""
+
     etcd: member_list.MemberList
     answers: Answers
     view: ScaleView
@@ -84,7 +86,8 @@ def take_snapshot(state: State) -> ClusterSnapshot | Waiting:
     listed = member_list.addresses(etcd.members)
     queued = []
     if any(m.capable and m.address not in listed for m in node.view.members):
-        ready = _candidates(State(host, node), answers)  # A grant may have been revoked.
+        # Read the state again, because a certificate may have been revoked during the probes.
+        ready = _candidates(State(host, node), answers)
         queued = [candidate for candidate in ready if candidate.member.address not in listed]
     log = _update_log(host, members)
     view = ScaleView(members=members, line=learner_plan.in_order(queued, log), log=log)
@@ -141,6 +144,7 @@ def add_and_promote(state: State) -> StepResult:
             state = State(host, state.node)
         if not isinstance(result, str) or len(notes) >= MAX_STEPS:
             break
+    # While a change is in progress, the next pass starts in seconds instead of minutes.
     is_open = not isinstance(change, Waiting | None) or _learner_advances(view, host.clock.now())
     waiting = _save_queue(state, view, result if isinstance(result, Waiting) else None)
     if notes:
@@ -265,8 +269,9 @@ def replace_member(host: Host, node: Node, asker: Member, *, dry_run: bool) -> R
     with store.locked(host):
         log = files.load_learner_log(host)
         if learner_plan.former_id(log, asker.key) is None:
-            # The member was removed by hand, or a pass still saw it as a voter and forgot its old
-            # ID. Any ID in the record makes the member move its data aside.
+            # The log lacks the old ID if the member was removed by hand, or if a pass still saw
+            # the member as a voter. A random ID will do, because the member moves its data aside
+            # whenever its cluster record names a replaced ID.
             any_id = EtcdMemberId(int.from_bytes(host.random.bytes(8)))
             host.save(host.paths.learner_log, learner_plan.retire(log, asker.key, any_id))
         raw = cluster_record.sign(host, node, members, learner=asker.key)
@@ -284,10 +289,11 @@ def _readd(
         if isinstance(result, Waiting):
             return result
         if old.learner:
-            # The new learner must not inherit the old learner's time, or it would be removed early.
+            # Clear the old learner's timeout, or the new learner would be removed early.
             _update_log(host, [member for member in snapshot.view.members if member is not old])
     what = learner_plan.addition_of(asker.display)
-    if files.load_restored(host) is not None:  # A learner cannot start without a signed record.
+    # A signer that is catching up signs no cluster record, and a learner cannot start without one.
+    if files.load_restored(host) is not None:
         why = "the signer is new or was restored from a backup, and does not sign yet"
         return Waiting(what=what, waiting_for=node.name, why=why)
     learner = snapshot.view.learner

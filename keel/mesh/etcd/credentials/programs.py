@@ -1,6 +1,8 @@
 """Requests, installs and renews the certificates of this member's programs.
 
-keel keeps one note for each program. A function that changes a note needs the tend's lock.
+keel keeps one state file for each program, its note (`files.CredentialNote`). A function that
+changes a note needs the tend's lock. A program may also have a command, which the operator has
+given with --run, and which keel runs after the program's files have changed.
 
 Invariants:
 * (A1) The note says what is wanted, and every pass compares the files with the note. So the next
@@ -117,7 +119,8 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
             files.save_credential(host, name, note)
     if note.leaf is not None:
         _install(host, name, note.leaf, owner)
-        if not note.told:  # These are the program's first files, so no command has to run.
+        # `told` is the digest of the files that the program uses. Its first files need no command.
+        if not note.told:
             _mark_in_use(host, name, note)
     return waiting
 
@@ -170,7 +173,10 @@ def request_certificate(
 def _ask_to_sign(
     host: Host, node: Node, what: str, body: messages.SignCredential
 ) -> SignCredentialAnswer | Waiting:
-    """A restored signer may lack the grant of a member without etcd, which it never probes."""
+    """Ask for a certificate. A member without etcd that the signer does not know enrols again.
+
+    A restored signer learns of later grants by probing the members, but only those with etcd.
+    """
     try:
         return ask_signer(host, node, what, messages.SIGN, body, SignCredentialAnswer)
     except Refused as error:
@@ -201,7 +207,7 @@ def ask_signer(
     if signer is None:
         return Waiting(what=what, waiting_for="a signer", why=why_no_signer(state))
     if signer.key == node.key:
-        from keel.mesh.etcd.credentials import signing  # an idle status must stay cheap
+        from keel.mesh.etcd.credentials import signing  # deferred, to keep the status fast
 
         return cast("T", signing.answer(host, signer, body))
     try:

@@ -35,7 +35,7 @@ def webhook_fields(node: str, notices: Sequence[Notice]) -> dict[str, object]:
 
 
 def title(node: str, notices: Sequence[Notice]) -> str:
-    """The title has no foreign text."""
+    """The title quotes no other member or program, so it can stand outside the code block."""
     counts = Counter(map(_news_of, _worst_first(notices)))
     parts = (news if count == 1 else f"{news} ({count})" for news, count in counts.items())
     return f"keel on {node}: {', '.join(parts)}"
@@ -97,5 +97,5 @@ def _for_slack(text: str) -> str:
 
 
 def _size(text: str) -> int:
-    """No service counts more than this, however it counts characters."""
+    """Return the escaped text's length in bytes. No service counts more characters than that."""
     return len(_for_slack(text).encode())

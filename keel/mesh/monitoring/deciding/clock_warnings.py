@@ -38,7 +38,10 @@ def is_outvoted(mesh: MeshReport) -> bool:
 
 
 def is_proven_wrong(mesh: MeshReport) -> bool:
-    """Of two clocks that differ, either may be wrong."""
+    """Whether this node's clock is outvoted by at least two members.
+
+    A single member proves nothing, because either of the two clocks may be wrong.
+    """
     return is_outvoted(mesh) and len(_offsets(mesh)) > 1
 
 

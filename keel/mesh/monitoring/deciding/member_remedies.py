@@ -31,9 +31,11 @@ DO_NOT_SPLIT = "do not replace members that are running, because that splits the
 def replace_members(
     seen: Situation, keys: Collection[SigningKey], why: str = "", *options: str
 ) -> Remedy:
-    """Without a recovery key, the command may have to ask for votes or for the signer's keys.
+    """Advise `keel mesh replace` for these members, on the survivor that is best able to run it.
 
-    It may also have to ask for a path to a survivor, because a new signer must hear from most.
+    The command may print further steps for the operator. Without a recovery key, it may need votes
+    or the signer's keys. It may also need a path to another survivor, because a new signer must
+    hear from most members.
     """
     member = seen.replacer(keys)
     lacks_keys = seen.lacks_signer_keys(keys) and not options
@@ -51,7 +53,7 @@ def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remed
         return Remedy()
     why = FINISH if all(map(seen.successor, lost)) else ""
     return Remedy.of(
-        # Nodes that were replaced while they were offline see the same as the last survivors.
+        # If most members seem down, they may instead be running, and have replaced this node.
         DO_NOT_SPLIT if seen.are_most_down() else "",
         when(Case.LOST, seen.names(lost), replace_members(seen, lost | seen.removed_voters(), why)),
     )
@@ -63,7 +65,10 @@ def replace_if_keys_are_old(seen: Situation) -> Remedy:
 
 
 def remove_member(seen: Situation, member: Member) -> Remedy:
-    """On a member without the right, a plain `keel mesh remove` would only block."""
+    """Advise the removal on a member that has the right to remove `member`, or else by votes.
+
+    On any other node, a plain `keel mesh remove` would only disconnect `member` from that node.
+    """
     node, key = seen.node, member.key
     if remover := seen.remover(member):
         command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
@@ -77,10 +82,12 @@ def rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
     return Remedy.of(run("keel mesh invite", on=inviter), run("keel mesh join", on=member))
 
 
-def _way_back(silent: Sequence[str] = ()) -> Remedy:
-    """A join brings this node back, whatever it has missed, or reports that it was removed.
+def _rejoin_if_outdated(silent: Sequence[str] = ()) -> Remedy:
+    """Advise this node to join again if another member has a different list of members.
 
-    It comes before a reset, because a member that this node does not know may have newer data.
+    The join brings this node back, whatever it has missed, or reports that it was removed. Callers
+    put this advice before a replacement, which may reset etcd, because a member that this node does
+    not know may have newer data.
     """
     other, inviter = (silent[0], silent[0]) if len(silent) == 1 else (Place.ANOTHER, Place.THAT)
     cases = Remedy.of(
@@ -96,7 +103,10 @@ def _way_back(silent: Sequence[str] = ()) -> Remedy:
 
 
 def with_old_key_last(seen: Situation, remedy: Remedy) -> Remedy:
-    """The other members answer no packet with a WireGuard key that this node has since replaced."""
+    """Append the advice for a restored disk if this node has heard no member since its boot.
+
+    A backup may have a WireGuard key that this node replaced later. No member responds to that key.
+    """
     has_heard = any(one.silent_seconds is not None for one in seen.mesh.members)
     if seen.warning.code not in (Code.ALL_SILENT, Code.SITE_CUT_OFF) or has_heard:
         return remedy
@@ -110,7 +120,10 @@ def with_old_key_last(seen: Situation, remedy: Remedy) -> Remedy:
 
 
 def _if_all_behind_nat(mesh: MeshReport) -> Remedy:
-    """Such members keep a path until it breaks once, and then cannot find each other again."""
+    """Advise adding a public machine if all members are behind NAT.
+
+    Such members keep a path until it breaks once, and then cannot find each other again.
+    """
     elsewhere = [one.member.display for one in mesh.members if public(filter(None, [one.heard_at]))]
     if not elsewhere or any(public(member.endpoints) for member in mesh.node.view.members):
         return Remedy()
@@ -119,7 +132,10 @@ def _if_all_behind_nat(mesh: MeshReport) -> Remedy:
 
 
 def if_moved(mesh: MeshReport) -> Remedy:
-    """If several members are reachable, only the operator knows which of them has moved."""
+    """Advise what to do if a public machine has a new address.
+
+    If there are several such machines, only the operator knows which of them has moved.
+    """
     name = path_warnings.only_way_in(mesh)
     sync = run(f"keel mesh sync --at {name or 'NAME'}=ADDRESS:PORT", on=Place.EVERY_OTHER)
     return when(Case.MOVED, [name or Place.REACHABLE], sync)
@@ -191,7 +207,7 @@ def join_with_new_keys(seen: Situation) -> Remedy:
 
 
 def _how_to_remove(mesh: MeshReport, member: Member) -> str:
-    """Return the ways that can work. A plain `keel mesh remove` elsewhere would only block."""
+    """Say in words where and with which options `keel mesh remove` can remove the member."""
     spell = partial(commands.remove, mesh.node.view, member.key)
     remover = mesh.node.view.by_key(member.remover) if member.remover else None
     majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, member.key)
@@ -208,9 +224,10 @@ def _how_to_remove(mesh: MeshReport, member: Member) -> str:
 
 
 def ask_if_forgotten(seen: Situation) -> Remedy:
+    """Advise a node to which no member responds. It may have been removed while it was offline."""
     return Remedy.of(
         f"check this node's network first: {path_warnings.needs(seen.mesh)}",
-        _way_back(),
+        _rejoin_if_outdated(),
         if_moved(seen.mesh),
         _if_all_behind_nat(seen.mesh),
         replace_if_lost(seen),
@@ -225,7 +242,11 @@ def check_path(seen: Situation) -> Remedy:
 
 
 def examine_there(seen: Situation) -> Remedy:
-    """The way back to the source of a member's packets may be broken, while another way works."""
+    """Advise the doctor on a member whose packets arrive, but which does not respond.
+
+    WireGuard replies to the source of those packets. That path may be broken while another endpoint
+    of the member works.
+    """
     (report,) = seen.concerned()
     name = report.member.display
     current = report.peer.endpoint if report.peer else None
@@ -243,7 +264,10 @@ def look_there(seen: Situation) -> Remedy:
 
 
 def reconnect(seen: Situation) -> Remedy:
-    """The members that stay silent after this step are dead, and are replaced together."""
+    """Advise a member that has lost its relay to join again through a new relay.
+
+    The members that stay silent after that join are dead, and are replaced together.
+    """
     name = next(one.member.display for one in seen.concerned() if one in seen.stranded())
     relay = seen.new_relay()
     return Remedy.of(
@@ -284,10 +308,12 @@ def bring_relay_back(seen: Situation) -> Remedy:
 
 
 def start_or_replace(seen: Situation) -> Remedy:
-    """Several nodes that were removed while offline still reach each other.
+    """Advise checking the members that are down, and replacing them if they are lost.
 
-    They see no leader, unless they were most voters of a cluster that a reset has replaced. Then
-    the only sign is a member from which no packet has arrived since the boot.
+    Those members may instead have removed this node while it was offline. Nodes that were removed
+    together still reach each other, so only two signs remain. Usually their etcd has no leader. If
+    they were most voters of a cluster that a reset has replaced, they do elect a leader, and the
+    only sign is a member from which no packet has arrived since the boot.
     """
     long_silent = seen.long_silent()
     is_unheard = any(one.silent_seconds is None for one in seen.down())
@@ -297,7 +323,7 @@ def start_or_replace(seen: Situation) -> Remedy:
         "run `keel mesh etcd rotate-ca` to see the reason" if is_rotation else "",
         _first_checks(seen),
         if_moved(seen.mesh) if seen.is_alone() else "",
-        _way_back(long_silent) if may_be_outdated else "",
+        _rejoin_if_outdated(long_silent) if may_be_outdated else "",
         replace_if_lost(seen),
     )
 
@@ -322,6 +348,7 @@ def repair_name(seen: Situation) -> Remedy:
 
 
 def likely_name(seen: Situation) -> str:
+    """Return the advice for the likely causes of a host name that does not resolve."""
     name = seen.warning.subject
     return (
         f"check this node's name server, and that {name} is running and updates its DNS record."

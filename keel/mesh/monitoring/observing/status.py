@@ -51,11 +51,14 @@ def collect_all(state: State, failures: Failures | None = None) -> tuple[MeshRep
     query_etcd = cache(partial(etcd_status.ask_local, state.host))
     mesh = collect(state.host, state.spec, state, meanwhile=query_etcd)
     etcd = etcd_status.collect(state, mesh.etcd_roles, query_etcd(), mesh.units.etcd, failures)
-    return mesh, _without_excused_delivery(state.host, mesh, etcd)
+    return mesh, _without_outdated_alert_failure(state.host, mesh, etcd)
 
 
-def _without_excused_delivery(host: Host, mesh: MeshReport, etcd: EtcdReport) -> EtcdReport:
-    """The stored failure outlasts its cause by two passes (alerting.notify)."""
+def _without_outdated_alert_failure(host: Host, mesh: MeshReport, etcd: EtcdReport) -> EtcdReport:
+    """Leave out a failure to send alerts that is over, or that a past network outage explains.
+
+    The stored failure would otherwise be shown for two more passes (alerting.notify).
+    """
     others = etcd.failures_except_delivery
     if others == etcd.failures or not host.files.exists(host.paths.delivery_excused):
         return etcd
@@ -78,7 +81,7 @@ def collect(
     suspects = [m for m in answers if m not in responded and _was_heard(m, before, device)]
     second = broadcast.ping_again(host, node, suspects)
     answers.update(second.answers)
-    small = second.small_only
+    small = second.small_only  # The members that respond to small pings, but not to full-size ones.
     ended = host.clock.now()
     samples = liveness_file.update(host, device, answers).peers
     now = host.clock.monotonic()
@@ -180,7 +183,7 @@ def _survey(
 
 
 def _silent_members(host: Host, node: Node, device: WgDevice | None) -> list[Member]:
-    """Return the members that are silent for the path finder, or down by the last samples."""
+    """Return the members from which the path finder or the liveness samples show no packets."""
     if node.key in node.view.removed:
         return list(store.others(node))  # They have closed their tunnels.
     now = host.clock.monotonic()

@@ -24,7 +24,10 @@ NETWORK_ERRORS = frozenset({EtcdError.code, PeerError.code, NOT_SENT})
 
 
 def entry_of(code: str) -> Entry:
-    """The code of an error, or of an alert that another release has stored, has the defaults."""
+    """Return the code's entry, or a plain warning's entry if the catalog lacks the code.
+
+    The catalog lacks the codes of errors, and may lack that of an alert from another release.
+    """
     return CATALOG[Code(code)] if code in CATALOG else warning("{detail}")
 
 
@@ -56,7 +59,7 @@ def finding(
     remedy: str = "",
     text: str = "",
 ) -> Problem:
-    """`text` is for a code of the status, about which the doctor has found out more."""
+    """Return a finding of the doctor. `text` replaces the entry's text if the doctor knows more."""
     problem = warn(code, subject=subject, detail=detail, remedy=remedy)
     return replace(problem, origin=Origin.FINDING, evidence=evidence, text=text or problem.text)
 
