@@ -6,7 +6,6 @@ import pytest
 
 from keel.mesh.etcd.backup import snapshots
 from keel.ports import Completed
-from keel.ports.processes import Completed
 from tests.fakes.effects import Crash
 from tests.fakes.etcd import UNIT
 from tests.flow.commands import document, typed
