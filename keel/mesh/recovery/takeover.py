@@ -1,8 +1,8 @@
 """How `keel mesh replace` makes this node the signer: with a copy of the keys, or with a new root.
 
 Invariants:
-* (T1) A node that is behind another survivor takes over only with a new root, and only if it must
-  reset etcd. Its copy of the keys would bring back a replaced root.
+* (T1) If another survivor follows a newer signing record, this node takes over only with a new
+  root, and only if it must reset etcd. Its copy of the keys would bring back a replaced root.
 * (T2) A new root is created only if no reachable copy has the key of a root that this node can sign
   with. The new root replaces the other roots at once, because etcd may have no quorum.
 * This node removes the old signer with the recovery key before it publishes a new root. The members
@@ -29,7 +29,9 @@ from keel.remedy import run
 def check_behind(state: State, again: str, *, may_make_root: bool) -> bool:
     """Return whether a member that responds follows a newer signing record than this node (T1).
 
-    That is refused, unless this node may make a new root and has no record that it could follow.
+    Raises Refused instead of returning True, unless this node may make a new root and its roster
+    has no newer signing record that it could follow.
+
     `state` is the result of `succession.up_to_date`, and `again` is the operator's command.
     """
     epoch = signer.signer_epoch(state)

@@ -49,7 +49,8 @@ from keel.record_types import replace
 from keel.types import FormationId
 
 INSTALL_TIME = timedelta(minutes=1)
-"""A survivor that has received its record only saves a few files, and renames two directories."""
+"""How long a survivor may take to install its data after it has received its cluster record.
+It only saves a few files, and renames two directories."""
 
 
 def answer(request: Request) -> ResetAnswer:
@@ -96,9 +97,10 @@ def _publish(host: Host, node: Node, formation: FormationId, epoch: int) -> None
 
 
 def _needs_signing(state: State) -> bool:
-    """Whether a reset created the signer's cluster, and the signing root has not said so (Y5).
+    """Whether a reset created the signer's cluster, but the current root has not signed it (Y5).
 
-    The old record is not verified, because the new record repeats only the signer's own log.
+    The reset's existing record need not be verified, because the new record takes its content from
+    the signer's own log.
     """
     resets = state.node.roster.bodies(ResetRecord)
     if not resets or state.authority is None or has_ended(state):
@@ -115,7 +117,7 @@ def _sign_again(state: State) -> StepResult:
         log = current.bootstrap_log
         if log.formed is not None and _needs_signing(current):
             signing.require_signer(host)
-            # The roster would take a record with the same epoch for the record that it has.
+            # The epoch must rise, or the roster would drop the new record as a duplicate.
             host.save(host.paths.bootstrap_log, replace(log, epoch=log.epoch + 1))
             _publish(host, current.node, log.formed, log.epoch + 1)
     units.trigger_sync(host)
@@ -203,13 +205,13 @@ def _refuse_older(
     formation_of = {member.key: reply.formation for member, reply in answers.items()}
     formation_of[node.key] = files.load_cluster(host).formation
     resets = [a for a in log.formations if a.formation == log.formed and len(a.members) == 1]
-    founders = {a.members[0].key for a in resets if host.clock.now() < a.reserved + INSTALL_TIME}
+    installers = {a.members[0].key for a in resets if host.clock.now() < a.reserved + INSTALL_TIME}
     newer = [
         m.display
         for m in node.view.members
-        if m.key in formation_of and (m.key in founders or formation_of[m.key] == log.formed)
+        if m.key in formation_of and (m.key in installers or formation_of[m.key] == log.formed)
     ]
-    is_older = formation_of.get(survivor.key) != log.formed and survivor.key not in founders
+    is_older = formation_of.get(survivor.key) != log.formed and survivor.key not in installers
     if log.formed and newer and is_older:
         names = ", ".join(sorted(newer))
         raise Refused(
