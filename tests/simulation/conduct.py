@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from keel.errors import Exit
+from keel.mesh.etcd.local import disk_age
 from keel.unit_names import ETCD_UNIT
 from tests.fakes.etcd import Cluster
 from tests.flow.commands import typed
@@ -114,9 +115,7 @@ class Conduct:
 
     def _cluster_to_keep(self, machine, line):
         site = self._site
-        if (
-            self._needs_removed_voter() or site.clones.running()
-        ):  # A copy takes tunnels at any time.
+        if self._needs_unfit_voter() or site.clones.running():  # A copy takes tunnels at any time.
             return None
         if site.timeouts.slow and line.startswith("mesh etcd replace-ca-now"):
             return None  # Its plan stops writes until the members have the record of the new root.
@@ -128,15 +127,19 @@ class Conduct:
                 return None
         return site.serving_cluster()
 
-    def _needs_removed_voter(self):
-        """Such a quorum is not healthy. It ends as soon as any exchange spreads the removal."""
+    def _needs_unfit_voter(self):
+        """A quorum is not healthy if it needs a voter that is removed, or known to be restored.
+
+        It ends as soon as any exchange spreads the removal, or the restored voter's etcd stops.
+        """
         site, cluster = self._site, self._site.serving_cluster()
         if cluster is None:
             return False
         voters = [
             m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)
         ]
-        kept = set(voters).intersection(site.members())
+        members = set(voters).intersection(site.members())
+        kept = [m for m in members if not disk_age.is_restored(site.nodes[m].host, site.node_of(m))]
         return len(kept) < cluster.quorum() <= len(voters)
 
     def _start_etcd(self, node, start):
