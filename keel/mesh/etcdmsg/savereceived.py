@@ -86,6 +86,8 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     marker = files.ask_marker(host)
     replacing = wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
+    if marker is not None and _is_of_former_cluster(marker, cluster, checked.record):
+        cluster = etcdstate.give_up(cluster, marker.formation)
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
     if checked.statement.epoch > signer.signer_epoch(state):
@@ -95,6 +97,15 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     replaced = checked.record.replaces if replacing or not formed else None
     host.save(host.paths.etcd_cluster, apply_record(cluster, raw, replaced, marker))
     return checked
+
+
+def _is_of_former_cluster(marker: Marker, cluster: Cluster, record: etcdmsg.ClusterRecord) -> bool:
+    """Whether a running cluster adds this node, and the data is from another cluster.
+
+    The node has been in that other cluster, but its state was restored to a time before that.
+    """
+    is_added = cluster.stage is Stage.IDLE and record.state is etcdstate.RecordState.EXISTING
+    return is_added and marker.formation != record.formation
 
 
 def apply_record(

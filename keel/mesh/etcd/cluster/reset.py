@@ -242,7 +242,9 @@ def inspect_own_data(host: Host) -> LogAnswer:
         raise Refused(rule_names.RESET_NO_DATA, why, data_identity.REPLACED)
     log = salvage.inspect_data(host)
     # No voter has the ID 0. So the log of a restored disk is compared, but counts for no voter.
-    return replace(log, member=0) if disk_age.is_restored(host, store.require(host)) else log
+    has_old_state = etcdstate.is_behind(files.load_cluster(host), files.load_marker(host))
+    is_restored = has_old_state or disk_age.is_restored(host, store.require(host))
+    return replace(log, member=0) if is_restored else log
 
 
 def has_log(host: Host) -> bool:
