@@ -64,7 +64,7 @@ _CLAUSES = {
     Case.DATA_LOST: "the data of {names} is lost",
     Case.MOST_DATA_LOST: "the data of too many voters is lost, or was restored from a backup",
     Case.NO_NEWER_DISK: "there is no newer copy",
-    Case.OLD_KEY: "{names} was restored from a backup that lacks its newest keys",
+    Case.OLD_KEY: "{names} was restored from a backup or copied, and lacks its newest keys",
 }
 
 

@@ -106,7 +106,8 @@ class Knowledge:
         is_unknown = any(one and one.claimed != own.identity.wireguard.public for one in entries)
         is_signer = verified_signer(State(site.nodes[machine].host)) == own.key
         lacks_root = is_signer and not site.signs(machine)
-        return (is_unknown or lacks_root) and machine in site.disks.restored
+        is_restored = machine in site.disks.restored or site.clones.has_had_twin(machine)
+        return (is_unknown or lacks_root) and is_restored
 
     def _omits_source(self, machine):
         site = self._site
