@@ -85,6 +85,8 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
         replies = _sync_and_probe(host, members) if was_away else _probe(host, members)
         if not patient:
             return replies
+        if was_away and all(map(_timed_out, replies.values())):
+            replies = _probe(host, members)  # A narrow link may carry a probe, but no roster.
         replies = _wait_for_catch_up(host, replies, deadline)
         if rpc.bodies(replies):
             return replies
