@@ -15,6 +15,7 @@ Invariants:
 
 import contextlib
 from collections.abc import Collection, Iterable, Mapping
+from itertools import cycle
 
 from keel import rule_names
 from keel.errors import KeelError, PeerError, Refused
@@ -81,12 +82,12 @@ def _keep_proof(state: State, records: Iterable[bytes]) -> int:
 def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies:
     deadline = Deadline.after(host.clock, ASK_SECONDS)
     replies: Replies = {}
+    # A narrow link may carry a probe, but no roster. So every second round begins with the probe.
+    rounds = cycle((_sync_and_probe, _probe_and_sync) if was_away else (_probe,))
     while (members := store.others(store.require(host))) and not deadline.passed(host.clock):
-        replies = _sync_and_probe(host, members) if was_away else _probe(host, members)
+        replies = next(rounds)(host, members)
         if not patient:
             return replies
-        if was_away and all(map(_timed_out, replies.values())):
-            replies = _probe(host, members)  # A narrow link may carry a probe, but no roster.
         replies = _wait_for_catch_up(host, replies, deadline)
         if rpc.bodies(replies):
             return replies
@@ -106,6 +107,13 @@ def _sync_and_probe(host: Host, members: Collection[Member]) -> Replies:
     if late := [member for member in broadcast.answered(replies) if member.display in errors]:
         _exchange_rosters(host, late)
     return {**timeouts, **replies}
+
+
+def _probe_and_sync(host: Host, members: Collection[Member]) -> Replies:
+    replies = _probe(host, members)
+    if answered := broadcast.answered(replies):
+        _exchange_rosters(host, answered)
+    return replies
 
 
 def _exchange_rosters(host: Host, members: Collection[Member]) -> Mapping[str, KeelError]:
