@@ -10,8 +10,9 @@ Invariants:
   record, which also ends its request.
 * A member that has missed a record gets the current one. That record is signed again if it has
   expired, or if the signer or the roots have changed, because the member would reject it.
-* No record is signed for a learner that lacks the trusted roots. The learner would reject each
-  record, and each record changes the signer's files, which the members then fetch again.
+* No record is signed for a learner that lacks the trusted roots, or has a pending network change.
+  The learner would reject each record, and each record changes the signer's files, which the
+  members then fetch again.
 * (D2) The record of the signer's own replacement is sent to nobody. A member that has not recorded
   its first leader yet would take that record for its own replacement, and move its data aside.
 """
@@ -60,6 +61,7 @@ def spread(state: State, listed: Members, answers: Answers) -> tuple[str, ...]:
             and not answer.replacing  # That member fetches the record itself.
             # The learner would reject the record.
             and answer.root in bundle.fingerprints(state.roots)
+            and not answer.window_open
         }
     messages = {member: TakeRecord(record=raw) for member, raw in records.items()}
     return bootstrap.send(host, node, messages) if messages else ()
