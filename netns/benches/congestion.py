@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -34,6 +35,8 @@ REFERENCES = {CUBIC: "cubic", BBR: "bbr"}
 KEEL_DATA = "/var/lib/keel-etcd/data"
 DATABASE_BYTES = 30_000_000
 COPY_SECONDS, WRITE_SECONDS = 40, 20
+SETTLE_SECONDS = 15
+"""BBR keeps the fast link's round trip for ten seconds, and sends too little until then."""
 COPY_GOAL, WRITES_GOAL = 15, 5
 LONG_LINK = parse_quality("125ms,0ms,0%")
 UPLINK_BYTES, UPLINK_BUFFER_SECONDS = 250_000, 0.05
@@ -68,6 +71,7 @@ def gains(lab: Lab, rounds: int, out: Say) -> list[Row]:
         leader = leader_of(lab, VOTERS)
         set_links(lab, STANDARD)
         out(f"link {STANDARD}: {measure_link(lab, VOTERS)}")
+        time.sleep(SETTLE_SECONDS)
         writes = load.write(lab, leader, clients=32, size=10_000, seconds=WRITE_SECONDS)
         set_links(lab, SHORT)
         load.fill(lab, leader, DATABASE_BYTES)
