@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from keel.errors import SpecError
-from keel.spec.parse import parse_spec, render_spec
+from keel.spec.parse import as_document, parse_spec, render_spec
 from keel.spec.recipient import Format, format_for
 
 pytestmark = pytest.mark.programs
@@ -58,7 +58,7 @@ def test_age_encrypts_to_a_key_that_is_accepted(keys, name):
     spec = spec_with(keys[name])
     assert format_for(spec.backup.recipient) is Format.AGE
     assert "BEGIN AGE" in run("age", "--armor", "--recipient", spec.backup.recipient)
-    assert parse_spec(render_spec(spec).encode()) == spec
+    assert as_document(parse_spec(render_spec(spec).encode())) == as_document(spec)
 
 
 def test_other_spellings_give_the_same_key(keys):
