@@ -64,7 +64,8 @@ def test_every_hint_finishes_the_replacement_of_the_old_machine(tmp_path):
     assert_recovered(world, "bcx")
     status, out, (_, new_root, hint) = typed(world, "b", f"mesh replace {old_name(world)}")
     assert "the old a's disk, which has etcd's root key" in new_root
-    assert commands(new_root)[1:] == ["mesh etcd replace-ca-now --confirm b --follow"]
+    assert commands(new_root) == ["mesh etcd rotate-ca start --follow"]
+    assert "After a theft, follow" in new_root
     assert (status, out, commands(hint)) == (0, "Nothing to do.", ["mesh etcd signer move a"])
 
 
