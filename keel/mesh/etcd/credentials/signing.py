@@ -74,10 +74,11 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     own_name = member.name if node.view.has_own_name(member) else ""
     hosts = [] if name else profile.server_names(node.mesh, own_name, in_domain=True)
     # After a lost answer, send the same certificate again. Only the newest certificate qualifies,
-    # because a rotation judges a program by that certificate.
+    # because a rotation judges a program by that certificate. A clock that was ahead may have
+    # signed a certificate that is not valid yet.
     for line in [line for line in valid if line.name == name][-1:]:
         same = (line.csr_key, line.generation) == (key, generation)
-        is_recent = same and now - line.time < RESEND_FOR
+        is_recent = same and timedelta() <= now - line.time < RESEND_FOR
         if is_recent and line.credential and _dns_names(line.credential) == hosts:
             return line.credential
     if any(
@@ -124,6 +125,8 @@ def sign(host: Host, member: Member, name: str | None, request: bytes) -> bytes:
     )
     line = line_of(Event.CREDENTIAL, certificate, member.address, member.key, now, name)
     files.append_grant(host, line)
+    if node.view.recovery_key is not None:
+        units.trigger_tend(host)  # to give the other members the new ledger
     return certs.der(certificate)
 
 
@@ -209,9 +212,6 @@ def answer(host: Host, member: Member, body: object) -> object:
         case messages.SignCredential():
             with store.locked(host):
                 certificate = sign(host, member, body.name, body.request)
-                has_recovery_key = store.require(host).view.recovery_key is not None
-            if has_recovery_key:
-                units.trigger_tend(host)  # to give the other members the new ledger
             return messages.SignCredentialAnswer(certificate=certificate)
         case messages.RevokeCredential():
             with store.locked(host):
