@@ -1,4 +1,4 @@
-"""The signer notes that its files went back in time, so that the ledger may lack certificates.
+"""The signer notes that its ledger may lack certificates, after a restore or beside a clone.
 
 Only a certificate's serial can be revoked. A member shows the signer its newest certificates in a
 catch-up, and all certificates of a program in a revocation. But a removed member shows nothing, and
