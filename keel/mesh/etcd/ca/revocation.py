@@ -5,8 +5,8 @@ Invariants:
      an interrupted revocation.
 (V2) A new CRL lists what the ledger revokes and what any valid CRL on this node lists. So it keeps
      the revocations of earlier signers. Its number is above the number of all those CRLs.
-(V3) An entry leaves the CRL only 30 days after its certificate expired, and only by a time that
-     other members' clocks confirmed.
+(V3) An entry leaves the CRL only 30 days after its certificate expired, both by this node's clock
+     and by a time that other members' clocks confirmed.
 (V4) Revoking a member covers all its certificates under every root, including those of its
      programs.
 (V5) Another member can have a member revoked only by a removal that counts for all members. The
@@ -143,8 +143,10 @@ def issue(
 def _entries(state: State) -> list[Revoked]:
     """Return the entries that the CRL must list (V2, V3)."""
     ledger = state.ledger
-    confirmed = state.highest_time
-    expired = expired_serials(ledger, confirmed.time - KEEP_EXPIRED) if confirmed else frozenset()
+    expired: frozenset[Serial] = frozenset()
+    if confirmed := state.highest_time:  # Clocks that were ahead may have confirmed that time.
+        now = min(confirmed.time, state.host.clock.now())
+        expired = expired_serials(ledger, now - KEEP_EXPIRED)
     entries = unite(ledger.revoked.values(), *(crl.revoked for crl in _known_crls(state)))
     return [entry for entry in entries if entry.serial not in expired]
 
