@@ -7,6 +7,8 @@ tunnel to the original, because its router drops the packets from the copy's add
 
 from functools import partial
 
+from keel.types import RELAY_NETWORK
+
 
 def plug_card(node, mac):
     """A hypervisor gives a copied machine another MAC address."""
@@ -62,14 +64,16 @@ class Clones:
             self.take_tunnels(copy if self._turn % 2 else self.originals[copy])
 
     def _has_lost_tunnel(self, machine, peer):
-        """A twin takes no tunnel if it is off, has another key by now, or lacks that peer."""
+        """A twin takes no tunnel if it is off, has another key by now, or lacks that peer's
+        present address."""
         if machine not in (self._displaced if self._site.is_public(peer) else self.originals):
             return False
         nodes = self._site.nodes
         own, wanted = _keys(nodes[machine]), _keys(nodes[peer])
         twins = (node for name, node in nodes.items() if name != machine)
         devices = (device for twin in twins for device in twin.wireguard.devices.values())
-        return any(one.key in own and not wanted.isdisjoint(one.peers) for one in devices)
+        entries = (one.peers.get(key) for one in devices if one.key in own for key in wanted)
+        return any(_may_lead_to(entry, nodes[peer]) for entry in entries if entry)
 
     def _are_apart(self, one, other):
         are_twins = self.originals.get(one, one) == self.originals.get(other, other)
@@ -81,6 +85,11 @@ class Clones:
     def _reaches(self, reaches, one, other):
         is_apart = self._are_apart(one.node.name, other.node.name)
         return (one is other or not is_apart) and reaches(one, other)
+
+
+def _may_lead_to(entry, node):
+    host = entry.endpoint and entry.endpoint.host
+    return host in (None, node.outside) or host in RELAY_NETWORK
 
 
 def _keys(node):
