@@ -362,10 +362,18 @@ def choose_namesake(seen: Situation) -> Remedy:
     finish = replace_members(seen, [old.key], FINISH)
     return Remedy.of(
         when(Case.UNWANTED, [old.display], f"switch {old.display} off", finish),
-        when(Case.UNWANTED, [new.display], run(LEAVE, on=seen.place_of(new))),
+        when(Case.UNWANTED, [new.display], _leave(seen, new)),
         "otherwise refer to these two members by address in commands. To rename a member, change"
         " node.name in its spec before it joins again",
     )
+
+
+def _leave(seen: Situation, member: Member) -> Remedy:
+    """The signer cannot leave until another member signs."""
+    place = seen.place_of(member)
+    heir = seen.replacer([member.key]) if member.key == seen.etcd.signer_key else None
+    move = run(f"keel mesh etcd signer move {heir.display}", on=place) if heir else ""
+    return Remedy.of(move, run(LEAVE, on=place))
 
 
 def remove_or_unblock(seen: Situation) -> Remedy:
