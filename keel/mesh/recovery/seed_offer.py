@@ -10,10 +10,11 @@ Invariants:
 
 from msgspec import Struct
 
+from keel.errors import PeerError
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.membership.records import RECOVERY_SEED
-from keel.mesh.node import store
+from keel.mesh.node import catch_up, store
 from keel.mesh.node.store import Node
 from keel.mesh.recovery import files
 from keel.ports import Host
@@ -35,10 +36,20 @@ class Received(Struct, frozen=True):
 
 
 def send(host: Host, node: Node, seed: bytes) -> None:
-    """Offer the encrypted seed to the other members. An offline member fetches the file later."""
-    members = store.others(node)
-    offer = Offer(seed=seed)
-    rpc.poll(host, node, members, offer, RECOVERY_SEED, Received, timeout_seconds=files.ASK_SECONDS)
+    """Offer the encrypted seed to the other members. An offline member fetches the file later.
+
+    Raise PeerError if no member has taken the seed, and one has refused it, as for a wrong clock.
+    That member would still accept the record.
+    """
+    offers = dict.fromkeys(store.others(node), Offer(seed=seed))
+    replies = rpc.call_all(
+        host, node, offers, RECOVERY_SEED, Received, timeout_seconds=files.ASK_SECONDS
+    )
+    errors = [reply for reply in replies.values() if isinstance(reply, PeerError)]
+    if not rpc.bodies(replies):
+        for reply in errors:
+            if reply.signed_at is not None and not catch_up.is_catching_up(reply):
+                raise reply
 
 
 def answer(request: Request) -> Received:
