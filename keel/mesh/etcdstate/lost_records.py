@@ -9,7 +9,7 @@ The notes are in the log of bootstraps, because that file follows the ledger to 
 """
 
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from keel.mesh.etcdpki import INTERMEDIATE_LIFE
 from keel.mesh.etcdpki.crls import Reason
@@ -17,6 +17,7 @@ from keel.mesh.etcdpki.profile import BACKDATED
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.bootstraps import LostRecords
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import SigningKey
@@ -49,8 +50,22 @@ def current(state: State) -> Iterator[LostRecords]:
 
 def affects_revocation(state: State, loss: LostRecords) -> bool:
     """Whether a removed member, or a program of the restored machine, was revoked after `loss`."""
-    return any(
+    since = loss.noticed - SAME_EVENT
+    return _has_missed_member(state, since) or any(
         line.ed25519 == loss.signer or line.ed25519 in state.node.view.removed
         for line in state.ledger.lines
-        if line.reason is Reason.CESSATION and line.time > loss.noticed - SAME_EVENT
+        if line.reason is Reason.CESSATION and line.time > since
+    )
+
+
+def _has_missed_member(state: State, since: datetime) -> bool:
+    """Whether the ledger may have lost all lines of a removed member, which then gets no line for
+    its revocation either. Such a member was removed after the last line from before `since`."""
+    lines, node = state.ledger.lines, state.node
+    complete_until = max((line.time for line in lines if line.time < since), default=since)
+    unknown = node.view.removed.keys() - {line.ed25519 for line in lines}
+    removals = (node.roster.entries[one].body for key in unknown for one in node.view.removed[key])
+    return any(
+        isinstance(body, Removal | KeyRemoval | Vote) and body.time > complete_until
+        for body in removals
     )

@@ -25,6 +25,7 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.records import HEALTH, REACH
 from keel.mesh.node import catch_up, last_pass, self_record, store, units
 from keel.mesh.node.store import Node
+from keel.mesh.reconcile import received
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
 from keel.record_types import public_record
@@ -118,7 +119,7 @@ def _handle(
             return _hello(host, spec, handlers, sender, body)
         if isinstance(body, RosterRequest):
             if body.records:
-                node, _ = merge_records(host, spec, body.records, sender)
+                node, _ = received.merge(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
         # The answers to REACH and HEALTH do not depend on an up-to-date roster. A request to itself

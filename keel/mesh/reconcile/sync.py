@@ -38,6 +38,7 @@ from keel.mesh.node.store import Node, others
 from keel.mesh.node.units import listens, start_channel, trigger_tend
 from keel.mesh.reach import address_updates, host_names, renumbering
 from keel.mesh.reach.endpoints import direct_endpoints
+from keel.mesh.reconcile import received
 from keel.mesh.wireguard import commit_confirm, tunnel, wgconf
 from keel.outcome import Done, Incomplete, Plan, Row
 from keel.ports import Deadline, Host, WgDevice, WgPeer, WgPeerState
@@ -352,7 +353,7 @@ def exchange_rosters(
                 continue
             new: tuple[RecordHash, ...] = ()
             if answer.body.records:
-                node, new = tunnel.merge_records(host, spec, answer.body.records)
+                node, new = received.merge(host, spec, answer.body.records)
             known.update(new)
             learned[member.display] += len(new)
             if request := exchange.next_request(node.roster, answer.body):

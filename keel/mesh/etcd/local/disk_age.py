@@ -52,10 +52,8 @@ def _has_old_state(host: Host, node: Node | None, remembered: int = 0) -> bool:
 
 
 def _note_lost_records(host: Host, node: Node) -> None:
-    """Record that the signer's ledger may lack certificates: those from before a restore, or those
-    that a clone has signed. The caller holds the lock."""
-    is_incomplete = _has_old_state(host, node) or clone_watch.is_cloned(host, node)
-    if is_incomplete and State(host, node).authority is not None:
+    """Record that a restored signer's ledger may lack certificates. The caller holds the lock."""
+    if _has_old_state(host, node) and State(host, node).authority is not None:
         lost_records.note(host, node.key)
 
 
@@ -74,14 +72,13 @@ def count_disk_age(state: State) -> StepResult:
     The step also saves the machine's identity and etcd's member ID, which the guard compares too.
     """
     host, node = state.host, state.node
-    is_old, has_clone = is_restored(host, node), clone_watch.is_cloned(host, node)
-    if is_old or has_clone:
+    if is_restored(host, node):
         with store.locked(host):
             _note_lost_records(host, node)
-    if is_old:
         return nothing("the age of a restored disk is not counted")
     start = loaded.invocation if (loaded := in_use.loaded_settings(host)) else ""
     # A copy that takes over after this machine has stopped must show a lower count.
+    has_clone = clone_watch.is_cloned(host, node)
     counted = _counted_lately(host, start) and not has_clone
     if counted and _is_published(host, node) and not _lacks_notes(state):
         return nothing("the disk age was counted less than an hour ago")
