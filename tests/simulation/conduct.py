@@ -80,6 +80,7 @@ class Conduct:
             path: _content(path)
             for path in (node.paths.pending_change, node.paths.etcd_proxy_drop_in)
         }
+        unconfirmed = self._with_pending_change() - {machine}
         with self._acting(command):
             yield command
         if kill is not None and kill.has_struck:
@@ -98,6 +99,8 @@ class Conduct:
             for where, effect in command.effects
             if where != machine or not effect.endswith(restored)
         ]
+        overdue = unconfirmed - self._with_pending_change()  # Their time ended during the command.
+        command.effects = [effect for effect in command.effects if effect[0] not in overdue]
         if continues_join:
             command.effects = [effect for effect in command.effects if effect[0] != machine]
         if command.status == Exit.REFUSED and (changes := self._changes(command, records)):
@@ -106,6 +109,10 @@ class Conduct:
             cache = str(node.paths.spec_cache.relative_to(node.root))
             if changes := [one for one in self._changes(command, records) if cache not in one]:
                 raise command.fault("apply has changed what diff did not show", "\n".join(changes))
+
+    def _with_pending_change(self):
+        nodes = self._site.nodes
+        return {machine for machine in nodes if nodes[machine].paths.pending_change.exists()}
 
     def check_quorum(self):
         """Judge the last command, together with the passes that it has started."""

@@ -186,6 +186,8 @@ class Follower:
             hint = hints.in_text(result.hint, attempt.line, is_foreign=is_foreign)
         if "while it waits, run `keel mesh sync --at" in result.hint:
             self._site.clock.after(WAIT_SECONDS, lambda: self._announce_port(attempt.machine))
+        if result.hint.startswith("free some disk space"):
+            self._by_hand(attempt.machine, "df -h")
         if result.document.get("tokens"):
             self.joins.use_tokens()
         if self._depth < MAX_DEPTH:
@@ -230,7 +232,10 @@ class Follower:
     def _after_failed_join(self, machine, result):
         """The other hints of a join ask for a new token, which the next turn brings."""
         hint = hints.in_data(result.document) or hints.in_text(result.hint)
-        if result.rule != "inviter-removed":
+        if result.rule == "join-claimed":  # The operator has given up the other machine.
+            cancellations = (advice for advice in hint if "--cancel" in advice.line)
+            hint = [replace(advice, places=(Place.EVERY_OTHER,)) for advice in cancellations]
+        elif result.rule != "inviter-removed":
             hint = [advice for advice in hint if advice.line.startswith("mesh leave")]
         self.follow(machine, hint)
 

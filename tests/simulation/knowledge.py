@@ -104,8 +104,8 @@ class Knowledge:
         own = site.node_of(machine)
         entries = (site.node_of(other).view.by_key(own.key) for other in site.running_members())
         is_unknown = any(one and one.claimed != own.identity.wireguard.public for one in entries)
-        is_signer = verified_signer(State(site.nodes[machine].host)) == own.key
-        lacks_root = is_signer and not site.signs(machine)
+        signers = (verified_signer(State(site.nodes[one].host)) for one in site.running_members())
+        lacks_root = own.key in signers and not site.signs(machine)
         is_restored = machine in site.disks.restored or site.clones.has_had_twin(machine)
         return (is_unknown or lacks_root) and is_restored
 

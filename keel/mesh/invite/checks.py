@@ -121,7 +121,7 @@ def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused 
         return Refused(
             "join-claimed",
             f"{_claimant(claim, key)} has already started to join with this invite",
-            "if that was a discarded join of the same machine, run `keel mesh invite --cancel"
+            "if that join was discarded or will never finish, run `keel mesh invite --cancel"
             f" {invite.invite}` on the inviter. In any case, {NEW_INVITE}",
         )
     return None

@@ -147,7 +147,7 @@ def test_a_claim_of_a_discarded_join_is_refused_with_the_command_that_cancels_it
     joiner.discard_pending(world.host("b"), world.spec("b"))
     refusal = refuse(world, "b", token)
     assert refusal.rule == "join-claimed"
-    assert "if that was a discarded join of the same machine" in refusal.remedy()
+    assert "if that join was discarded or will never finish" in refusal.remedy()
     end = f"keel mesh invite --cancel {token.invite}"
     assert f"`{end}`" in refusal.remedy()
     another = refuse(world, "b", world.invite("a"))

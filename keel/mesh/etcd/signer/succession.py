@@ -20,6 +20,7 @@ from msgspec import Struct
 from keel import rule_names
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.channel import rpc
+from keel.mesh.etcd.ca.signing import key_missing
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
 from keel.mesh.etcdmsg import Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import bundle, certs
@@ -177,6 +178,9 @@ def unconfirmed(state: State) -> Refused | None:
     successor = None if signer.lost(state) is None else claimant(state)
     if successor is None:
         return None
+    if successor.key == state.node.key:  # The disk is from before this node's own takeover.
+        newest = [record.body for record in published(state.node) if record.of_member][-1]
+        return key_missing(state.node, newest.signs)
     name = successor.display
     return Refused(
         rule_names.SIGNER_NEWER,

@@ -60,8 +60,10 @@ def replace_if_lost(seen: Situation, also: Collection[SigningKey] = ()) -> Remed
 
 
 def replace_if_keys_are_old(seen: Situation) -> Remedy:
-    name = seen.node.name
-    return when(Case.OLD_KEY, [name], f"switch {name} off", replace_members(seen, [seen.node.key]))
+    name, keys = seen.node.name, [seen.node.key]
+    is_only_member = len(seen.node.view.members) == 1
+    invite = run("keel mesh invite", "to add another member") if is_only_member else ""
+    return when(Case.OLD_KEY, [name], invite, f"switch {name} off", replace_members(seen, keys))
 
 
 def remove_member(seen: Situation, member: Member) -> Remedy:
