@@ -487,11 +487,19 @@ class FakeEtcd:
             return one is other
         if one is other:
             return True
-        return self.net.connected(one.node, other.address) and one.knows(other) and other.knows(one)
+        return self._connects(one.node, other) and one.knows(other) and other.knows(one)
+
+    def _connects(self, node: FakeNode, process: Process) -> bool:
+        is_apart = self.are_apart(node.name, process.node.name)
+        return not is_apart and self.net.connected(node, process.address)
+
+    def are_apart(self, _one: str, _other: str) -> bool:
+        """Whether a copy of a machine has the tunnel between these two. See simulation/clones.py."""
+        return False
 
     def _answers(self, node: FakeNode, cluster: Cluster) -> bool:
         return any(
-            process.cluster is cluster and self.net.connected(node, process.address)
+            process.cluster is cluster and self._connects(node, process)
             for process in self.processes.values()
         )
 

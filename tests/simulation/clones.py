@@ -31,7 +31,7 @@ class Clones:
         if not self.originals:
             net, etcd = site.world.net, site.world.etcd
             net.is_cut = partial(self._is_cut, net.is_cut)
-            etcd.reaches = partial(self._reaches, etcd.reaches)
+            etcd.are_apart = self._are_apart
         copy = site.new_machine()
         self.originals[copy] = original
         site.dead.add(copy)  # The operator does not count on this machine.
@@ -76,15 +76,13 @@ class Clones:
         return any(_may_lead_to(entry, nodes[peer]) for entry in entries if entry)
 
     def _are_apart(self, one, other):
+        if one == other:
+            return False
         are_twins = self.originals.get(one, one) == self.originals.get(other, other)
         return are_twins or self._has_lost_tunnel(one, other) or self._has_lost_tunnel(other, one)
 
     def _is_cut(self, is_cut, one, other):
-        return is_cut(one, other) or (one != other and self._are_apart(one, other))
-
-    def _reaches(self, reaches, one, other):
-        is_apart = self._are_apart(one.node.name, other.node.name)
-        return (one is other or not is_apart) and reaches(one, other)
+        return is_cut(one, other) or self._are_apart(one, other)
 
 
 def _may_lead_to(entry, node):
