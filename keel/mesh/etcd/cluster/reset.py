@@ -44,7 +44,7 @@ from keel.mesh.etcd.local import (
     service as local_etcd,
     status as local_status,
 )
-from keel.mesh.etcdmsg import Ask, savereceived, verifygrants
+from keel.mesh.etcdmsg import Ask, ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
@@ -123,7 +123,7 @@ def survey(
     state = assumed or State(host, node)
     answers = health_probe.answers_in(state, replies)
     leaders = member_list.with_leader(host, node, answers)
-    listed = [m for m in node.view.members if m.address in record.members or m == me]
+    listed = _possible_voters(host, node, record, answers)
     logs = {} if leaders else _read_logs(host, node, me, [m for m in listed if m in answers])
     answering = (me, *answers)
     states = {m: "dead" if m in gone else "answers" if m in answering else "silent" for m in listed}
@@ -148,6 +148,21 @@ def survey(
         for m in listed
     )
     return Survey(states=states, logs=logs, plan=Plan.of(SAVE, sign, SWITCH, *add))
+
+
+def _possible_voters(
+    host: Host, node: Node, record: ClusterRecord, answers: health_probe.Answers
+) -> list[Member]:
+    """An outdated record lacks the members that have joined since, which may have the newest log."""
+    has_newer = any(answer.epoch > record.epoch for answer in answers.values())
+    is_outdated = has_newer or disk_age.is_restored(host, node)
+    return [
+        member
+        for member in node.view.members
+        if member.address in record.members
+        or member.key == node.key
+        or (is_outdated and member.capable)
+    ]
 
 
 def _no_cluster(host: Host) -> Refused:
