@@ -32,6 +32,8 @@ from keel.mesh.etcd.local import data_copy, in_use, work
 from keel.mesh.etcd.local.copy_progress import how_to_end
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, how_to_raise, percent
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured
+from keel.mesh.etcdstate.signer import verified_signer
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
@@ -234,7 +236,10 @@ def _refuse_down(host: Host, node: Node, down: Mapping[IPv6Address, str]) -> Non
         peer = node.view.by_address(address) if address != node.address else None
         if peer and not broadcast.answered(broadcast.ping(host, node, [peer])):
             remedy = f"check that {name} is running and online, then try again"
-            removal = when(Case.LOST, [name], run(commands.remove(node.view, peer.key)))
+            command = commands.remove(node.view, peer.key)
+            if peer.key == verified_signer(State(host, node)):  # The mesh needs a new signer too.
+                command = commands.replace(node.view, [peer.key])
+            removal = when(Case.LOST, [name], run(command))
             if_lost = in_manual("member-down in docs/trouble.md", removal)
         raise Refused("space-unhealthy", summary, Remedy.of(remedy, if_lost))
 
