@@ -8,6 +8,7 @@ import functools
 from datetime import timedelta
 
 from keel.mesh.etcdpki import parse_credential
+from keel.entrypoints.composition_root import newest_client_files
 from keel.types import Secret
 
 UNITS = {"m": timedelta(minutes=1), "d": timedelta(days=1), "y": timedelta(days=365)}
@@ -37,6 +38,13 @@ class Clocks:
         """A node's member certificate stands for its other leaves, which are issued with it."""
         return not self._has_been_wrong or (_accepts(one, other) and _accepts(other, one))
 
+    def allows_request(self, caller, server):
+        """keel shows its newest certificate, even if its own etcd has an older one."""
+        if not self._has_been_wrong:
+            return True
+        newest = newest_client_files(caller.host).member
+        return _accepts(caller, server) and _is_valid(newest, server)
+
     def _reaches(self, reaches, one, other):
         pair = frozenset((one, other))
         is_known = one is other or pair in self._connections
@@ -48,7 +56,10 @@ class Clocks:
 
 
 def _accepts(judge, node):
-    file = node.paths.etcd_config / "member.pem"
+    return _is_valid(node.paths.etcd_config / "member.pem", judge)
+
+
+def _is_valid(file, judge):
     if not file.exists():
         return True
     start, end = _validity(file.read_bytes())

@@ -135,9 +135,10 @@ class Conduct:
         return site.serving_cluster()
 
     def _needs_unfit_voter(self):
-        """A quorum is not healthy if it needs a voter that is removed, or known to be restored.
+        """A quorum is not healthy if it needs a voter that is removed, known to be restored, or
+        in an interrupted `rotate-key`.
 
-        It ends as soon as any exchange spreads the removal, or the restored voter's etcd stops.
+        It ends as soon as any exchange spreads the removal or the key, or the voter's etcd stops.
         """
         site, cluster = self._site, self._site.serving_cluster()
         if cluster is None:
@@ -145,7 +146,7 @@ class Conduct:
         voters = [
             m for m in site.nodes if site.served_cluster(m) is cluster and site.writes.votes(m)
         ]
-        members = set(voters).intersection(site.members())
+        members = [m for m in site.members() if m in voters and not site.node_of(m).key_rotation]
         kept = [m for m in members if not disk_age.is_restored(site.nodes[m].host, site.node_of(m))]
         return len(kept) < cluster.quorum() <= len(voters)
 

@@ -39,6 +39,7 @@ READS_ONLY = re.compile(
 )
 FOR_ANOTHER_CASE = re.compile(
     r"--revoke|network undo|rotate-ca rollback|--discard-pending|mesh join|etcd restore /"
+    r"|mesh create"
 )
 """Texts offer these commands for an operator who has changed their mind, or who has a token."""
 LEAVE_AND_RETURN = re.compile(

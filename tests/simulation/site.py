@@ -332,6 +332,7 @@ class Site:
 
     def run_kicked(self):
         """Run the passes that commands, messages and other passes have started."""
+        began = self.clock.monotonic()
         for _ in range(MAX_KICKS):
             self.writes.save_logs()
             kicks, self.world.kicks = self.world.kicks, []
@@ -341,7 +342,8 @@ class Site:
                 kick()
         else:
             passes = sorted({kick.args[1].__name__ for kick in self.world.kicks})
-            if not self.timeouts.slow:  # A sync that always times out is no faster than its timer.
+            # Passes that wait for timeouts are no faster than their timer.
+            if self.clock.monotonic() - began < MAX_KICKS * TIMER_SECONDS[FAST_TIMER]:
                 raise Fault("passes keep starting each other", ", ".join(passes))
         for machine, error in self.world.refused:
             if isinstance(error, Internal):

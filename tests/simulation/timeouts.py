@@ -87,6 +87,11 @@ class Gateway(FakeGateway):
         self._carry_metrics(timeout_seconds)
         return super().transfers(timeout_seconds=timeout_seconds)
 
+    def promote(self, member_id):
+        """The voters' logs have the change, even if the quorum ends right after it."""
+        super().promote(member_id)
+        self._site.writes.save_logs()
+
     def _carry_metrics(self, timeout_seconds):
         server = self._site.world.net.owner_of(self._address)
         if self._address == LOCALHOST or server in (None, self._caller):
@@ -97,7 +102,7 @@ class Gateway(FakeGateway):
 
     def _reached(self, timeout_seconds):
         process = super()._reached(timeout_seconds)
-        if not self._site.clocks.allows_handshake(self._caller, process.node):
+        if not self._site.clocks.allows_request(self._caller, process.node):
             self._fail(GrpcCode.UNAVAILABLE, "certificate has expired or is not yet valid", 0)
         if self._site.timeouts.strikes(f"etcd from {self._caller.name} to {process.node.name}"):
             self._time_out(timeout_seconds)

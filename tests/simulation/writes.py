@@ -201,16 +201,17 @@ class Writes:
         if process is None or not (data / LOG).parent.exists():
             return
         cluster = process.cluster
-        progress = (cluster, process.member, cluster.term, cluster.index)
+        voters = [voter.id for voter in cluster.voters()]
+        progress = (cluster, process.member, cluster.term, cluster.index, voters)
         is_current = self.logs.get(machine) == progress
         if (data / LOG).exists() and (is_current or not self._etcd.led(process)):
             return
         self.logs[machine] = progress
-        self._ends[progress[:2]] = progress[2:]
+        self._ends[progress[:2]] = progress[2:4]
         log = raftlog.written(
             member=process.member,
             cluster=cluster.id,
-            voters=[voter.id for voter in cluster.voters()],
+            voters=voters,
             term=cluster.term,
             index=cluster.index,
         )
