@@ -329,6 +329,9 @@ def _act(host: Host, node: Node, record: SigningRecord, action: Action) -> str:
     both = roots(record)
     new, old = generation_of(both[0]), generation_of(both[-1])
     match action:
+        case Action.OPEN | Action.SWITCH if files.load_generation(host, new) is None:
+            decide(host, node, signs=old, roots=both, direction=Direction.BACK)
+            return f"began a rollback, because this disk lacks the key of root g{new}"
         case Action.OPEN:
             decide(host, node, signs=old, roots=both, programs=new)
             return f"started to sign the certificates of programs with root g{new}"
