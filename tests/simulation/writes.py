@@ -91,11 +91,17 @@ class Writes:
             return False
         earlier = [self._written.get(key), *self._excused.pop(key, ())]
         self._written[key] = value
-        if cluster is self.newest_cluster():
+        if cluster is self.newest_cluster() and not self._is_resetting():
             self._acknowledged_by[key] = cluster.serial
         else:
             self._excused[key] = dict.fromkeys(earlier, Excuse.OLD_CLUSTER)
         return True
+
+    def _is_resetting(self):
+        """Whether a reset was interrupted before its new cluster had a leader."""
+        node = self._site.nodes.get(self._reset_on)
+        is_begun = node and node.paths.etcd_reset.exists()
+        return is_begun and self._site.served_cluster(node.name) is None
 
     def note_new_mesh(self):
         for key in self._written:

@@ -105,11 +105,12 @@ def _rejoin_if_outdated(silent: Sequence[str] = ()) -> Remedy:
 
 
 def with_old_key_last(seen: Situation, remedy: Remedy) -> Remedy:
-    """Append the advice for a restored disk if this node has heard no member since its boot.
+    """Append the advice for a restored disk if a member has not been heard since the boot.
 
-    A backup may have a WireGuard key that this node replaced later. No member responds to that key.
+    A backup may have a WireGuard key that this node replaced later. Only a member that has joined
+    through this node may respond to that key, and only for a while.
     """
-    has_heard = any(one.silent_seconds is not None for one in seen.mesh.members)
+    has_heard = all(one.silent_seconds is not None for one in seen.mesh.members)
     if seen.warning.code not in (Code.ALL_SILENT, Code.SITE_CUT_OFF) or has_heard:
         return remedy
     if seen.is_removed() or seen.has_no_network():
