@@ -86,7 +86,8 @@ class Disks:
         site = self._site
         if machine in site.votes.restores:
             return True
-        node = site.node_of(machine) if machine in self.restored else None
+        may_be_old = machine in self.restored or site.clones.has_had_twin(machine)
+        node = site.node_of(machine) if may_be_old else None
         return node is not None and disk_age.is_restored(site.nodes[machine].host, node)
 
     def _tend(self, tend, machine):

@@ -255,6 +255,9 @@ class Follower:
                 site.settle()
                 continue
             result = self._vault.type(machine, line.replace("SNAPSHOT", snapshot))
+            if result.rule == "leave-restore-unfinished":  # The operator keeps the data as it is.
+                self._by_hand(machine, hints.in_text(result.hint)[0].line)
+                result = self._vault.type(machine, line)
             if result.status != Exit.DONE:
                 raise Fault(f"the way to a new mesh fails at `{' '.join(line.split()[:3])}`")
             snapshot = snapshot or result.document["path"]

@@ -95,7 +95,7 @@ def check_data(site, vault):
     etcd.put(b"last", b"kept")
     backup = vault.type(machine, "mesh etcd backup now")
     etcd.write_keys((), [b"last"])
-    restore = vault.type(machine, "mesh etcd restore {snapshot} --yes")
+    restore = vault.type(machine, f"mesh etcd restore {backup.document.get('path')} --yes")
     if backup.status or restore.status or etcd.get(b"last") != b"kept":
         raise Fault("a new snapshot does not restore")
 

@@ -34,7 +34,9 @@ class Knowledge:
         if advice.places == (Place.THAT,):
             return [self.subject_of(advice)]
         if advice.places == (Place.EVERY_OTHER,) and advice.only_if:
-            return [m for m in self._site.running_members() if m != self.subject_of(advice)]
+            site, moved = self._site, self.subject_of(advice)
+            others = (machine for machine in site.running_members() if machine != moved)
+            return [m for m in others if site.node_of(m).view.by_key(site.node_of(moved).key)]
         machines = []
         for place in advice.places:
             is_for_all = place in (Place.EVERY_OTHER, Place.MAJORITY)

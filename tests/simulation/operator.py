@@ -12,6 +12,7 @@ MAX_TURNS = 12
 PATIENCE_SECONDS = (0, 1000, 4000, 0)
 """The waits after turns that change nothing. After the last one, the operator is stuck."""
 
+AFTER_A_RESTORE = '"Backing up a member\'s files" in docs/backup.md'
 ALERTS = "monitor: {channels: [{type: mail, to: ops@example.org}]}"
 
 
@@ -105,7 +106,7 @@ class Operator:
         """
         follower = self._follower
         follower.attempts.clear()
-        if self._site.clones.running() and any(trouble.code == "clone" for trouble in troubles):
+        if self._site.clones.running() and any(map(self._points_to_copy, troubles)):
             self._site.clones.shut_down()
             return
         for trouble in troubles:
@@ -119,6 +120,9 @@ class Operator:
             return
         for trouble in troubles:
             self._follow(trouble)
+        for trouble in troubles:
+            if AFTER_A_RESTORE in trouble.hint:
+                self._rejoin_after_new_keys(trouble.machine)
         if any(trouble.code == health.ROTATION for trouble in troubles):
             self._finish_rotation()
         if any(trouble.hint.startswith(copies.HINT) for trouble in troubles):
@@ -130,6 +134,10 @@ class Operator:
         elif not critical and not follower.attempts and follower.joins.lacks_voters():
             follower.joins.add_machines()  # etcd needs three members to start.
 
+    def _points_to_copy(self, trouble):
+        has_copy = self._site.clones.has_had_twin(trouble.machine)
+        return trouble.code == "clone" or (has_copy and "shut down the copy" in trouble.hint)
+
     def _follow(self, trouble):
         """Read the status again first, because the commands of this turn may have changed it."""
         site, follower, machine = self._site, self._follower, trouble.machine
@@ -138,6 +146,16 @@ class Operator:
         current = health.warnings(machine, site.status(machine))
         if trouble.code == health.REVOCATION or trouble.advice in (w.advice for w in current):
             follower.follow_warning(machine, trouble.advice)
+
+    def _rejoin_after_new_keys(self, machine):
+        """That section has a row for a disk from before all other members have changed keys."""
+        site = self._site
+        if machine not in site.disks.restored or machine not in site.running_members():
+            return
+        others = {m: site.node_of(m) for m in site.running_members() if m != machine}
+        known = {member.claimed for member in site.node_of(machine).view.members}
+        if all(node.identity.wireguard.public not in known for node in others.values()):
+            self._follower.joins.invite_and_join(machine, *site.public_first(others))
 
     def _set_copies(self):
         """This hint asks for an edit of the spec, on one member that runs etcd."""

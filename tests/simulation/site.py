@@ -18,6 +18,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import members, roster
 from keel.mesh.node import store
 from keel.mesh.reach.path_policy import CHECK_SECONDS
+from keel.types import RELAY_NETWORK
 from keel.unit_names import FAST_TIMER, SYNC_TIMER, TEND_TIMER
 from tests.fakes.effects import Crash
 from tests.flow.commands import typed
@@ -264,8 +265,10 @@ class Site:
         plain, _, digits = name.partition("~")
         machines = {node.key: machine for machine in self.nodes if (node := self.node_of(machine))}
         void = machines if digits else ()  # Such a key was admitted by a stolen member.
-        for key in (*(member.key for member in here.view.members), *here.view.removed, *void):
-            if key.startswith(digits) and members.name_of(here.roster, key) == plain:
+        names = {member.key: member.name for member in here.view.members}
+        for key in (*names, *here.view.removed, *void):
+            known_as = names.get(key) or members.name_of(here.roster, key)
+            if key.startswith(digits) and known_as == plain:
                 return machines.get(key)
         return None
 
@@ -289,11 +292,17 @@ class Site:
         self._run_timers()
         self.clones.take_turns()
         self.clock.leap(max(0.0, seconds - PLAYED_SECONDS))
-        if self.has_nat() or len(set(self.moves)) > 1:  # Two moved machines need a relay too.
+        # Two moved machines need a relay too.
+        if self.has_nat() or len(set(self.moves)) > 1 or self._uses_relay():
             self.find_paths(min(seconds, PLAYED_SECONDS))
         else:
             self.clock.sleep(min(seconds, PLAYED_SECONDS))
         self.writes.save_logs()
+
+    def _uses_relay(self):
+        devices = (one for node in self.nodes.values() for one in node.wireguard.devices.values())
+        endpoints = (peer.endpoint for device in devices for peer in device.peers.values())
+        return any(endpoint and endpoint.host in RELAY_NETWORK for endpoint in endpoints)
 
     def find_paths(self, seconds):
         """Let the time pass with the path finders at their real pace."""

@@ -23,7 +23,7 @@ from keel.mesh.etcd.cluster import bootstrap, learner_plan, member_list
 from keel.mesh.etcd.cluster.member_list import Members
 from keel.mesh.etcdmsg import ClusterRecord, TakeRecord, savereceived
 from keel.mesh.etcdpki import bundle, certs
-from keel.mesh.etcdstate import RecordState, Stage, files
+from keel.mesh.etcdstate import RecordState, Stage, files, is_behind
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store
@@ -96,7 +96,8 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
         if not lacking or (is_for_all and not stale):
             return raw, lacking
     raw = sign(host, node, listed)
-    if node.address in member_list.addresses(listed):
+    has_old_state = is_behind(state.cluster, files.ask_marker(host))  # It would refuse the record.
+    if node.address in member_list.addresses(listed) and not has_old_state:
         savereceived.store_record(host, node, raw)
     else:
         host.files.write(host.paths.etcd_record, raw)  # Otherwise the next pass would sign again.

@@ -211,7 +211,11 @@ def _refuse_older(
         for m in node.view.members
         if m.key in formation_of and (m.key in installers or formation_of[m.key] == log.formed)
     ]
-    is_older = formation_of.get(survivor.key) != log.formed and survivor.key not in installers
+    own = formation_of.get(survivor.key)
+    # A restored signer's log may lack the reset that has created the survivor's cluster.
+    logged = {attempt.formation for attempt in log.formations}
+    forgotten = {reset.formation for reset in node.roster.bodies(ResetRecord)} - logged
+    is_older = own != log.formed and own not in forgotten and survivor.key not in installers
     if log.formed and newer and is_older:
         names = ", ".join(sorted(newer))
         raise Refused(

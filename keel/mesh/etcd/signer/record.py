@@ -170,6 +170,8 @@ def check(state: State) -> StepResult:
     record = state.signing_record
     if find_newer(state) is not None or host.files.exists(host.paths.signer_state):
         return follow(host)
+    if forgotten := succession.forgotten_takeover(state):
+        raise signing.key_missing(node, forgotten.signs)
     if succession.claimant(state) is not None:
         confirmed = succession.ask_guarantors(state)
         if find_newer(state, confirmed) is not None:

@@ -20,7 +20,6 @@ from msgspec import Struct
 from keel import rule_names
 from keel.errors import BadValue, PkiRejected, Refused
 from keel.mesh.channel import rpc
-from keel.mesh.etcd.ca.signing import key_missing
 from keel.mesh.etcd.ca.stale_signer import TELL, TELL_SECONDS
 from keel.mesh.etcdmsg import Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import bundle, certs
@@ -153,6 +152,13 @@ def claimant(state: State) -> Member | None:
     return None
 
 
+def forgotten_takeover(state: State) -> SigningRecord | None:
+    """Return the newest record if it is this node's own, and this disk is from before it."""
+    records = [record.body for record in published(state.node) if record.of_member]
+    is_own = bool(records) and records[-1].ed25519 == state.node.key
+    return records[-1] if is_own and records[-1].epoch > signer.signer_epoch(state) else None
+
+
 def ask_guarantors(state: State) -> list[SignerRecord]:
     """Return the signers that the guarantors follow, as their cluster records name them.
 
@@ -178,9 +184,6 @@ def unconfirmed(state: State) -> Refused | None:
     successor = None if signer.lost(state) is None else claimant(state)
     if successor is None:
         return None
-    if successor.key == state.node.key:  # The disk is from before this node's own takeover.
-        newest = [record.body for record in published(state.node) if record.of_member][-1]
-        return key_missing(state.node, newest.signs)
     name = successor.display
     return Refused(
         rule_names.SIGNER_NEWER,

@@ -12,6 +12,7 @@ from keel.mesh.membership.members import find, join_names
 from keel.mesh.monitoring.deciding import silent_members
 from keel.mesh.monitoring.deciding.etcd_warnings import CHECK_FIREWALL
 from keel.mesh.monitoring.deciding.member_remedies import (
+    by_vote,
     FINISH,
     LEAVE,
     TEND,
@@ -187,7 +188,7 @@ def unblock_or_vote(seen: Situation) -> Remedy:
     name = seen.warning.subject
     view = seen.node.view
     command = commands.remove(view, find(view, name).key, ["--lost"], confirm=True)
-    vote = run(command, on=Place.MAJORITY)
+    vote = by_vote(seen, command)
     unblock = run(f"keel mesh unblock {name}")
     return Remedy.of(when(Case.WANTED, [name], unblock), when(Case.LOST, [name], vote))
 

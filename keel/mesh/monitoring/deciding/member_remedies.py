@@ -6,6 +6,7 @@ keel.mesh.monitoring.deciding.disaster_remedies selects them, and states their i
 from collections.abc import Collection, Sequence
 from functools import partial
 
+from keel.majority import is_majority
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member, join_names
@@ -76,8 +77,17 @@ def remove_member(seen: Situation, member: Member) -> Remedy:
         command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
         return run(command, on=seen.place_of(remover))
     if record_builder.majority_is_possible(node.roster, key):
-        return run(commands.remove(node.view, key, ("--vote",)), on=Place.MAJORITY)
+        return by_vote(seen, commands.remove(node.view, key, ("--vote",)))
     return Remedy.of("invite more members, and then vote. Too few members are left for a majority")
+
+
+def by_vote(seen: Situation, command: str) -> Remedy:
+    """The members that this node has blocked are not expected to vote."""
+    node = seen.node
+    voters = [member for member in node.view.members if member.key not in node.blocked]
+    is_possible = is_majority(len(voters), of=record_builder.electorate_size(node.roster))
+    invite = run("keel mesh invite", "to add members, because too few are left for a majority")
+    return Remedy.of("" if is_possible else invite, run(command, on=Place.MAJORITY))
 
 
 def rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
@@ -116,8 +126,8 @@ def with_old_key_last(seen: Situation, remedy: Remedy) -> Remedy:
     if seen.is_removed() or seen.has_no_network():
         return remedy
     manual = (
-        'if this node was restored from a backup, see "Backing up a member\'s files" in'
-        " docs/backup.md"
+        "if a copy of this machine is running, shut down the copy. If this node was restored from a"
+        ' backup, see "Backing up a member\'s files" in docs/backup.md'
     )
     return Remedy.of(remedy, in_short(manual, replace_if_keys_are_old(seen)))
 
@@ -306,6 +316,7 @@ def bring_relay_back(seen: Situation) -> Remedy:
     return Remedy.of(
         f"{names} may be running, so do not replace {names}",
         f"bring {join_names(relays)} back online",
+        _rejoin_if_outdated() if seen.warning.code == Code.ALL_SILENT else "",
         replace_if_lost(seen),
     )
 

@@ -377,6 +377,10 @@ def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str
     if phase is ClusterPhase.WAITING and signer_of(state) is None:
         why = "etcd has no root certificate. Run `keel mesh etcd form` to create the cluster"
         return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
+    can_form = len(roles) >= BOOTSTRAP_SIZE and set(roles.values()) == {Role.NONE}
+    if can_form and lost(state) is not None:
+        why = "the signer was removed. Run `keel mesh etcd form` to create the cluster"
+        return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
     if phase is ClusterPhase.WAITING:
         why = "the signer has not issued this node's certificate yet"
         return Waiting(what=member_place.A_PLACE, waiting_for=signer, why=why)
