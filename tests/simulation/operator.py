@@ -90,7 +90,10 @@ class Operator:
         self._follower.attempts.clear()
         self._expel_everywhere()
         if vault.interrupted and site.is_on(vault.interrupted[0]):
-            self._follower.type(*vault.interrupted)
+            machine, line = vault.interrupted
+            is_removed = site.node_of(machine) and machine not in site.members()
+            if not is_removed or line.startswith(("mesh join", "mesh leave")):
+                self._follower.type(machine, line)
         self._follower.joins.use_tokens()
 
     def _show(self, troubles):
