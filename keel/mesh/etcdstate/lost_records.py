@@ -28,13 +28,26 @@ SAME_EVENT = timedelta(days=1)
 
 def note(host: Host, signer: SigningKey) -> None:
     """Note that the ledger may lack what `signer` has signed. The caller holds the lock."""
-    log, now = files.load_bootstrap_log(host), host.clock.now()
+    log = files.load_bootstrap_log(host)
+    # A clock that is behind must not date the loss before the ledger's last line.
+    now = max([host.clock.now(), *(line.time for line in files.load_ledger(host).lines[-1:])])
     earlier = log.lost or ()
     if any(one.signer == signer and abs(now - one.noticed) < SAME_EVENT for one in earlier):
         return
     recent = (one for one in earlier if now - one.noticed < INTERMEDIATE_LIFE)
     lost = (*recent, LostRecords(signer=signer, noticed=now))
     host.save(host.paths.bootstrap_log, replace(log, lost=lost))
+
+
+def correct_dates(state: State) -> None:
+    """Date a loss back that a wrong clock has put in the future. Takes the lock."""
+    now = state.host.clock.now()
+    if state.clock_is_off or all(one.noticed <= now for one in state.bootstrap_log.lost or ()):
+        return
+    with state.locked() as locked:
+        log = locked.bootstrap_log
+        lost = tuple(replace(one, noticed=min(one.noticed, now)) for one in log.lost or ())
+        state.host.save(state.host.paths.bootstrap_log, replace(log, lost=lost))
 
 
 def current(state: State) -> Iterator[LostRecords]:

@@ -72,6 +72,7 @@ def catch_up(state: State) -> StepResult:
     The signer compares itself with the members after each boot.
     """
     host, node = state.host, state.node
+    lost_records.correct_dates(state)
     if not _is_behind(state):
         _report_unproven(host, node)
         return nothing("the signer's records are up to date")
