@@ -137,7 +137,7 @@ def survey(
         reset_checks.refuse_logs(
             me, with_data, again, has_log=has_log(host), is_replaced=is_replaced
         )
-        if logs.get(me) is not None:
+        if has_log(host):
             salvage.refuse_without_room(host, again(()))
         reset_checks.refuse_without_signer(state, answers, gone)
     except Refused as refusal:

@@ -81,7 +81,11 @@ TABLE = (
     Row(NEED_BLOCKED, Situation.blocked_voters, etcd.unblock_first),
     # No wait brings back what was removed or has expired.
     Row(NEED_RESET, Situation.needs_removed_voters, etcd.restart_without_removed),
-    Row({Code.ETCD_FAILED, Code.RESTORED}, Situation.lacks_root_key, etcd.restore_root_key),
+    Row(
+        {Code.ETCD_FAILED, Code.ETCD_DOWN, Code.RESTORED},
+        Situation.lacks_root_key,
+        etcd.restore_root_key,
+    ),
     Row(NEED_SIGNER, Situation.has_no_signer, etcd.replace_signer),
     Row(NEED_ROOT, Situation.has_expired_root, etcd.replace_root),
     Row({Code.ROOT_NOT_VALID}, always, etcd.check_clock_or_replace_root),
