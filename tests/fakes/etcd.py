@@ -494,7 +494,7 @@ class FakeEtcd:
         return not is_apart and self.net.connected(node, process.address)
 
     def are_apart(self, _one: str, _other: str) -> bool:
-        """Whether a copy of a machine has the tunnel between these two. See simulation/clones.py."""
+        """Whether a copy has taken the tunnel between these machines. See simulation/clones.py."""
         return False
 
     def _answers(self, node: FakeNode, cluster: Cluster) -> bool:

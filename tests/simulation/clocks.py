@@ -7,8 +7,8 @@ that exists is not checked again. netns/etcd/test_faults.py shows both with real
 import functools
 from datetime import timedelta
 
-from keel.mesh.etcdpki import parse_credential
 from keel.entrypoints.composition_root import newest_client_files
+from keel.mesh.etcdpki import parse_credential
 from keel.types import Secret
 
 UNITS = {"m": timedelta(minutes=1), "d": timedelta(days=1), "y": timedelta(days=365)}

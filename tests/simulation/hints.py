@@ -44,6 +44,7 @@ FOR_ANOTHER_CASE = re.compile(
 """Texts offer these commands for an operator who has changed their mind, or who has a token."""
 LEAVE_AND_RETURN = re.compile(
     r"`keel mesh leave` (and join with a new|on this node, then join with an) invite"
+    r"|in your hands, run `keel mesh leave`"
 )
 """This advice is for a member that the operator wants to keep."""
 

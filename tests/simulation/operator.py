@@ -123,9 +123,7 @@ class Operator:
             return
         for trouble in troubles:
             self._follow(trouble)
-        for trouble in troubles:
-            if AFTER_A_RESTORE in trouble.hint:
-                self._rejoin_after_new_keys(trouble.machine)
+        self._follow_manual(troubles)
         if any(trouble.code == health.ROTATION for trouble in troubles):
             self._finish_rotation()
         if any(trouble.hint.startswith(copies.HINT) for trouble in troubles):
@@ -149,6 +147,11 @@ class Operator:
         current = health.warnings(machine, site.status(machine))
         if trouble.code == health.REVOCATION or trouble.advice in (w.advice for w in current):
             follower.follow_warning(machine, trouble.advice)
+
+    def _follow_manual(self, troubles):
+        for trouble in troubles:
+            if AFTER_A_RESTORE in trouble.hint:
+                self._rejoin_after_new_keys(trouble.machine)
 
     def _rejoin_after_new_keys(self, machine):
         """That section has a row for a disk from before all other members have changed keys."""

@@ -65,7 +65,8 @@ def unlock(host: Host, node: Node, key_file: Path) -> Unlocked:
         raise Refused(
             "recovery-file-missing",
             "neither this node nor a reachable member has the file that the recovery key opens",
-            "bring another member online, then run this command again",
+            "bring another member online, then run this command again. If all members with that"
+            ' file are lost, see "All machines are lost" in docs/recovery.md',
         )
     try:
         seed = encryption.decrypt_secret(host, host.paths.recovery / record.seed.digest, key_file)

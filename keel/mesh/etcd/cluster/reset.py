@@ -153,7 +153,7 @@ def survey(
 def _possible_voters(
     host: Host, node: Node, record: ClusterRecord, answers: health_probe.Answers
 ) -> list[Member]:
-    """An outdated record lacks the members that have joined since, which may have the newest log."""
+    """An outdated record lacks the members that joined later, which may have the newest log."""
     has_newer = any(answer.epoch > record.epoch for answer in answers.values())
     is_outdated = has_newer or disk_age.is_restored(host, node)
     return [

@@ -216,8 +216,24 @@ def _report_unproven(host: Host, node: Node) -> None:
             "memory-unproven",
             f"{names} reported a certificate or record that the signer does not know, and could"
             " not prove it",
-            Remedy.of(f"inspect {names}", *removals),
+            Remedy.of(f"inspect {names}", *removals, *_rejoin_after_restore(host, node, claimants)),
         )
+
+
+def _rejoin_after_restore(host: Host, node: Node, claimants: Iterable[Member]) -> list[Remedy]:
+    """A restored signer may have lost the root that signed what these members report."""
+    if not files.load_bootstrap_log(host).lost:
+        return []
+    return [
+        when(
+            Case.TRUSTED,
+            [member.display],
+            run("keel mesh leave", on=member.display),
+            run("keel mesh invite", on=node.name),
+            run("keel mesh join", on=member.display),
+        )
+        for member in claimants
+    ]
 
 
 def _merge_evidence(

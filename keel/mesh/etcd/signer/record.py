@@ -10,6 +10,8 @@ Invariants:
 * (R2) A record that no member could accept has no effect on the epoch of the next record.
 * (R3) A node that replaces a lost signer skips epochs. So its record outranks the records that the
   lost signer sent only to members that are offline now.
+* The signer's record outranks each record of a removed member, and each record that the signer has
+  lost in a restore. Otherwise a member that follows such a record would never follow the signer.
 * After a node's first grant, only a signing record changes the roots that the node trusts.
 """
 
@@ -24,7 +26,7 @@ from keel.mesh.etcd.signer import state as signer_state, succession
 from keel.mesh.etcd.signer.succession import find_newer as find_newer
 from keel.mesh.etcdmsg import seal_by_root
 from keel.mesh.etcdpki import bundle, certs
-from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate import files, lost_records, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import (
@@ -188,7 +190,44 @@ def check(state: State) -> StepResult:
         statement = state.statement if state.statement in published else None
         if state.authority is None or statement is None or statement.epoch < record.epoch:
             return follow(host)
+        if _rival_epochs(node, record):
+            return _outrank_rivals(host)
     return _unchanged(record)
+
+
+def _rival_epochs(node: Node, record: SigningRecord) -> list[int]:
+    """Return the epochs of the records that keep a member from following this signer's record.
+
+    This node may have signed such a record before a restore. Or a member that is removed by now
+    has signed it, while that member and this node did not hear of each other.
+    """
+    return [
+        rival.body.epoch
+        for rival in succession.published(node)
+        if rival.body != record
+        and (rival.body.ed25519 == node.key or not rival.of_member)
+        and record.epoch <= rival.body.epoch <= record.epoch + MAX_SUCCESSOR_LEAD
+        and succession.verified_root(rival)
+    ]
+
+
+def _outrank_rivals(host: Host) -> StepResult:
+    """Sign the record in force again, with an epoch above those of its rivals."""
+    with store.locked_node(host) as node:
+        authority, record = signing.require_signer(host), files.load_signing_record(host)
+        if record and (epochs := _rival_epochs(node, record)):
+            lost_records.note(host, node.key)  # The ledger lacks what was signed under a rival.
+            raw = draft(
+                host,
+                node,
+                authority,
+                roots=signer.roots(record),
+                direction=record.direction,
+                programs=record.programs,
+                skip=max(epochs) - record.epoch,
+            )
+            host.files.write(host.paths.signing, raw)
+    return follow(host)
 
 
 def _unchanged(record: SigningRecord | None) -> StepResult:

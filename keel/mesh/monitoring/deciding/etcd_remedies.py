@@ -12,10 +12,10 @@ from keel.mesh.membership.members import find, join_names
 from keel.mesh.monitoring.deciding import silent_members
 from keel.mesh.monitoring.deciding.etcd_warnings import CHECK_FIREWALL
 from keel.mesh.monitoring.deciding.member_remedies import (
-    by_vote,
     FINISH,
     LEAVE,
     TEND,
+    by_vote,
     rejoin,
     remove_member,
     replace_if_keys_are_old,

@@ -25,6 +25,7 @@ from keel.mesh.etcd.local import (
     unit_settings,
 )
 from keel.mesh.etcd.local.copy_progress import DataCopy
+from keel.mesh.etcd.local.plan import CLOCK
 from keel.mesh.etcd.local.quota_policy import FILLING_PERCENT, SENDING_PERCENT, percent
 from keel.mesh.etcd.local.status import LocalStatus
 from keel.mesh.etcd.rotation.member import may_be_open
@@ -55,7 +56,7 @@ from keel.mesh.monitoring.observing import (
     slow_disk,
     space,
 )
-from keel.mesh.node import self_record, store
+from keel.mesh.node import clock_check, self_record, store
 from keel.mesh.node.store import Node, others
 from keel.outcome import Waiting
 from keel.ports import Host, UnitState
@@ -344,7 +345,10 @@ def _phase(
 def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[list[Waiting], str]:
     """Return what this node's etcd waits for, and the rule by which its start is refused."""
     try:
-        return list(local_etcd.plan(state, local, unit).waiting), ""
+        waits = list(local_etcd.plan(state, local, unit).waiting)
+        if not others(state.node) and any(wait.waiting_for == CLOCK for wait in waits):
+            clock_check.refuse_wrong_clock(state.host)  # No other warning shows this clock.
+        return waits, ""
     except Refused as error:
         return [_wait_for_operator(error)], error.rule
 
