@@ -129,7 +129,7 @@ class Knowledge:
         living = {member: site.node_of(member).me for member in site.living_members()}
         me = living.get(machine)
         return me is None or any(
-            other.name == me.name
+            other.names & me.names
             and (other.admission.time, other.key) < (me.admission.time, me.key)
             for other in living.values()
         )
