@@ -9,8 +9,10 @@ The notes are in the log of bootstraps, because that file follows the ledger to 
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 
+from keel.errors import StateCorrupt
 from keel.mesh.etcdpki import INTERMEDIATE_LIFE
 from keel.mesh.etcdpki.crls import Reason
 from keel.mesh.etcdpki.profile import BACKDATED
@@ -28,19 +30,27 @@ SAME_EVENT = timedelta(days=1)
 
 def note(host: Host, signer: SigningKey) -> None:
     """Note that the ledger may lack what `signer` has signed. The caller holds the lock."""
-    log = files.load_bootstrap_log(host)
-    # A clock that is behind must not date the loss before the ledger's last line.
-    now = max([host.clock.now(), *(line.time for line in files.load_ledger(host).lines[-1:])])
+    log, now = files.load_bootstrap_log(host), host.clock.now()
+    noticed = max(now, _last_signature(host) or now)  # The clock may be behind.
     earlier = log.lost or ()
-    if any(one.signer == signer and abs(now - one.noticed) < SAME_EVENT for one in earlier):
+    if any(
+        one.signer == signer and now - SAME_EVENT < one.noticed < noticed + SAME_EVENT
+        for one in earlier
+    ):
         return
     recent = (one for one in earlier if now - one.noticed < INTERMEDIATE_LIFE)
-    lost = (*recent, LostRecords(signer=signer, noticed=now))
+    lost = (*recent, LostRecords(signer=signer, noticed=noticed))
     host.save(host.paths.bootstrap_log, replace(log, lost=lost))
 
 
+def _last_signature(host: Host) -> datetime | None:
+    with suppress(StateCorrupt):  # The loss may be a damaged ledger.
+        return next((line.time for line in reversed(files.load_ledger(host).lines)), None)
+    return None
+
+
 def correct_dates(state: State) -> None:
-    """Date a loss back that a wrong clock has put in the future. Takes the lock."""
+    """Set a loss's date to now if a wrong clock has put it in the future. Takes the lock."""
     now = state.host.clock.now()
     if state.clock_is_off or all(one.noticed <= now for one in state.bootstrap_log.lost or ()):
         return
@@ -72,8 +82,11 @@ def affects_revocation(state: State, loss: LostRecords) -> bool:
 
 
 def _has_missed_member(state: State, since: datetime) -> bool:
-    """Whether the ledger may have lost all lines of a removed member, which then gets no line for
-    its revocation either. Such a member was removed after the last line from before `since`."""
+    """Whether the ledger may have lost all lines of a removed member.
+
+    For example, that member joined after the backup. It then gets no line for its revocation.
+    It was removed after the ledger's last line from before `since`.
+    """
     lines, node = state.ledger.lines, state.node
     complete_until = max((line.time for line in lines if line.time < since), default=since)
     unknown = node.view.removed.keys() - {line.ed25519 for line in lines}

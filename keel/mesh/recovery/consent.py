@@ -87,7 +87,7 @@ def check(host: Host, node: Node, sender: SigningKey, asked: AskReplacement) -> 
             f"`keel mesh replace` has been started on {name}, and blocks other members for up to"
             f" {CONSENT_SECONDS / 60:.0f} minutes",
             f"let that command finish. If it was interrupted, run it again on {name}. If it cannot"
-            " finish, run this command again after that time",
+            f" finish, run this command again after {CONSENT_SECONDS / 60:.0f} minutes",
         )
     if gone := [node.name_of(key) for key in asked.dead if key in node.view.removed]:
         raise Refused(

@@ -96,7 +96,8 @@ def _shared_record(state: State, listed: Members, answers: Answers) -> tuple[byt
         if not lacking or (is_for_all and not stale):
             return raw, lacking
     raw = sign(host, node, listed)
-    has_old_state = is_behind(state.cluster, files.ask_marker(host))  # It would refuse the record.
+    # With an old cluster.json, `store_record` would refuse the record.
+    has_old_state = is_behind(state.cluster, files.ask_marker(host))
     if node.address in member_list.addresses(listed) and not has_old_state:
         savereceived.store_record(host, node, raw)
     else:

@@ -153,8 +153,12 @@ def survey(
 def _possible_voters(
     host: Host, node: Node, record: ClusterRecord, answers: health_probe.Answers
 ) -> list[Member]:
-    """An outdated record lacks the members that joined later, which may have the newest log."""
-    has_newer = any(answer.epoch > record.epoch for answer in answers.values())
+    """Return the members in the record, or all that can run etcd if the record is outdated.
+
+    An outdated record lacks the members that joined later, which may have the newest log.
+    """
+    served = (answer for answer in answers.values() if answer.stage is Stage.FORMED)
+    has_newer = any(answer.epoch > record.epoch for answer in served)
     is_outdated = has_newer or disk_age.is_restored(host, node)
     return [
         member

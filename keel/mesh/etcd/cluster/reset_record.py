@@ -212,10 +212,7 @@ def _refuse_older(
         if m.key in formation_of and (m.key in installers or formation_of[m.key] == log.formed)
     ]
     own = formation_of.get(survivor.key)
-    # A restored signer's log may lack the reset that has created the survivor's cluster.
-    logged = {attempt.formation for attempt in log.formations}
-    forgotten = {reset.formation for reset in node.roster.bodies(ResetRecord)} - logged
-    is_older = own != log.formed and own not in forgotten and survivor.key not in installers
+    is_older = own not in (log.formed, *_forgotten(node, log)) and survivor.key not in installers
     if log.formed and newer and is_older:
         names = ", ".join(sorted(newer))
         raise Refused(
@@ -224,6 +221,14 @@ def _refuse_older(
             f"run this command on {names} instead. If the data on {names} is lost, switch {names}"
             " off, then run this command again on this node",
         )
+
+
+def _forgotten(node: Node, log: bootstraps.BootstrapLog) -> list[FormationId]:
+    """Return the last reset that this node has signed, if its restored log lacks that reset."""
+    own = [reset for reset in node.roster.bodies(ResetRecord) if reset.ed25519 == node.key]
+    last = sorted(own, key=lambda reset: reset.epoch)[-1:]
+    logged = {attempt.formation for attempt in log.formations}
+    return [reset.formation for reset in last if reset.formation not in logged]
 
 
 def newest(state: State, formation: FormationId | None = None) -> ResetRecord | None:

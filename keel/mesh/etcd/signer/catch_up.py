@@ -222,7 +222,7 @@ def _report_unproven(host: Host, node: Node) -> None:
 
 def _rejoin_after_restore(host: Host, node: Node, claimants: Iterable[Member]) -> list[Remedy]:
     """A restored signer may have lost the root that signed what these members report."""
-    if not files.load_bootstrap_log(host).lost:
+    if not any(lost_records.current(State(host, node))):
         return []
     return [
         when(

@@ -10,7 +10,7 @@ Invariants:
 * (R2) A record that no member could accept has no effect on the epoch of the next record.
 * (R3) A node that replaces a lost signer skips epochs. So its record outranks the records that the
   lost signer sent only to members that are offline now.
-* The signer's record outranks each record of a removed member, and each record that the signer has
+* The signer's record outranks each record of a removed signer, and each record that the signer has
   lost in a restore. Otherwise a member that follows such a record would never follow the signer.
 * After a node's first grant, only a signing record changes the roots that the node trusts.
 """
@@ -172,7 +172,7 @@ def check(state: State) -> StepResult:
     record = state.signing_record
     if find_newer(state) is not None or host.files.exists(host.paths.signer_state):
         return follow(host)
-    if forgotten := succession.forgotten_takeover(state):
+    if forgotten := succession.forgotten_own_record(state):
         raise signing.key_missing(node, forgotten.signs)
     if succession.claimant(state) is not None:
         confirmed = succession.ask_guarantors(state)
@@ -199,16 +199,26 @@ def _rival_epochs(node: Node, record: SigningRecord) -> list[int]:
     """Return the epochs of the records that keep a member from following this signer's record.
 
     This node may have signed such a record before a restore. Or a member that is removed by now
-    has signed it, while that member and this node did not hear of each other.
+    has signed it, while that member and this node did not hear of each other. That member counts
+    only if it has once signed with a root that this node has trusted (R2).
     """
+    records = succession.published(node)
     return [
         rival.body.epoch
-        for rival in succession.published(node)
+        for rival in records
         if rival.body != record
-        and (rival.body.ed25519 == node.key or not rival.of_member)
         and record.epoch <= rival.body.epoch <= record.epoch + MAX_SUCCESSOR_LEAD
-        and succession.verified_root(rival)
+        and (rival.body.ed25519 == node.key or _is_of_former_signer(node, rival, records))
     ]
+
+
+def _is_of_former_signer(
+    node: Node, rival: succession.Published, records: list[succession.Published]
+) -> bool:
+    own = (one.body for one in records if one.body.ed25519 == node.key)
+    trusted = bundle.fingerprints(tuple(root for body in own for root in signer.roots(body)))
+    by_author = (one for one in records if one.body.ed25519 == rival.body.ed25519)
+    return not rival.of_member and not trusted.isdisjoint(map(succession.verified_root, by_author))
 
 
 def _outrank_rivals(host: Host) -> StepResult:

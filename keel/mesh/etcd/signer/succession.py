@@ -152,7 +152,7 @@ def claimant(state: State) -> Member | None:
     return None
 
 
-def forgotten_takeover(state: State) -> SigningRecord | None:
+def forgotten_own_record(state: State) -> SigningRecord | None:
     """Return the newest record if it is this node's own, and this disk is from before it."""
     records = [record.body for record in published(state.node) if record.of_member]
     is_own = bool(records) and records[-1].ed25519 == state.node.key

@@ -187,8 +187,8 @@ def restore_root_key(seen: Situation) -> Remedy:
 def unblock_or_vote(seen: Situation) -> Remedy:
     name = seen.warning.subject
     view = seen.node.view
-    command = commands.remove(view, find(view, name).key, ["--lost"], confirm=True)
-    vote = by_vote(seen, command)
+    key = find(view, name).key
+    vote = by_vote(seen, key, commands.remove(view, key, ["--lost"], confirm=True))
     unblock = run(f"keel mesh unblock {name}")
     return Remedy.of(when(Case.WANTED, [name], unblock), when(Case.LOST, [name], vote))
 

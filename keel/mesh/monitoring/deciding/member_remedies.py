@@ -77,14 +77,14 @@ def remove_member(seen: Situation, member: Member) -> Remedy:
         command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
         return run(command, on=seen.place_of(remover))
     if record_builder.majority_is_possible(node.roster, key):
-        return by_vote(seen, commands.remove(node.view, key, ("--vote",)))
+        return by_vote(seen, key, commands.remove(node.view, key, ("--vote",)))
     return Remedy.of("invite more members, and then vote. Too few members are left for a majority")
 
 
-def by_vote(seen: Situation, command: str) -> Remedy:
+def by_vote(seen: Situation, subject: SigningKey, command: str) -> Remedy:
     """The members that this node has blocked are not expected to vote."""
     node = seen.node
-    voters = [member for member in node.view.members if member.key not in node.blocked]
+    voters = [member for member in node.view.members if member.key not in (subject, *node.blocked)]
     is_possible = is_majority(len(voters), of=record_builder.electorate_size(node.roster))
     invite = run("keel mesh invite", "to add members, because too few are left for a majority")
     return Remedy.of("" if is_possible else invite, run(command, on=Place.MAJORITY))

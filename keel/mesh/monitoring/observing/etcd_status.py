@@ -346,11 +346,14 @@ def _local_waits(state: State, local: LocalStatus, unit: UnitState) -> tuple[lis
     """Return what this node's etcd waits for, and the rule by which its start is refused."""
     try:
         waits = list(local_etcd.plan(state, local, unit).waiting)
-        if not others(state.node) and any(wait.waiting_for == CLOCK for wait in waits):
-            clock_check.refuse_wrong_clock(state.host)  # No other warning shows this clock.
-        return waits, ""
     except Refused as error:
         return [_wait_for_operator(error)], error.rule
+    if not others(state.node) and any(wait.waiting_for == CLOCK for wait in waits):
+        why, remedy = clock_check.explain_clock(state.host)  # No other warning shows this clock.
+        waits.append(
+            Waiting(what="etcd on this node", waiting_for=OPERATOR, why=why, remedy=remedy)
+        )
+    return waits, ""
 
 
 def _if_unable(state: State) -> list[Waiting]:
