@@ -104,6 +104,8 @@ class Knowledge:
     def _has_old_key(self, machine):
         site = self._site
         own = site.node_of(machine)
+        if own is None:  # The machine has left by now.
+            return False
         entries = (site.node_of(other).view.by_key(own.key) for other in site.running_members())
         is_unknown = any(one and one.claimed != own.identity.wireguard.public for one in entries)
         signers = (verified_signer(State(site.nodes[one].host)) for one in site.running_members())

@@ -107,11 +107,11 @@ def has_never_begun(host: Host) -> bool:
 def _not_begun(
     host: Host, log: BootstrapLog, removed: frozenset[SigningKey]
 ) -> BootstrapAttempt | None:
-    """Return the confirmed attempt, if this node has no record of that attempt yet."""
-    attempt = bootstraps.under_way(log, removed)
-    if attempt is None:
+    """Return the confirmed attempt, if this node is in it, and has no record of it yet."""
+    state, attempt = State(host), bootstraps.under_way(log, removed)
+    if attempt is None or all(member.key != state.node.key for member in attempt.members):
         return None
-    record = savereceived.current_record(State(host))
+    record = savereceived.current_record(state)
     return None if record and record.formation == attempt.formation else attempt
 
 
@@ -144,6 +144,7 @@ def _advance(host: Host, node: Node) -> StepResult:
     leader = bool(member_list.with_leader(host, node, answers))
     record = None
     with store.locked_node(host) as node:
+        _note_formed_elsewhere(host, node, answers)
         view = _view(State(host, node), answers, sees_leader=leader)
         log, decision = view.log, bootstrap_plan.plan_bootstrap(view, host.clock.now())
         if isinstance(decision, StartBootstrap):
@@ -169,6 +170,16 @@ def _advance(host: Host, node: Node) -> StepResult:
     if isinstance(decision, Waiting) and not told:
         return waits(decision, is_open=True)
     return _result(told)
+
+
+def _note_formed_elsewhere(host: Host, node: Node, answers: Answers) -> None:
+    """A signer that has taken over during an attempt has no etcd that could show the leader."""
+    log = files.load_bootstrap_log(host)
+    led = {(member.key, one.formation) for member, one in answers.items() if one.sees_leader}
+    for attempt in log.formations:
+        keys = {member.key for member in attempt.members}
+        if node.key not in keys and any((key, attempt.formation) in led for key in keys):
+            host.save(host.paths.bootstrap_log, bootstraps.note_leader(log, attempt))
 
 
 def give_up(host: Host, node: Node, formation: FormationId) -> None:

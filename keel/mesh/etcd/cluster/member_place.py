@@ -135,6 +135,9 @@ def resume_replacement(state: State) -> StepResult:
             return nothing("the signer may still be replacing this member")
         enrol.forget_request(State(host), Wanted.REPLACE, node.key)
         return done("canceled the replacement because this member's etcd is serving again")
+    if not state.roots:  # The signer would sign a record in every pass, which nothing can verify.
+        why = "this node has no root certificate yet"
+        return waits(Waiting(what=NEW_PLACE, waiting_for="the signer", why=why))
     try:
         outcome = _fetch_record(host, node)
     except PeerError as error:
