@@ -10,7 +10,7 @@ from tests.simulation import hints
 from tests.simulation.fault import Fault
 
 ROTATION = "a rotation is open"
-REVOCATION = "revocation-incomplete"
+NEW_ROOT = ("revocation-incomplete", "root-key-exposed")
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ def _advice(machine, status):
     return [
         Trouble(machine, note["code"], note["text"], note["remedy"], advice=hints.in_data(note))
         for note in status["advice"]
-        if note["code"] == REVOCATION
+        if note["code"] in NEW_ROOT
     ]
 
 

@@ -19,6 +19,7 @@ PLACES = (
 COMMAND = re.compile(
     rf"(?:\b[Oo]n (?P<before>{NAME})[:,] (?:run )?)?"
     r"(?:`keel (?P<line>[^`]+)`|(?P<same>(?:this|the same) command))"
+    r"(?: or `keel network undo`)?"
     rf"(?: again)?(?: on (?:{PLACES}))?"
 )
 LATER = re.compile(r"command again (once|when|after) ")

@@ -145,7 +145,7 @@ class Operator:
         if machine not in site.in_mesh() or not follower.has_news(machine, trouble.advice):
             return
         current = health.warnings(machine, site.status(machine))
-        if trouble.code == health.REVOCATION or trouble.advice in (w.advice for w in current):
+        if trouble.code in health.NEW_ROOT or trouble.advice in (w.advice for w in current):
             follower.follow_warning(machine, trouble.advice)
 
     def _follow_manual(self, troubles):

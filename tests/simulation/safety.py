@@ -19,12 +19,32 @@ class Safety:
         """The addresses that every member knows as removed, and that etcd has stopped listing."""
         self._certificates = defaultdict(set)
         """The certificates that each node has ever had from a signer, by the node's own key."""
+        self._witnesses = []
+        """For each restore of a signer, the machines that have a later self record of it."""
 
     def note_restore(self, machine):
         """The restored machine has forgotten the removals that it had seen."""
         if node := self._site.node_of(machine):
             self._removed.pop(node.key, None)
             self._dropped.pop(node.key, None)
+            if self._site.signs(machine):
+                self._witnesses.append(self._with_later_record(node))
+
+    def _with_later_record(self, node):
+        def counter(of):
+            member = of and of.view.by_key(node.key)
+            return member.self_record.counter if member and member.self_record else 0
+
+        return {m for m in self._site.nodes if counter(self._site.node_of(m)) > counter(node)}
+
+    def _is_unknowable(self, certificate):
+        """Whether the signer has lost it in a restore that no living member can show."""
+        site = self._site
+        is_unseen = any(seen.isdisjoint(site.living_members()) for seen in self._witnesses)
+        lines = (
+            line for m in site.signers() for line in files.load_ledger(site.nodes[m].host).lines
+        )
+        return is_unseen and certs.serial_of(certificate) not in {line.serial for line in lines}
 
     def check(self):
         self._site.conduct.check_quorum()
@@ -42,7 +62,8 @@ class Safety:
         for machine in site.running_members():
             host, node = site.nodes[machine].host, site.node_of(machine)
             for key in node.view.removed:
-                if any(_accepts(host, one) for one in self._certificates[key]):
+                valid = (one for one in self._certificates[key] if _accepts(host, one))
+                if not all(map(self._is_unknowable, valid)):
                     detail = f"{node.name_of(key)} on {machine}"
                     raise Fault("a removed member is not revoked", detail)
             for thief in site.stolen:

@@ -52,7 +52,8 @@ class Votes:
         site, (part, image) = self._site, self.restores[machine]
         if not image.is_outdated:
             return Excuse.RECENT_BACKUP
-        heard = (m for m in image.witnesses if site.responds(m) and site.reaches(machine, m))
+        witnesses = filter(site.node_of, image.witnesses)  # A witness may have left.
+        heard = (m for m in witnesses if site.responds(m) and site.reaches(machine, m))
         has_proof = part == "data" or (site.responds(machine) and any(heard))
         return None if has_proof else Excuse.NO_WITNESS
 

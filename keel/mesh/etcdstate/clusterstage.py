@@ -20,6 +20,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
 
+from keel import rule_names
 from keel.argument_types import checked
 from keel.errors import Refused
 from keel.record_types import public_record, replace
@@ -217,7 +218,7 @@ def is_behind(cluster: Cluster, marker: Marker | None) -> bool:
 def state_older() -> Refused:
     """Return the error for a cluster.json that is an old copy: see `is_behind`."""
     return Refused(
-        "etcd-state-older",
+        rule_names.ETCD_STATE_OLDER,
         "/var/lib/keel/etcd/cluster.json is an outdated copy: etcd's data is from a later start",
         "restore the newest /var/lib/keel/etcd/cluster.json, then run `keel mesh etcd tend`. If no"
         " newer copy exists, run `systemctl stop etcd`, then `keel mesh etcd recover`",

@@ -123,6 +123,7 @@ TABLE = (
     Row({Code.ETCD_CORRUPT}, Situation.is_about_member, etcd.recover_corrupt),
     Row({Code.RESTORED}, Situation.has_lost_quorum, etcd.restore_disk_or_reset),
     Row({Code.RESTORED}, always, etcd.restore_newest_disk),
+    Row({Code.ETCD_FAILED}, Situation.has_old_state, etcd.restore_cluster_file),
     Row({Code.ETCD_REMOVED}, always, etcd.recover_or_leave),
 )
 

@@ -267,6 +267,9 @@ class Situation(Struct, frozen=True, kw_only=True):
             return self.warning.reason == rule_names.SIGNER_KEY_MISSING
         return any(failure.code == rule_names.SIGNER_KEY_MISSING for failure in self.etcd.failures)
 
+    def has_old_state(self) -> bool:
+        return self.warning.reason == rule_names.ETCD_STATE_OLDER
+
     def is_signer_blocked(self) -> bool:
         return self.warning.subject == self.etcd.signer and self.node.view.recovery_key is None
 
