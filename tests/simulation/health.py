@@ -10,7 +10,7 @@ from tests.simulation import hints
 from tests.simulation.fault import Fault
 
 ROTATION = "a rotation is open"
-NEW_ROOT = ("revocation-incomplete", "root-key-exposed")
+REVOCATION, EXPOSED = NEW_ROOT = ("revocation-incomplete", "root-key-exposed")
 
 
 @dataclass(frozen=True)
@@ -43,7 +43,7 @@ def troubles(site):
     found, advised = [], []
     for machine in site.in_mesh():
         status = site.status(machine)
-        advised += _advice(machine, status)
+        advised += _advice(site, machine, status)
         found += warnings(machine, status)
         if status["rotation"]:
             found.append(Trouble(machine, ROTATION, str(status["rotation"])))
@@ -52,13 +52,20 @@ def troubles(site):
     return found or list(_disagreements(site)) or advised[:1]
 
 
-def _advice(machine, status):
-    """The operator follows this advice once the mesh works again."""
+def _advice(site, machine, status):
+    """The operator follows this advice once the mesh works again, but erases a dead machine."""
     return [
         Trouble(machine, note["code"], note["text"], note["remedy"], advice=hints.in_data(note))
         for note in status["advice"]
-        if note["code"] in NEW_ROOT
+        if note["code"] == REVOCATION
+        or (note["code"] == EXPOSED and _names_thief(site, machine, note))
     ]
+
+
+def _names_thief(site, machine, note):
+    conditions = (one for advice in hints.in_data(note) for one in advice.only_if)
+    names = (name for condition in conditions for name in condition.members)
+    return any(site.machine_called(name, on=machine) in site.stolen for name in names)
 
 
 def _unreported(machine, status):
