@@ -218,7 +218,8 @@ def _is_of_former_signer(
     own = (one.body for one in records if one.body.ed25519 == node.key)
     trusted = bundle.fingerprints(tuple(root for body in own for root in signer.roots(body)))
     by_author = (one for one in records if one.body.ed25519 == rival.body.ed25519)
-    return not rival.of_member and not trusted.isdisjoint(map(succession.verified_root, by_author))
+    roots = (succession.verified_root(one) for one in by_author)
+    return not rival.of_member and any(root in trusted for root in roots)
 
 
 def _outrank_rivals(host: Host) -> StepResult:
