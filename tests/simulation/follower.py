@@ -186,8 +186,6 @@ class Follower:
             hint = hints.in_text(result.hint, attempt.line, is_foreign=is_foreign)
         if "while it waits, run `keel mesh sync --at" in result.hint:
             self._site.clock.after(WAIT_SECONDS, lambda: self._announce_port(attempt.machine))
-        if result.hint.startswith("free some disk space"):
-            self._by_hand(attempt.machine, "df -h")
         if result.document.get("tokens"):
             self.joins.use_tokens()
         if self._depth < MAX_DEPTH:

@@ -4,7 +4,7 @@ The operator knows what has happened to the machines (knowledge.py), and has new
 the operator knows only the README's command for a stolen machine.
 """
 
-from tests.simulation import copies, health, hints
+from tests.simulation import copies, health, hints, space
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower
 
@@ -92,6 +92,9 @@ class Operator:
         if vault.interrupted and site.is_on(vault.interrupted[0]):
             machine, line = vault.interrupted
             is_removed = site.node_of(machine) and machine not in site.members()
+            earlier = (one.result.hint for one in site.history if one.machine == machine)
+            if any(hint.startswith("free some disk space") for hint in earlier):
+                space.make_room(site, machine)
             if not is_removed or line.startswith(("mesh join", "mesh leave")):
                 self._follower.type(machine, line)
         self._follower.joins.use_tokens()
