@@ -43,7 +43,8 @@ def troubles(site):
     found, advised = [], []
     for machine in site.in_mesh():
         status = site.status(machine)
-        advised += _advice(site, machine, status)
+        # The operator follows this advice once the mesh works again.
+        advised += _advice(machine, (one for one in status["advice"] if one["code"] == REVOCATION))
         found += warnings(machine, status)
         if status["rotation"]:
             found.append(Trouble(machine, ROTATION, str(status["rotation"])))
@@ -52,14 +53,20 @@ def troubles(site):
     return found or list(_disagreements(site)) or advised[:1]
 
 
-def _advice(site, machine, status):
-    """The operator follows this advice once the mesh works again, but erases a dead machine."""
+def _advice(machine, notes):
     return [
         Trouble(machine, note["code"], note["text"], note["remedy"], advice=hints.in_data(note))
-        for note in status["advice"]
-        if note["code"] == REVOCATION
-        or (note["code"] == EXPOSED and _names_thief(site, machine, note))
+        for note in notes
     ]
+
+
+def exposed_roots(site):
+    """Return the advice about a thief who has a root's key. The operator erases other machines."""
+    if not site.stolen:
+        return []
+    machine = site.running_members()[0]
+    notes = (note for note in site.status(machine)["advice"] if note["code"] == EXPOSED)
+    return _advice(machine, (note for note in notes if _names_thief(site, machine, note)))
 
 
 def _names_thief(site, machine, note):

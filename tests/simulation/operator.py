@@ -34,6 +34,8 @@ class Operator:
             self._site.settle(self._safety.check)
             troubles = health.troubles(self._site)
             if not troubles and not self._open_thefts:
+                troubles = health.exposed_roots(self._site)
+            if not troubles and not self._open_thefts:
                 self._site.clones.shut_down()  # Such a copy has no tunnel, so no member sees it.
                 return
             self.turns += 1

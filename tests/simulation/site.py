@@ -96,6 +96,7 @@ class Site:
         """The lost machines that keep running, in the hands of a thief."""
         self.moves = []
         """The machines that have got a new address."""
+        self.has_been_cut = False
         self.history = []
         self.detours = []
         """The rule of each refusal that a hint has led to (judge.py)."""
@@ -293,13 +294,16 @@ class Site:
         self.clones.take_turns()
         self.clock.leap(max(0.0, seconds - PLAYED_SECONDS))
         # Two moved machines need a relay too.
-        if self.has_nat() or len(set(self.moves)) > 1 or self._uses_relay():
+        if self.has_nat() or len(set(self.moves)) > 1 or self._lacks_relay():
             self.find_paths(min(seconds, PLAYED_SECONDS))
         else:
             self.clock.sleep(min(seconds, PLAYED_SECONDS))
         self.writes.save_logs()
 
-    def _uses_relay(self):
+    def _lacks_relay(self):
+        """Whether a pair that was cut still uses a relay, although at most two members run."""
+        if not self.has_been_cut or len(self.running_members()) > 2:
+            return False
         devices = (one for node in self.nodes.values() for one in node.wireguard.devices.values())
         endpoints = (peer.endpoint for device in devices for peer in device.peers.values())
         return any(endpoint and endpoint.host in RELAY_NETWORK for endpoint in endpoints)

@@ -273,7 +273,7 @@ class Steps:
         space.fill(self._site, machine, int(free_mb))
 
     def _cut(self, *groups):
-        nodes = self._site.nodes
+        nodes, self._site.has_been_cut = self._site.nodes, True
         self._site.world.net.partition(*([m for m in group if m in nodes] for group in groups))
 
     def _heal(self):
