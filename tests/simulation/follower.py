@@ -230,7 +230,8 @@ class Follower:
     def _after_failed_join(self, machine, result):
         """The other hints of a join ask for a new token, which the next turn brings."""
         hint = hints.in_data(result.document) or hints.in_text(result.hint)
-        if result.rule == "join-claimed":  # The operator has given up the other machine.
+        is_repeated = sum(one.result.hint == result.hint for one in self._site.history) > 1
+        if result.rule == "join-claimed" and is_repeated:  # The other machine will not finish.
             cancellations = (advice for advice in hint if "--cancel" in advice.line)
             hint = [replace(advice, places=(Place.EVERY_OTHER,)) for advice in cancellations]
         elif result.rule != "inviter-removed":
