@@ -13,6 +13,7 @@ import pytest
 from keel.codec import to_json
 from keel.errors import DiskTrouble
 from keel.mesh.doctor.examination import examine
+from keel.mesh.etcdstate import Cluster
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SELF
 from keel.mesh.monitoring.alerting import alert_watch
@@ -329,6 +330,15 @@ def restore_root_key(scratch):
     shutil.rmtree(world.host("a").paths.roots)
     world.timers("a", seconds=400, rounds=2)
     return world, "a"
+
+
+@scene
+def restore_cluster_file(scratch):
+    world = stop_etcd(three(scratch), "c")
+    host = world.host("c")
+    host.save(host.paths.etcd_cluster, Cluster())
+    world.tend("c")
+    return world, "c"
 
 
 @scene

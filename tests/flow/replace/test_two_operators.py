@@ -112,7 +112,7 @@ def test_an_interrupted_command_keeps_the_consent_until_that_expires(world):
     interrupt_after_consent(world, "b")
     error = refused(world, "c", f"mesh replace a --key {key(world)}")
     assert error["rule"] == "replace-busy"
-    assert error["remedy"].endswith("run it again on b")
+    assert "run it again on b." in error["remedy"]
     world.net.clock.sleep(CONSENT_SECONDS)
     assert list(tokens(replace(world, "c", "a"))) == ["a"]
 

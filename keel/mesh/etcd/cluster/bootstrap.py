@@ -109,10 +109,12 @@ def _not_begun(
 ) -> BootstrapAttempt | None:
     """Return the confirmed attempt, if this node is in it, and has no record of it yet."""
     state, attempt = State(host), bootstraps.under_way(log, removed)
-    if attempt is None or all(member.key != state.node.key for member in attempt.members):
+    if attempt is None:
         return None
     record = savereceived.current_record(state)
-    return None if record and record.formation == attempt.formation else attempt
+    if record and record.formation == attempt.formation:
+        return None
+    return attempt if any(member.key == state.node.key for member in attempt.members) else None
 
 
 def bootstrap(state: State, start_own: Meanwhile) -> StepResult:

@@ -258,8 +258,7 @@ def restore_newest_disk(_: Situation) -> Remedy:
 
 def restore_cluster_file(_: Situation) -> Remedy:
     recover = when(Case.NO_NEWER_DISK, (), STOP_ETCD, run(RECOVER))
-    restore = "restore the newest /var/lib/keel/etcd/cluster.json, then run `keel mesh etcd tend`"
-    return Remedy.of(restore, recover)
+    return Remedy.of("restore the newest /var/lib/keel/etcd/cluster.json", recover)
 
 
 def recover_or_leave(seen: Situation) -> Remedy:

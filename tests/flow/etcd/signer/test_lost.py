@@ -192,7 +192,9 @@ def test_without_a_cluster_a_member_of_the_old_root_must_join_again(fresh):
     for name in "cd":
         fresh.make_capable(name)
     fresh.timers(*"bcd")
-    assert warned(fresh, "b") == []
+    (wait,) = warned(fresh, "b")
+    assert wait["code"] == "etcd-waits"
+    assert "`keel mesh etcd form`" in wait["remedy"]
     for name in "bc":
         status, _, err = typed(fresh, name, "mesh etcd form")
         who = "this node" if name == "b" else "b"
