@@ -47,14 +47,16 @@ rm -f {DATA}/filler
 fallocate --length $(($(df -m --output=avail {DATA} | tail -n 1) - $0))MiB {DATA}/filler
 """
 HOLD_CONNECTIONS = f"""
-import psycopg2, sys
+import psycopg2, select, sys
 held = []
-try:
-    while True:
+while True:
+    try:
         held.append(psycopg2.connect("{LOCAL_PORT} dbname=postgres user=greedy password=lab"))
-except psycopg2.OperationalError:
-    sys.stdin.read()
+    except psycopg2.OperationalError:
+        if select.select([sys.stdin], [], [], 1)[0]:
+            break
 """
+"""Runs until its input ends, and also takes each connection that another client gives up."""
 
 
 def run(lab: Lab, report: Report) -> None:
