@@ -258,12 +258,13 @@ def stop_and_start(lab: Lab, report: Report, laptop: Laptop) -> None:
     with writing(lab, report):
         lab.kill(C)
         report.note("c is dead, and etcd loses its quorum")
-        lab.exec(B, ["systemctl", "stop", "etcd"])
+        lab.exec(B, ["systemctl", "mask", "--runtime", "--now", "etcd"])  # A tend would start it.
         lab.wait(
             lambda: "is stopped on a, b" in laptop.play("postgresql_stop", check=False).output,
             PLAY_SECONDS,
             "the playbook to stop the survivors",
         )
+        lab.exec(B, ["systemctl", "unmask", "--runtime", "etcd"])
         lab.exec(B, ["systemctl", "start", "etcd"])
         lab.start(C)
         laptop.play("postgresql")
