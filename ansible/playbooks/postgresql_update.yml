@@ -14,8 +14,10 @@
         name: keel.cluster.postgresql
         tasks_from: update_plan
 
+# The group has its hosts in the order in which they responded, which differs between runs.
 - name: Update one standby at a time
   hosts: postgresql_update_standbys
+  order: sorted
   gather_facts: false
   become: true
   any_errors_fatal: true
@@ -42,6 +44,7 @@
 
 - name: Apply a lowered limit to the standbys
   hosts: postgresql_update_standbys
+  order: sorted
   gather_facts: false
   become: true
   any_errors_fatal: true
