@@ -1,4 +1,4 @@
-"""Times the bootstrap, a join, a learner's promotion and the short commands.
+"""Times the bootstrap, a join, a learner's promotion and the status.
 
 keel's bootstrap is timed from the inviter's confirmation of the third join to the first write. A
 static bootstrap of three bare etcds is timed from the first of the three starts. The two alternate
@@ -50,8 +50,8 @@ REST_SECONDS = 120
 COMMANDS = 7
 MEDIAN_RATIO, HIGHEST_RATIO = 1.0, 1.3
 JOIN_TRIPS, LEARNER_SECONDS = 10.0, 8.0
-VERSION_RATIO = 4.0
 STATUS = "keel mesh status"
+BARE_STATUS = "etcdctl endpoint status --cluster"
 DOWN_SECONDS = 180
 DOWN_DELAY_SECONDS = 2.0
 STOPWATCH = Path(inside.__file__).parent / "stopwatch.py"
@@ -161,11 +161,9 @@ def bare_start(lab: Lab) -> float:
 
 
 def commands(lab: Lab, trip: float) -> list[Row]:
-    """Time keel's short commands and etcdctl's in turn, on b, which may be the leader."""
-    found = _timed(
-        lab, "keel --version", "etcdctl version", "etcdctl endpoint status --cluster", STATUS
-    )
-    return [*command_rows(found, trip), member_down(lab, found[STATUS][0])]
+    """Time keel's status and etcdctl's in turn, on b, which may be the leader."""
+    found = _timed(lab, BARE_STATUS, STATUS)
+    return [status_row(found, trip), member_down(lab, found[STATUS][0])]
 
 
 def member_down(lab: Lab, healthy_seconds: float) -> Row:
@@ -203,26 +201,14 @@ def middle(pairs: Sequence[tuple[float, float]]) -> tuple[float, float]:
     return wall, cpu
 
 
-def command_rows(found: Mapping[str, tuple[float, float]], trip: float) -> list[Row]:
-    """The rows for the commands' median times."""
-    version, bare_version = found["keel --version"][0], found["etcdctl version"][0]
-    status_wall, status = found[STATUS]
-    bare_wall = found["etcdctl endpoint status --cluster"][0]
-    waits = (status_wall - status) / trip
-    return [
-        Row(
-            what="`keel --version` (median, s)",
-            keel=f"{version:.2f}",
-            beside=f"`etcdctl version` {bare_version:.2f}",
-            goal=rows.ratios([version], [bare_version], VERSION_RATIO),
-        ),
-        Row(
-            what="`keel mesh status`",
-            keel=f"{status_wall:.2f} s ({status:.2f} s of CPU time + {waits:.1f} round trips)",
-            beside=f"`etcdctl endpoint status --cluster` {bare_wall:.2f} s",
-            goal="two round trips and 0.2 s of CPU time",
-        ),
-    ]
+def status_row(found: Mapping[str, tuple[float, float]], trip: float) -> Row:
+    wall, cpu = found[STATUS]
+    return Row(
+        what=f"`{STATUS}`",
+        keel=f"{wall:.2f} s ({cpu:.2f} s of CPU time + {(wall - cpu) / trip:.1f} round trips)",
+        beside=f"`{BARE_STATUS}` {found[BARE_STATUS][0]:.2f} s",
+        goal="two round trips and 0.2 s of CPU time",
+    )
 
 
 def round_trip(lab: Lab, source: Name) -> float:

@@ -45,7 +45,6 @@ from netns.benches import (
 )
 from netns.benches.cuts import Side
 from netns.benches.rows import Row, table
-from netns.images import sources
 from netns.machines.lab import Lab, LabError, forget_snapshot
 from netns.network import sysctls
 from netns.network.topology import Mode, names
@@ -100,10 +99,10 @@ parts:
   certs      CPU time to sign certificates and CRLs, compared with openssl
   scale      traffic and time in simulated meshes of different sizes
   bootstrap  time from the third member's join to the first write
-  short      duration of `keel --version` and `keel mesh status`
+  short      duration of `keel mesh status`, compared with etcdctl
   join       duration of a join without etcd
   learner    time from a learner's start to its promotion
-  weight     CPU time and memory of an idle member, compared with keel {sources.PREVIOUS.version}
+  weight     CPU time and memory of an idle member
   bbr        a new member's copy and writes of many clients, compared with CUBIC
   bbr-costs  a copy over a narrow uplink, compared with CUBIC
   traffic    traffic of an idle voter
@@ -327,19 +326,11 @@ def loaded(asked: Wanted) -> Iterator[Row]:
 
 
 def weighed(_asked: Wanted) -> list[Row]:
-    """Compare a mesh of this checkout with a mesh of the previous release."""
-    try:
-        sources.require_commit(sources.PREVIOUS.commit)
-    except sources.NoHistory as error:
-        out(f"{Part.WEIGHT}: left out: the part {error}")
-        return []
-    current = BenchLab(f"{_instance()}-current")
-    previous = BenchLab(f"{_instance()}-previous")
-    with current, previous:
-        for lab, base in ((current, "appliance"), (previous, sources.PREVIOUS.image)):
-            lab.up(members=len(THREE), link=SHORT, base=base)
-            mesh.join_all(lab, THREE)
-        return weight.measure(current, previous)
+    with BenchLab(f"{_instance()}-weight") as lab:
+        lab.up(members=len(THREE), link=SHORT)
+        mesh.join_all(lab, THREE)
+        etcdcluster.wait_for_voters(lab, THREE)
+        return weight.measure(lab)
 
 
 def on_any_network(asked: Wanted) -> Iterator[Row]:
