@@ -24,6 +24,7 @@ GOAL_SECONDS = 120.0
 ALERT_SECONDS = 900.0
 """Long enough to measure an alert that only the etcd timer finds, and that is then held back."""
 SYNC_UNIT = "keel-mesh-sync.service"
+EARLIER_ALERTS = "/var/lib/keel/etcd/alerts.json"
 
 
 def measure(lab: Lab, names: Sequence[Name], rounds: int, out: Say) -> list[Row]:
@@ -83,6 +84,9 @@ def _restart_etcd(lab: Lab, leader: Name) -> None:
 
 def lose_quorum(lab: Lab, names: Sequence[Name], out: Say) -> list[float]:
     """Cut all links. Return the seconds until each member's alert, once all alerts are resolved."""
+    for name in names:
+        # keel takes a third outage for an intermittent problem, and resolves it after 30 minutes.
+        lab.exec(name, ["rm", "-f", EARLIER_ALERTS])
     _wait_for_sync(lab, names[0])
     cut = time.time()
     for name in names:
