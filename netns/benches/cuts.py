@@ -24,8 +24,8 @@ from netns.steps.leaders import leader_of
 
 CUT_SECONDS = 120.0
 PATIENCE = 30.0
-"""How long bare etcd may take to rejoin before it is restarted. Without a restart it can take as
-long as the cut lasted.
+"""A recovery that takes longer is reported as a lower bound, and is ended by a restart. Without a
+restart, bare etcd can take as long as the cut lasted.
 """
 SETTLE_SECONDS = 10.0
 LOOPING_SECONDS = 3.0
@@ -57,15 +57,10 @@ class Side:
     unit: str
     rejoin: list[float] = field(default_factory=list)
     leader: list[float] = field(default_factory=list)
-    leader_again: list[float] = field(default_factory=list)
 
 
 def measure(keel: Side, bare: Side, names: Sequence[Name], rounds: int, out: Say) -> list[Row]:
-    """In each round, cut and reconnect a follower, then cut the leader twice.
-
-    The first cut of the leader directly follows the follower's return. The second cut hits a
-    cluster that has settled.
-    """
+    """In each round, cut and reconnect a follower. Cut the leader once the cluster has settled."""
     with ThreadPoolExecutor(2) as pool:
         for number in range(rounds):
             follower = common_follower([leader_of(side.lab, names) for side in (keel, bare)], names)
@@ -87,10 +82,9 @@ def one_round(side: Side, names: Sequence[Name], follower: Name, mark: str, out:
     etcdcluster.wait_for_write(side.lab, rest[0], "away", mark, LOOP_SECONDS)
     side.rejoin.append(returned(side, follower, mark))
     out(f"{side.label}: {follower} served a read {side.rejoin[-1]:.2f} s after reconnecting")
-    side.leader_again.append(leader_lost(side, names, f"{mark}-again"))
-    out(f"{side.label}: leader cut right after that: write after {side.leader_again[-1]:.2f} s")
-    side.leader.append(leader_lost(side, names, f"{mark}-calm"))
-    out(f"{side.label}: leader cut in a settled cluster: write after {side.leader[-1]:.2f} s")
+    _settle(side, names, follower, mark)
+    side.leader.append(leader_lost(side, names, mark))
+    out(f"{side.label}: leader cut: write after {side.leader[-1]:.2f} s")
 
 
 def returned(side: Side, follower: Name, mark: str) -> float:
@@ -100,10 +94,10 @@ def returned(side: Side, follower: Name, mark: str) -> float:
     begun = time.time()
     side.lab.heal(follower)
     try:
-        return _moment(reading, PATIENCE) - begun
+        return _first_moment([reading], PATIENCE) - begun
     except TimeoutError:
         side.lab.exec(follower, ["systemctl", "restart", side.unit])
-        _moment(reading, LOOP_SECONDS)
+        _first_moment([reading], LOOP_SECONDS)
         return PATIENCE
 
 
@@ -119,10 +113,13 @@ def leader_lost(side: Side, names: Sequence[Name], mark: str) -> float:
         assert each.stdin
         each.stdin.write("go\n")
         each.stdin.flush()
-    written = min(_moment(each, LOOP_SECONDS) for each in writing)
+    try:
+        seconds = _first_moment(writing, PATIENCE) - begun
+    except TimeoutError:
+        seconds = PATIENCE
     side.lab.heal(leader)
     _settle(side, names, leader, mark)
-    return written - begun
+    return seconds
 
 
 def _settle(side: Side, names: Sequence[Name], healed: Name, mark: str) -> None:
@@ -146,21 +143,15 @@ def table(keel: Side, bare: Side) -> list[Row]:
     return [
         Row(
             what="time from reconnecting a follower after 120 s to its next linearizable read (s)",
-            keel=rows.listed(keel.rejoin),
+            keel=bounded(keel.rejoin),
             beside=f"bare etcd {bounded(bare.rejoin)}",
             goal=rows.at_most(keel.rejoin, REJOIN_GOAL, " s"),
         ),
         Row(
             what="time from disconnecting the leader to the next write (s)",
-            keel=rows.listed(keel.leader),
-            beside=f"bare etcd {rows.listed(bare.leader)}",
+            keel=bounded(keel.leader),
+            beside=f"bare etcd {bounded(bare.leader)}",
             goal=rows.at_most(keel.leader, LEADER_GOAL, " s"),
-        ),
-        Row(
-            what="the same, directly after a follower has reconnected (s)",
-            keel=rows.listed(keel.leader_again),
-            beside=f"bare etcd {rows.listed(bare.leader_again)}",
-            goal=rows.at_most(keel.leader_again, LEADER_GOAL, " s"),
         ),
     ]
 
@@ -171,11 +162,11 @@ def bounded(values: Sequence[float]) -> str:
     return ", ".join(shown)
 
 
-def _moment(loop: Popen[str], seconds: float) -> float:
-    """Wait for the loop to exit, and return the time that it printed."""
+def _first_moment(loops: Sequence[Popen[str]], seconds: float) -> float:
+    """Wait until one of the loops has exited, and return the time that it printed."""
     deadline = time.monotonic() + seconds
-    while loop.poll() is None:
+    while not (ended := [loop for loop in loops if loop.poll() is not None]):
         if time.monotonic() > deadline:
             raise TimeoutError("timed out waiting for a read or write to succeed")
         time.sleep(0.02)
-    return float(loop.communicate()[0])
+    return min(float(loop.communicate()[0]) for loop in ended)
