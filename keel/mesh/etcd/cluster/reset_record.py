@@ -51,6 +51,10 @@ from keel.types import FormationId
 INSTALL_TIME = timedelta(minutes=1)
 """How long a survivor may take to install its data after it has received its cluster record.
 It only saves a few files, and renames two directories."""
+SKIPPED_EPOCHS = 100
+"""A signer may have been restored while the other members were offline. Those members then have
+later records, which the reset must still replace (Y3). A new signer skips ten times as many epochs
+(keel.mesh.etcd.signer.catch_up), so its cluster outlasts a reset that it has not heard of."""
 
 
 def answer(request: Request) -> ResetAnswer:
@@ -80,7 +84,8 @@ def grant(host: Host, node: Node, survivor: Member, formation: FormationId) -> b
             nonce = host.nonce()
             now = host.clock.now()
             attempt = bootstrap_plan.new_attempt(node.mesh, formation, nonce, alone, now=now)
-            host.save(host.paths.bootstrap_log, bootstraps.note_leader(log, attempt))
+            log = replace(bootstraps.note_leader(log, attempt), epoch=log.epoch + SKIPPED_EPOCHS)
+            host.save(host.paths.bootstrap_log, log)
             host.save(host.paths.learner_log, LearnerLog())
         record = bootstrap.sign(host, node, RecordState.EXISTING)
         if newest(State(host, node), formation) is None:

@@ -8,6 +8,8 @@ Invariants:
   signer counts as if it had answered. Before a reset of etcd, the members that are offline are not
   awaited (`before_reset`). A member has answered only if it has also reported the certificates of
   its programs and of its client port.
+* No pass resumes signing on a machine that may be a copy. The copy would skip past the original's
+  epochs, and a later reset on the original would not replace the copy's records.
 * From another member, only what a trusted root signed is accepted as evidence.
 * (U1) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
   exception is a root that replaces the others at once: etcd loads it with its new certificates.
@@ -29,6 +31,7 @@ from keel.mesh.etcd.credentials import (
     signing as credential_signing,
 )
 from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.local import machine_check
 from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, verifygrants
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
@@ -64,6 +67,14 @@ def own_evidence(host: Host) -> TellAnswer:
         record=files.load_record(host),
         formed=files.load_cluster(host).stage is Stage.FORMED,
     )
+
+
+def catch_up_unless_copy(state: State) -> StepResult:
+    """Catch up, unless this machine may be a copy of a running signer. A step of the tend."""
+    wait = machine_check.wait_before_start(state.host, state.node)
+    if wait is not None and _is_behind(state):
+        return waits(replace(wait, what=WHAT), is_open=True)
+    return catch_up(state)
 
 
 def catch_up(state: State) -> StepResult:
