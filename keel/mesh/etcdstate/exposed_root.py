@@ -21,13 +21,22 @@ from keel.types import SigningKey
 def had_key(state: State, subject: SigningKey) -> bool:
     """Whether the member is the signer, or has been the signer of a root that is still trusted."""
     roster = state.node.roster
-    trusted = {certs.fingerprint(root) for root in state.roots}
+    trusted = _trusted_roots(state)
     held = [one.generations for one in roster.bodies(SignerRecord) if one.ed25519 == subject]
     for record in roster.bodies(SigningRecord):
         if record.ed25519 == subject:
             with suppress(PkiRejected):  # The thief may have signed anything.
                 held.append(signer.generations(record))
     return subject == signer.lost(state) or any(one.root in trusted for one in chain(*held))
+
+
+def _trusted_roots(state: State) -> set[str]:
+    """Return the roots' fingerprints. A member without etcd has only the newest signer's claim."""
+    if state.roots:
+        return {certs.fingerprint(root) for root in state.roots}
+    claims = list(state.node.roster.bodies(SignerRecord))
+    newest = max((claim.epoch for claim in claims), default=0)
+    return {one.root for claim in claims if claim.epoch == newest for one in claim.generations}
 
 
 def holders(state: State, removed: Iterable[SigningKey]) -> tuple[str, ...]:

@@ -28,6 +28,7 @@ from tests.flow.replace.replace_kit import (
     machines,
     member_names,
     three,
+    three_and_a_local,
     without_etcd,
 )
 from tests.flow.threats.threats_kit import intermediate_of, is_peer
@@ -35,6 +36,7 @@ from tests.flow.threats.threats_kit import intermediate_of, is_peer
 pytestmark = pytest.mark.lives
 
 world = given(three)
+with_local = given(three_and_a_local)
 keyless = given(without_etcd)
 
 
@@ -110,6 +112,18 @@ def test_the_advice_for_a_new_root_follows_the_signer_and_ends_with_the_root(wor
     replace_root(world, note)
     assert_recovered(world, "bcx", "abc")
     assert not any(root_advice(world, at) for at in "bcx")
+
+
+def test_a_member_without_etcd_also_advises_a_new_root(with_local):
+    world = with_local
+    old = replace_signer(world)
+    world.timers(*"bcxl", rounds=2)
+    assert steps(lock_out(world, "l", old)) == [("b", "replace-ca-now")]
+    (note,) = root_advice(world, "l")
+    replace_root(world, note)
+    world.timers(*"bcxl", rounds=2)
+    assert not root_advice(world, "l")
+    assert not steps(lock_out(world, "l", old))
 
 
 def test_the_advice_for_a_new_root_ends_after_a_week(world):
