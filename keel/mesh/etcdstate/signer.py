@@ -63,7 +63,8 @@ def lost_refusal(state: State) -> Refused | None:
 def revive_or_replace(view: View, signer: Member, dead: Iterable[Member] = ()) -> Remedy:
     """Return the remedy for a signer that does not respond. `dead` are to be replaced with it."""
     names = {member.key: member.display for member in (signer, *dead)}
-    if_lost = when(Case.LOST, names.values(), run(commands.replace(view, names)))
+    why = "" if view.recovery_key else "and follow the steps that it prints"
+    if_lost = when(Case.LOST, names.values(), run(commands.replace(view, names), why))
     return Remedy.of(f"bring {signer.display} online", if_lost)
 
 
