@@ -10,17 +10,20 @@ from enum import StrEnum
 from keel.errors import Exit
 from tests.simulation import hints
 
+ONLINE = re.compile(r"bring [^.]+ online|start as many members")
+
 
 class Obstacle(StrEnum):
     TIMEOUT = "waits until no request times out"
     COPY = "shuts down the copy"
     CLOCK = "corrects the clocks"
     DISK = "repairs the disks that hang"
+    SILENCE = "brings the silent members online"
     TIME = "waits, as the hint says"
 
 
 def find(site, result, *, has_timed_out):
-    """A wrong clock or a hanging disk counts only if the refusal sends the operator there."""
+    """A clock, a disk or a silent member counts only if the refusal sends the operator there."""
     if result.status != Exit.REFUSED:
         return None
     named = set(re.findall(rf" on ({hints.NAME})", result.hint))
@@ -30,9 +33,16 @@ def find(site, result, *, has_timed_out):
         Obstacle.COPY: site.clones.running(),  # The copy takes requests and answers at any time.
         Obstacle.CLOCK: site.clocks.wrong() and "timedatectl" in result.hint,
         Obstacle.DISK: named & hung,
+        Obstacle.SILENCE: ONLINE.match(result.hint) and _has_silent_member(site),
         Obstacle.TIME: re.search("^wait |command again after ", result.hint),
     }
     return next(filter(found.get, found), None)
+
+
+def _has_silent_member(site):
+    machine = site.history[-1].machine
+    others = (other for other in site.living_members() if other != machine)
+    return any(not site.is_on(other) or not site.reaches(machine, other) for other in others)
 
 
 def remove(site, obstacle):
@@ -45,6 +55,11 @@ def remove(site, obstacle):
         case Obstacle.CLOCK:
             for machine in site.clocks.wrong():
                 site.clocks.set(machine, "0")
+        case Obstacle.SILENCE:
+            site.world.net.heal()
+            for machine in site.living_members():
+                if not site.is_on(machine):
+                    site.boot(machine)
         case Obstacle.DISK:
             for machine in sorted(site.disks.hung):
                 site.disks.resume(machine)

@@ -141,6 +141,9 @@ class Operator:
             follower.joins.add_machines()  # etcd needs three members to start.
 
     def _points_to_copy(self, trouble):
+        """A removed machine that talks only to a copy never learns of its removal."""
+        if trouble.machine not in self._site.members() and not trouble.hint:
+            return True
         has_copy = self._site.clones.has_had_twin(trouble.machine)
         return trouble.code == "clone" or (has_copy and "shut down the copy" in trouble.hint)
 
