@@ -127,20 +127,21 @@ class Follower:
             return
         self.attempts.append(attempt)
         self._switch_off_unwanted(machine, advice)
+        is_judged = is_fresh and (advice.is_data or any(one.is_detour for one in refused))
+        must_work = is_judged and judge.FURTHER_STEPS not in advice.why
         try:
-            result = self._type_past_obstacles(machine, line)
+            result = self._type_past_obstacles(machine, line, must_work=must_work)
         except Missing:
             return
         if result is None:
             return
         judge.check_circle(refused, attempt, result)
-        is_judged = is_fresh and (advice.is_data or any(one.is_detour for one in refused))
         if is_judged and judge.is_detour(advice, machine, result, refused):
             self._take_detour(advice, replace(attempt, is_detour=True), result, refused)
         elif result.status != Exit.DONE or "--stolen" not in line:  # Each member prints that list.
             self._go_on(attempt, result, refused)
 
-    def _type_past_obstacles(self, machine, line):
+    def _type_past_obstacles(self, machine, line, *, must_work):
         """Type the command again after each obstacle. Return None if the hint is gone by then."""
         site, removed = self._site, set()
         while True:
@@ -149,6 +150,8 @@ class Follower:
             obstacle = obstacles.find(site, result, has_timed_out=site.timeouts.hits > hits)
             if obstacle is None or obstacle in removed:
                 return result
+            if obstacle is obstacles.Obstacle.SILENCE and not must_work:
+                return result  # The member stays offline, so that later steps meet that fault.
             removed.add(obstacle)
             site.detours.append(result.rule)
             obstacles.remove(site, obstacle)
