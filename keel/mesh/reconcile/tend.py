@@ -315,7 +315,9 @@ def _is_open(host: Host, node: Node) -> bool:
 
 ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SIGNER: lambda current: signer_record.check(current.state),
-    tend_steps.SIGNER_CATCH_UP: lambda current: signer_catch_up.catch_up_unless_copy(current.state),
+    tend_steps.SIGNER_CATCH_UP: lambda current: signer_catch_up.catch_up(
+        current.state, unless_copy=True
+    ),
     tend_steps.CREDENTIALS: lambda current: enrol.get_certificate(current.state),
     tend_steps.CLAIMS: lambda current: revocation.revoke_unconfirmed(current.state),
     tend_steps.RENEWAL: lambda current: renew.renew(current.state),

@@ -69,24 +69,19 @@ def own_evidence(host: Host) -> TellAnswer:
     )
 
 
-def catch_up_unless_copy(state: State) -> StepResult:
-    """Catch up, unless this machine may be a copy of a running signer. A step of the tend."""
-    wait = machine_check.wait_before_start(state.host, state.node)
-    if wait is not None and _is_behind(state):
-        return waits(replace(wait, what=WHAT), is_open=True)
-    return catch_up(state)
-
-
-def catch_up(state: State) -> StepResult:
+def catch_up(state: State, *, unless_copy: bool = False) -> StepResult:
     """Catch up if the signer is behind.
 
-    The signer compares itself with the members after each boot.
+    The signer compares itself with the members after each boot. With `unless_copy`, a machine that
+    may be a copy of a running signer waits instead.
     """
     host, node = state.host, state.node
     lost_records.correct_dates(state)
     if not _is_behind(state):
         _report_unproven(host, node)
         return nothing("the signer's records are up to date")
+    if unless_copy and (wait := machine_check.wait_before_start(host, node)):
+        return waits(replace(wait, what=WHAT), is_open=True)
     others = capable_others(node)
     # A member without etcd is not awaited, but may have certificates that must stay revocable.
     evidence = rpc.poll(host, node, store.others(node), Tell(), stale_signer.TELL, TellAnswer)
