@@ -86,7 +86,8 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     marker = files.ask_marker(host)
     replacing = wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
-    if marker is not None and _is_of_former_cluster(marker, cluster, checked.record):
+    is_added = cluster.stage is Stage.IDLE or replacing
+    if is_added and marker is not None and _is_of_former_cluster(marker, checked.record):
         cluster = etcdstate.give_up(cluster, marker.formation)
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
@@ -99,13 +100,12 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     return checked
 
 
-def _is_of_former_cluster(marker: Marker, cluster: Cluster, record: etcdmsg.ClusterRecord) -> bool:
-    """Whether a running cluster adds this node, and the data is from another cluster.
+def _is_of_former_cluster(marker: Marker, record: etcdmsg.ClusterRecord) -> bool:
+    """Whether the record is of a running cluster, and the data is from another cluster.
 
-    The node has been in that other cluster, but its state was restored to a time before that.
+    After a restore of only keel's state or only the data, the state may not know that cluster.
     """
-    is_added = cluster.stage is Stage.IDLE and record.state is etcdstate.RecordState.EXISTING
-    return is_added and marker.formation != record.formation
+    return record.state is etcdstate.RecordState.EXISTING and marker.formation != record.formation
 
 
 def apply_record(
