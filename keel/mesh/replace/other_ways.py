@@ -143,7 +143,8 @@ def _revive_or_name(retry: Retry, offline: Sequence[Member]) -> Remedy:
         if {endpoint.host.version for endpoint in public(one.endpoints)} == {6}
     )
     if_lost = when(Case.LOST, names, run(retry.command(offline)))
-    return Remedy.of(f"bring {join_names(names)} online", *moved, if_lost)
+    online = f"bring {join_names(names)} online"
+    return Remedy.of(online, reset_checks.CHECK_RUNNING, *moved, if_lost)
 
 
 def silent_signer(node: Node, signer: Member) -> Refused:

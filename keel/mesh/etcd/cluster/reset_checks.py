@@ -33,6 +33,8 @@ from keel.remedy import Case, Place, Remedy, run, when
 
 Again = Callable[[Iterable[Member]], str]
 """Spells the refused `reset` or `replace`, with these members named as dead too."""
+CHECK_RUNNING = "if a silent member is running, check `keel mesh status` there"
+"""Only that member can tell that it has blocked this node."""
 
 
 def command(dead: Iterable[Member]) -> str:
@@ -125,6 +127,7 @@ def refuse_answers(
             Remedy.of(
                 "start as many members as you can. etcd recovers automatically once most voters are"
                 " running",
+                CHECK_RUNNING,
                 when(Case.LOST, (m.display for m in silent), run(again(silent))),
             ),
         )
