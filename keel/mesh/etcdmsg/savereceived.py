@@ -86,8 +86,8 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     marker = files.ask_marker(host)
     replacing = wants_replacement(host, node.key)
     formed = cluster.stage is Stage.FORMED
-    is_added = cluster.stage is Stage.IDLE or replacing
-    if is_added and marker is not None and _is_of_former_cluster(marker, checked.record):
+    is_added = cluster.stage is Stage.IDLE or (replacing and checked.record.replaces is not None)
+    if is_added and marker is not None and _is_of_other_cluster(marker, checked.record):
         cluster = etcdstate.give_up(cluster, marker.formation)
     if not formed and not replacing and etcdstate.is_behind(cluster, marker):
         raise etcdstate.state_older()  # a fresh start would lose writes that etcd acknowledged
@@ -100,7 +100,7 @@ def store_record(host: Host, node: Node, raw: bytes) -> CheckedRecord:
     return checked
 
 
-def _is_of_former_cluster(marker: Marker, record: etcdmsg.ClusterRecord) -> bool:
+def _is_of_other_cluster(marker: Marker, record: etcdmsg.ClusterRecord) -> bool:
     """Whether the record is of a running cluster, and the data is from another cluster.
 
     After a restore of only keel's state or only the data, the state may not know that cluster.
