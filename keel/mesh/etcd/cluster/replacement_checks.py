@@ -56,8 +56,8 @@ def no_quorum(cause: str) -> Refused:
     return Refused(
         "replace-no-quorum",
         f"cannot replace the member: {cause}",
-        "start the voters that are down. If they are running, `keel mesh status` shows the reason."
-        f" Then run this command again. {MOST_DATA_LOST}",
+        "start the voters that `keel mesh etcd status` shows as down. If such a voter is running,"
+        f" check `keel mesh status` there. Then run this command again. {MOST_DATA_LOST}",
     )
 
 
