@@ -221,7 +221,7 @@ class Generation(Struct, frozen=True, kw_only=True):
 
 
 class SignerRecord(Struct, frozen=True, kw_only=True):
-    """Names the first signer and its root. Both the signer and the root sign this record."""
+    """Names a signer and its root. Both the signer and the root sign this record."""
 
     mesh: MeshId
     ed25519: SigningKey

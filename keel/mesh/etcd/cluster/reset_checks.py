@@ -34,7 +34,7 @@ from keel.remedy import Case, Place, Remedy, run, when
 Again = Callable[[Iterable[Member]], str]
 """Spells the refused `reset` or `replace`, with these members named as dead too."""
 CHECK_RUNNING = "if a silent member is running, check `keel mesh status` there"
-"""Only that member can tell that it has blocked this node."""
+"""A member that has blocked this node looks offline. Only its own status shows the block."""
 
 
 def command(dead: Iterable[Member]) -> str:

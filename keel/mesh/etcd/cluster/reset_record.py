@@ -53,8 +53,9 @@ INSTALL_TIME = timedelta(minutes=1)
 It only saves a few files, and renames two directories."""
 SKIPPED_EPOCHS = 100
 """A signer may have been restored while the other members were offline. Those members then have
-later records, which the reset must still replace (Y3). A new signer skips ten times as many epochs
-(keel.mesh.etcd.signer.catch_up), so its cluster outlasts a reset that it has not heard of."""
+later records, which the reset must still replace (Y3). A new or restored signer skips ten times as
+many epochs (keel.mesh.etcd.signer.catch_up), so its cluster outlasts a reset that it has not heard
+of."""
 
 
 def answer(request: Request) -> ResetAnswer:

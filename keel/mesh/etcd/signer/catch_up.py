@@ -9,7 +9,8 @@ Invariants:
   awaited (`before_reset`). A member has answered only if it has also reported the certificates of
   its programs and of its client port.
 * No pass resumes signing on a machine that may be a copy. The copy would skip past the original's
-  epochs, and a later reset on the original would not replace the copy's records.
+  epochs, and a later reset on the original would not replace the copy's records. A reset that the
+  operator requests does resume signing there, because the original may be dead.
 * From another member, only what a trusted root signed is accepted as evidence.
 * (U1) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
   exception is a root that replaces the others at once: etcd loads it with its new certificates.
