@@ -209,8 +209,11 @@ class Writes:
         cluster = process.cluster
         voters = [voter.id for voter in cluster.voters()]
         progress = (cluster, process.member, cluster.term, cluster.index, voters)
-        is_current = self.logs.get(machine) == progress
-        if (data / LOG).exists() and (is_current or not self._etcd.led(process)):
+        saved = self.logs.get(machine)
+        # The only voter has logged the promotion of a second one, even if the leader is gone since.
+        has_promoted = saved and saved[0] is cluster and saved[4] == [process.member] != voters
+        is_led = self._etcd.led(process) or has_promoted
+        if (data / LOG).exists() and (saved == progress or not is_led):
             return
         self.logs[machine] = progress
         self._ends[progress[:2]] = progress[2:4]
