@@ -150,7 +150,7 @@ class Follower:
             obstacle = obstacles.find(site, result, has_timed_out=site.timeouts.hits > hits)
             if obstacle is None or obstacle in removed:
                 return result
-            if obstacle is obstacles.Obstacle.SILENCE and not must_work:
+            if obstacle in (obstacles.Obstacle.SILENCE, obstacles.Obstacle.BLOCK) and not must_work:
                 return result  # The member stays offline, so that later steps meet that fault.
             removed.add(obstacle)
             site.detours.append(result.rule)

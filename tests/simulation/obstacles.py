@@ -8,9 +8,10 @@ import re
 from enum import StrEnum
 
 from keel.errors import Exit
-from tests.simulation import hints
+from tests.simulation import health, hints
 
 ONLINE = re.compile(r"bring [^.]+ online|start as many members")
+STATUS_THERE = "check `keel mesh status` there"
 
 
 class Obstacle(StrEnum):
@@ -18,25 +19,47 @@ class Obstacle(StrEnum):
     COPY = "shuts down the copy"
     CLOCK = "corrects the clocks"
     DISK = "repairs the disks that hang"
+    BLOCK = "lifts the blocks that the silent members show"
     SILENCE = "brings the silent members online"
     TIME = "waits, as the hint says"
 
 
 def find(site, result, *, has_timed_out):
-    """A clock, a disk or a silent member counts only if the refusal sends the operator there."""
+    """A clock, a disk, a block or a silence counts only if the refusal sends the operator there."""
     if result.status != Exit.REFUSED:
         return None
     named = set(re.findall(rf" on ({hints.NAME})", result.hint))
     hung = {site.name_of(machine, on=site.history[-1].machine) for machine in site.disks.hung}
+    looks_there = STATUS_THERE in result.hint
+    shows_clock = "timedatectl" in result.hint or (looks_there and _seen_there(site, "clock-off"))
     found = {
         Obstacle.TIMEOUT: has_timed_out,
         Obstacle.COPY: site.clones.running(),  # The copy takes requests and answers at any time.
-        Obstacle.CLOCK: site.clocks.wrong() and "timedatectl" in result.hint,
+        Obstacle.CLOCK: site.clocks.wrong() and shows_clock,
         Obstacle.DISK: named & hung,
+        Obstacle.BLOCK: looks_there and _unblocks(site),
         Obstacle.SILENCE: ONLINE.match(result.hint) and _has_silent_member(site),
         Obstacle.TIME: re.search("^wait |command again after ", result.hint),
     }
     return next(filter(found.get, found), None)
+
+
+def _seen_there(site, code):
+    """Return the warnings with this code on the members other than the refused one."""
+    others = (one for one in site.running_members() if one != site.history[-1].machine)
+    warnings = (one for other in others for one in health.warnings(other, site.status(other)))
+    return [warning for warning in warnings if warning.code == code]
+
+
+def _unblocks(site):
+    """Return the hinted commands that lift a block of a living member, with their machines."""
+    return [
+        (warning.machine, advice.line)
+        for warning in _seen_there(site, "member-blocked")
+        for advice in warning.advice
+        if advice.line.startswith("mesh unblock")
+        and set(site.machines_in(advice.line, on=warning.machine)) <= set(site.living_members())
+    ]
 
 
 def _has_silent_member(site):
@@ -55,6 +78,9 @@ def remove(site, obstacle):
         case Obstacle.CLOCK:
             for machine in site.clocks.wrong():
                 site.clocks.set(machine, "0")
+        case Obstacle.BLOCK:
+            for machine, line in _unblocks(site):
+                site.type(machine, line)
         case Obstacle.SILENCE:
             site.world.net.heal()
             for machine in site.living_members():
