@@ -397,13 +397,13 @@ def _remove_from_etcd(
 
 def _require_snapshot(host: Host, node: Node) -> ClusterSnapshot:
     snapshot = take_snapshot(State(host, node))
+    if files.load_bootstrap_log(host).formed is None:  # A restored signer may not know the cluster.
+        raise Refused(
+            "replace-no-cluster",
+            "cannot replace the member: the signer knows of no etcd cluster that has started",
+            "run `keel mesh status` on the signer, and follow its hints",
+        )
     if isinstance(snapshot, Waiting):
-        if files.load_bootstrap_log(host).formed is None:
-            raise Refused(
-                "replace-no-cluster",
-                f"there is no member to replace: {NO_CLUSTER}",
-                "fix what the cluster is waiting for. `keel mesh etcd status` shows what that is",
-            )
         cause = f"the signer cannot reach the leader of etcd ({snapshot.why})"
         raise replacement_checks.no_quorum(cause)
     return snapshot

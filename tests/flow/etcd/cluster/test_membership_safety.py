@@ -5,6 +5,7 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcd.cluster import add_learners, member_removal
 from keel.mesh.etcdstate import files
+from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.node import store
 from keel.outcome import Result
 from tests.flow.arranged import given
@@ -63,6 +64,16 @@ def test_no_member_is_replaced_before_there_is_a_cluster(fresh):
     fresh.mesh("ab")
     with raises(Refused, "replace-no-cluster"):
         recover(fresh, "b")
+
+
+def test_a_signer_that_does_not_know_the_cluster_replaces_no_member(world):
+    """It could not sign the record, so the member would be left outside of etcd."""
+    lose(world, "b")
+    host = world.host("a")
+    host.save(host.paths.bootstrap_log, BootstrapLog(epoch=files.load_bootstrap_log(host).epoch))
+    with raises(Refused, "replace-no-cluster"):
+        recover(world, "b")
+    assert voters(world) == "abc"
 
 
 def test_a_damaged_learner_log_does_not_stop_a_join(world):
