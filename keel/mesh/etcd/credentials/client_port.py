@@ -30,7 +30,9 @@ def renew(state: State) -> StepResult:
     """
     host = state.host
     signer = signer_member(state)
-    if state.cluster.stage is not Stage.FORMED or signer is None:
+    # A member that rejoins has a certificate already, and a new root waits for its replacement.
+    rejoins = state.cluster.stage is Stage.STARTING and state.server is not None
+    if not (state.cluster.stage is Stage.FORMED or rejoins) or signer is None:
         return nothing("not needed until this node runs etcd and the mesh has a signer")
     is_valid = False
     if state.server is not None:
