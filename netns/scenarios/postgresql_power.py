@@ -61,6 +61,8 @@ def lose_segment(database: Database, primary: Name) -> str:
 
 def store_loses_power(database: Database) -> None:
     lab, report = database.lab, database.report
+    # journald syncs a new file when the SFTP session ends, which would save the segment too.
+    lab.put(STORE, "/etc/systemd/journald.conf.d/zz-power.conf", "[Journal]\nStorage=volatile\n")
     lab.use_real_disk(STORE)
     lab.start(STORE)
     database.store.serve()
