@@ -65,7 +65,7 @@ def test_recover_is_refused_before_the_cluster_has_started(world, option):
     for name in "ab":
         status, _, err = typed(world, name, f"mesh etcd recover {option} --dry-run")
         assert status == 3
-        assert "there is no member to replace: the etcd cluster has not started yet" in err[0]
+        assert "the signer knows of no etcd cluster that has started" in err[0]
 
 
 @pytest.mark.lives
