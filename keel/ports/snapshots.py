@@ -32,6 +32,9 @@ class SnapshotFiles(Protocol):
         """Parse a snapshot as a restore does, and yield the number of records so far. Raises
         Refused if a restore could not read the file. Messages call the file `name`."""
 
+    def applied_index(self, path: Path) -> int:
+        """The index of the last log entry in a database. Raises Refused for a bad file."""
+
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""
 

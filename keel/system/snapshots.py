@@ -45,6 +45,11 @@ class SnapshotDisk:
 
         return snapshot_file.read_through(path, name)
 
+    def applied_index(self, path: Path) -> int:
+        from keel.system import snapshot_file  # slow to import
+
+        return snapshot_file.applied_index(path)
+
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""
         with files.disk_errors(path), path.open("r+b") as file:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from datetime import timedelta
 from ipaddress import IPv6Address
@@ -11,6 +12,7 @@ from typing import Any, cast
 import pytest
 
 from keel.errors import EtcdError
+from keel.mesh.etcd.backup import raft_log
 from keel.mesh.etcd.cluster import learner_plan, member_list
 from keel.mesh.etcd.cluster.learner_plan import ScaleView
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
@@ -23,6 +25,7 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
 from keel.outcome import Waiting
 from keel.ports import Host
+from keel.system import snapshot_file
 from keel.types import LOCALHOST, EtcdMemberId, SigningKey
 from netns.etcd.cluster import ELECTIONS, NOW, TOKEN, Network, address, panics, until
 
@@ -124,6 +127,26 @@ def test_a_learner_is_promoted_once_it_passes_keels_checks(cluster: Network) -> 
     until(lambda: not cluster.client("d").status().learner)
     cluster.client("d").put(b"by", b"d")
     assert cluster.client("a").get(b"by") == b"d"
+
+
+def test_a_learners_database_names_its_last_entry_in_the_log(cluster: Network) -> None:
+    """A reset compares that entry with the ends of the voters' logs."""
+    add(cluster, "d")
+    learner = cluster.members["d"]
+    learner.start("abcd", RecordState.EXISTING)
+    until(lambda: isinstance(decided(cluster), learner_plan.Promote))
+    cluster.client("a").put(b"last", b"write")
+    index = cluster.client("a").status().raft_index
+    database, copy = learner.scratch / "data/member/snap/db", cluster.scratch / "copy"
+    until(lambda: snapshot_file.applied_index(shutil.copy(database, copy)) >= index)
+    learner.kill()
+    (file,) = learner.scratch.glob("data/member/wal/*.wal")
+    with file.open("rb") as last:
+        log = raft_log.read((), last)
+    assert log.member not in log.voters
+    end = log.position_of(snapshot_file.applied_index(database))
+    assert end.term > 0
+    assert index <= end.index <= log.last.index
 
 
 def test_a_dead_learner_is_not_promoted_by_keel_though_etcd_would(cluster: Network) -> None:

@@ -39,6 +39,7 @@ def database(
     rest: bytes = b"",
     *,
     bumped: bool = False,
+    applied: int = 0,
 ) -> bytes:
     """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
     empty record that `etcdutl snapshot restore --bump-revision` leaves."""
@@ -53,7 +54,9 @@ def database(
     ]
     keys = padded(leaf(records))
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
-    root = leaf([(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()])
+    buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
+    meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"consistent_index", applied.to_bytes(8))])
+    root = leaf([*buckets, (b"meta", meta)])
     body = padded(root) + keys + padded(leaf(sorted(granted))) + padded(rest)
     pages = 2 + len(body) // PAGE
     header = boltdb.HEADER.pack(boltdb.MAGIC, boltdb.VERSION, PAGE, 0, 2, 0, 0, pages, 1)

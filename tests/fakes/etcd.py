@@ -960,7 +960,9 @@ def _database(cluster: Cluster) -> bytes:
     every = {"revision": cluster.revision, "data": held, "leased": leased}
     raw = json.dumps({**every, "leases": list(cluster.leases.items())}).encode()
     bumped = cluster.revision > REVISION_BUMP
-    return boltdb.database(cluster.data, cluster.leased, cluster.leases, raw, bumped=bumped)
+    return boltdb.database(
+        cluster.data, cluster.leased, cluster.leases, raw, bumped=bumped, applied=cluster.index
+    )
 
 
 def _held(file: Path) -> dict[str, Any]:

@@ -113,8 +113,8 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     assert log.last == Position(member.entries[-1][0], len(member.entries))
     assert log.commit == member.committed
     assert log.voters == member.voters(up_to=len(member.entries))
-    told = member.committed  # The member is not a voter.
-    assert log.recoverable == Position(member.entries[told - 1][0] if told else 0, told)
+    told = member.committed
+    assert log.position_of(told) == Position(member.entries[told - 1][0] if told else 0, told)
 
     whole = commit_tail(log, last)
     assert len(whole) == len(last)

@@ -67,13 +67,9 @@ class RaftLog(Struct, kw_only=True):
     end: int = 0
     seed: int = 0
 
-    @property
-    def recoverable(self) -> Position:
-        """The newest entry that keel can recover. keel cannot commit the log of a learner."""
-        if self.member in self.voters:
-            return self.last
-        term = max((first.term for first in self.terms if first.index <= self.commit), default=0)
-        return Position(term, self.commit)
+    def position_of(self, index: int) -> Position:
+        term = max((first.term for first in self.terms if first.index <= index), default=0)
+        return Position(term, index)
 
 
 class _Record(Struct, frozen=True):

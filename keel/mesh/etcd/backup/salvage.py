@@ -47,10 +47,15 @@ def inspect_data(host: Host) -> LogAnswer:
         _working_copy(host, host.paths.etcd_data / _DATABASE) as copy,
     ):
         revision, records = snapshots.inspect(host, copy)
+        end = log.last
+        if log.member not in log.voters:
+            # A learner's snapshot is its database. The log's commit index is no measure of that
+            # database, because etcd writes a new commit index only with the next entry.
+            end = log.position_of(host.snapshots.applied_index(copy))
     stat = host.proc.run(("stat", "--format=%Y", str(host.paths.etcd_log / last)))
     return LogAnswer(
-        term=log.recoverable.term,
-        index=log.recoverable.index,
+        term=end.term,
+        index=end.index,
         member=log.member,
         voters=tuple(sorted(log.voters)),
         revision=revision,

@@ -249,6 +249,17 @@ def test_the_snapshot_of_a_learner_has_no_key_count(world):
     assert (Path(saved.text).exists(), note.keys) == (True, None)
 
 
+@pytest.mark.parametrize(("lacks", "rule"), [(0, None), (1, "reset-not-newest")])
+def test_a_learners_last_write_counts_although_its_log_does_not_commit_it(world, lacks, rule):
+    world.etcd.catch_up_seconds = 1e9
+    world.join("d", world.invite("a"))
+    world.timers(*"abcd", seconds=5.0)
+    world.etcd.write_logs(a=lacks)
+    die(world, *"bc")
+    refusal = reset_flow.survey(world.host("a"), world.loaded("a"), ["b", "c"]).refusal
+    assert (refusal and refusal.rule) == rule
+
+
 def test_only_snapshot_is_refused_with_a_leader_or_with_dead_members(world):
     assert (
         refused(lambda: cli_reset.reset.run(world.host("a"), only_snapshot=True, dry_run=False))
