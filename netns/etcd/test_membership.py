@@ -138,7 +138,7 @@ def test_a_learners_database_names_its_last_entry_in_the_log(cluster: Network) -
     cluster.client("a").put(b"last", b"write")
     index = cluster.client("a").status().raft_index
     database, copy = learner.scratch / "data/member/snap/db", cluster.scratch / "copy"
-    until(lambda: snapshot_file.applied_index(shutil.copy(database, copy)) >= index)
+    until(lambda: snapshot_file.applied_index(shutil.copyfile(database, copy)) >= index)
     learner.kill()
     (file,) = learner.scratch.glob("data/member/wal/*.wal")
     with file.open("rb") as last:
