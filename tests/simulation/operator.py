@@ -13,6 +13,7 @@ PATIENCE_SECONDS = (0, 1000, 4000, 0)
 """The waits after turns that change nothing. After the last one, the operator is stuck."""
 
 AFTER_A_RESTORE = '"Backing up a member\'s files" in docs/backup.md'
+LOST_FILES = "recovery-outdated in docs/trouble.md"
 ALERTS = "monitor: {channels: [{type: mail, to: ops@example.org}]}"
 
 
@@ -160,6 +161,16 @@ class Operator:
         for trouble in troubles:
             if AFTER_A_RESTORE in trouble.hint:
                 self._rejoin_after_new_keys(trouble.machine)
+        if any(LOST_FILES in trouble.hint for trouble in troubles):
+            self._replace_key_without_files()
+
+    def _replace_key_without_files(self):
+        """That section applies if every member still has the warning after its tend."""
+        site = self._site
+        members = site.running_members()
+        statuses = (health.warnings(machine, site.status(machine)) for machine in members)
+        if all(any(LOST_FILES in one.hint for one in warnings) for warnings in statuses):
+            self._follower.type(members[0], "mesh recovery-key {new} --replace")
 
     def _rejoin_after_new_keys(self, machine):
         """That section has a row for a disk from before all other members have changed keys."""

@@ -91,6 +91,18 @@ def test_a_deleted_file_is_reported_until_the_hint_fetches_it(world):
     assert recovery(world, "c")["recoverable"]
 
 
+def test_a_key_whose_file_no_member_has_is_replaced_as_the_manual_says(world):
+    world.net.clock.sleep(AFTER_GRACE)
+    seed = world.loaded("a").view.recovery_key.seed
+    for name in "abc":
+        (world.host(name).paths.recovery / seed.digest).unlink()
+    world.timers(seconds=7, rounds=2)
+    for name in "abc":
+        assert "see recovery-outdated in" in hint_of(world, name, "recovery-outdated")
+    run(world, "a", f"mesh recovery-key {world.net.nodes['a'].root / 'new.key'} --replace")
+    assert all(recovery(world, name)["recoverable"] for name in "abc")
+
+
 def test_a_copy_of_another_root_is_reported(world):
     copy = newest(world, "c")
     other = replace(copy, counter=copy.counter + 1, root="ab" * 32)

@@ -34,6 +34,10 @@ from keel.mesh.recovery import files, signer_copy
 from keel.types import SigningKey
 
 _ROUNDING = timedelta(seconds=1)  # Two events with the same time may have had either order.
+FETCH_FILES = (
+    "run `keel mesh etcd tend`. If every member has this warning, see recovery-outdated in"
+    " docs/trouble.md"
+)
 
 
 def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
@@ -101,7 +105,7 @@ def _problem(state: State) -> tuple[str, str] | None:
         if state.roots and copy.root not in bundle.fingerprints(state.roots):
             return "the copy of the signer's keys is older than the root certificate", on_signer
     if any(files.load(state.host, ref) is None for ref in signer_copy.wanted(state)):
-        return "this node lacks the newest recovery files", "run `keel mesh etcd tend`"
+        return "this node lacks the newest recovery files", FETCH_FILES
     return None
 
 
