@@ -4,6 +4,7 @@
 The scenario follows each remedy that the hint names.
 """
 
+import base64
 from functools import partial
 
 from netns.machines.lab import Lab
@@ -42,6 +43,7 @@ def run(lab: Lab, report: Report) -> None:
     original_is_moved_back(lab, report)
     member_is_replaced(lab, report)
     cluster_is_reset(lab, report)
+    last_data_is_carried_over(lab, report)
 
 
 def harmful_setting(lab: Lab, report: Report) -> None:
@@ -85,6 +87,26 @@ def cluster_is_reset(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "whole")
     report.expect(etcdcluster.get(lab, C, "key") == "in the snapshot", "c has the restored data")
+
+
+def last_data_is_carried_over(lab: Lab, report: Report) -> None:
+    """Only c has data, and c is switched off. The hint names the manual's steps for that."""
+    etcdcluster.wait_for_write(lab, C, "key", "in no snapshot", PATIENCE_SECONDS)
+    for name in (A, B):
+        wipe = f"systemctl stop etcd; rm -r {DATA}"
+        lab.exec(name, etcdcluster.without_passes("sh", "-ec", wipe))
+    lab.kill(C)
+    reset = ["keel", "mesh", "etcd", "reset", "--dead", C]
+    hint = " ".join(lab.exec(A, reset, check=False).stderr.split())
+    report.expect("No running member has any data" in hint, hint)
+    lab.start(C)
+    saved = lab.exec(C, ["keel", "mesh", "etcd", "reset", "--only-snapshot"]).stdout.strip()
+    lab.put(A, SNAPSHOT, base64.b64decode(lab.exec(C, ["base64", saved]).stdout))
+    lab.kill(C)
+    lab.exec(A, ["etcdutl", "snapshot", "restore", SNAPSHOT, "--data-dir", DATA])
+    lab.exec(A, reset)
+    etcdcluster.wait_for_voters(lab, (A, B))
+    report.expect(etcdcluster.get(lab, B, "key") == "in no snapshot", "b has the last write of c")
 
 
 def expect_refusal(lab: Lab, report: Report, name: Name, cause: str) -> None:

@@ -65,6 +65,12 @@ HEALTHY_SECONDS = 5.0
 CATCH_UP_SECONDS = 6.0
 ANSWER_BYTES = 3 << 20
 REQUEST_BYTES = 3 << 19
+_RESTORE_DEFAULTS = {
+    "name": "default",
+    "initial-advertise-peer-urls": "http://localhost:2380",
+    "initial-cluster-token": "etcd-cluster",
+    "bump-revision": "0",
+}
 
 DATA_LOSS = 15
 """A code that keel need not know."""
@@ -340,7 +346,8 @@ class FakeEtcd:
 
     def _restore(self, call: Call) -> Completed:
         """`etcdutl snapshot restore FILE`: creates a new cluster with one member."""
-        options = dict(one.removeprefix("--").split("=", 1) for one in call.argv if "=" in one)
+        given = dict(one.removeprefix("--").split("=", 1) for one in call.argv if "=" in one)
+        options = _RESTORE_DEFAULTS | given
         data, url = Path(options["data-dir"]), options["initial-advertise-peer-urls"]
         if data.exists():
             return Completed(returncode=1, stdout=b"", stderr=b"data-dir not empty or could not")

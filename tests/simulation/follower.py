@@ -32,6 +32,7 @@ PLACEHOLDERS = {
 ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")
 """The operator answers the question of these commands with yes."""
 INVITE, JOIN = "mesh invite", "mesh join"
+NO_DATA = '"No running member has any data" in docs/recovery.md'
 
 
 class Follower:
@@ -41,6 +42,7 @@ class Follower:
         self._safety = safety
         self._depth = 0
         self._freed_disks = 0
+        self._switched_off = []
         self._warning = None
         """The machine and the hint of the warning that the operator is following."""
         self.joins = Joins(site, vault, self._after_failed_join)
@@ -183,6 +185,9 @@ class Follower:
     def _go_on(self, attempt, result, refused):
         """Use the tokens that a command has printed, and follow its hint."""
         is_refused = result.status == Exit.REFUSED
+        if NO_DATA in result.hint and self._take_data_from_switched_off(attempt.machine):
+            self.type(attempt.machine, attempt.line)
+            return
         hint = hints.in_data(result.document)
         if not hint and result.status != Exit.DONE:
             is_foreign = "member" in result.document
@@ -208,7 +213,22 @@ class Follower:
         if advice.line.startswith(("mesh replace", "mesh remove", "mesh etcd reset --dead")):
             for name in advice.unwanted():
                 if unwanted := site.machine_called(name, on=machine):
+                    if site.is_on(unwanted):
+                        self._switched_off.append(unwanted)
                     site.discard(unwanted)
+
+    def _take_data_from_switched_off(self, machine):
+        """Follow the manual's section NO_DATA. Return whether the machine has data now."""
+        site = self._site
+        while self._switched_off:
+            source = self._switched_off.pop()
+            site.boot(source)
+            result = self._vault.type(source, "mesh etcd reset --only-snapshot")
+            site.discard(source)
+            if result.status == Exit.DONE:
+                site.writes.make_data(machine, result.document["path"])
+                return True
+        return False
 
     def _by_hand(self, machine, line):
         if line.startswith("rm "):

@@ -240,8 +240,14 @@ class Writes:
 
     def _make_data(self, node, make_data, call):
         """A reset does not open the data of a learner, so it is noticed only here."""
-        self._note_reset(node, _read(node.paths.etcd_data / DATABASE))
+        if (node.paths.etcd_data / DATABASE).exists():
+            self._note_reset(node, _read(node.paths.etcd_data / DATABASE))
         return make_data(call)
+
+    def make_data(self, machine, snapshot):
+        """The operator runs etcdutl on the machine, which has no data."""
+        node = self._site.nodes[machine]
+        node.proc.run((*MAKE_DATA, snapshot, f"--data-dir={node.paths.etcd_data}"))
 
     def _note_reset(self, node, own):
         self._reset_on = node.name

@@ -141,7 +141,9 @@ def refuse_logs(
         raise Refused(
             rule_names.RESET_NO_DATA,
             "cannot reset the cluster: no member that responds has etcd's data",
-            "run `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
+            "if you have switched off a member that has its data, follow"
+            ' "No running member has any data" in docs/recovery.md. Otherwise run'
+            " `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
             " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
             f" FILE is the snapshot. Then run this command on the same member. {BEFORE_A_RESET}",
         )
