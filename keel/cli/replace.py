@@ -220,7 +220,7 @@ def _cautions(found: Survey, order: Order, *, of_disks: bool = False) -> Iterato
             "etcd restarts on all members, and credentials created with --out stop working.\n"
             "If an offline member has the key, start that member. For an export, add --from."
         )
-    if of_disks and found.signer_files is not None:
+    if of_disks and found.signer_files is not None and not found.regains_key:
         yield (
             "The old signer's disk has the key of etcd's root certificate. If you cannot"
             " erase that disk, replace the root afterwards.\n"

@@ -4,8 +4,8 @@ The survivor replaces both with a recovery key that is older than the root. The 
 while etcd is stopped for the reset, and is run again. The dead machines are then switched on
 together, and must not reach the new cluster.
 
-Finally one of the new machines dies. The other one replaces it, although it is neither the inviter
-nor the signer.
+Then one of the new machines dies. The other one replaces it, although it is neither the inviter
+nor the signer. Finally the signer is the last survivor, and has lost the root's key.
 """
 
 from netns.machines.lab import Lab
@@ -31,6 +31,7 @@ def run(lab: Lab, report: Report) -> None:
     report.expect(found["phase"] == "idle", f"etcd has a new root: {found}")
     two_of_three_die(lab, report, key)
     invited_member_dies(lab, report, key)
+    last_survivor_lacks_root_key(lab, report, key)
 
 
 def two_of_three_die(lab: Lab, report: Report, key: str) -> None:
@@ -69,6 +70,20 @@ def invited_member_dies(lab: Lab, report: Report, key: str) -> None:
     machines = {A: D, B: F, C: C}
     expect_recovered(lab, report, machines, writer, certificates)
     replacing.expect_locked_out(lab, report, [E], machines)
+
+
+def last_survivor_lacks_root_key(lab: Lab, report: Report, key: str) -> None:
+    writer = Writer(lab, C)
+    replacing.wait_for_a_write(lab, writer)
+
+    lab.kill(D, F)
+    lab.exec(C, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/roots"))
+    replacing.bring_key(lab, C, key)
+    replacing.replace(lab, C, [A, B], report.note)
+
+    replacing.wait_for_a_write(lab, writer)
+    writer.judge(report, [C])
+    replacing.expect_program_works(lab, report, C)
 
 
 def expect_recovered(

@@ -5,6 +5,8 @@ Invariants:
      machines need their certificates.
 (J2) A command that has nothing else to do succeeds only if the signer responds, or if the mesh
      never had a signer.
+(J3) A signer that has lost the root's key takes over from itself, like any other survivor. It does
+     not while it cannot follow a later record of its own, which may have replaced the root.
 """
 
 from collections.abc import Collection, Sequence
@@ -39,6 +41,13 @@ def is_taking_over(state: State) -> bool:
     if last_signer(state) != state.node.key:
         return False
     return state.authority is None or files.load_restored(state.host) is not None
+
+
+def has_lost_key(state: State) -> bool:
+    """Whether this node is the signer, and may get the root's key back from a copy (J3)."""
+    is_installing = state.host.files.exists(state.host.paths.signer_state)
+    lacks_key = verified_signer(state) == state.node.key and state.authority is None
+    return lacks_key and not is_installing and succession.forgotten_own_record(state) is None
 
 
 def refuse_silent(state: State) -> None:

@@ -256,7 +256,7 @@ def _confirmed_survey(
 
 def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
     # The survey has only assumed these two changes (R1).
-    signer_record.follow_newer(host)
+    _follow_newer_record(host, found)
     invite_cancellation.cancel_needless(host, found.node, ())
     # The relay's successor joins first, and reconnects the members (R3).
     if found.must_wait and found.lost_relay is not None:
@@ -269,6 +269,15 @@ def _carry_out(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:
         _remove(host, spec, found)  # No later step then waits for a dead member (R2).
     with after_change(changed=bool(found.dead) or found.takes_over):
         return _repair(host, spec, order, found)
+
+
+def _follow_newer_record(host: Host, found: Survey) -> None:
+    """That record may name this node as the signer, which gets the key only in a later step."""
+    try:
+        signer_record.follow_newer(host)
+    except Refused as refusal:
+        if not (found.regains_key and refusal.rule == rule_names.SIGNER_KEY_MISSING):
+            raise
 
 
 def _repair(host: Host, spec: Spec, order: Order, found: Survey) -> Replaced:

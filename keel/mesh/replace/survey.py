@@ -75,6 +75,8 @@ class Survey(Struct, frozen=True, kw_only=True):
     keys: Unlocked | None = None
     signer_files: SignerState | None = None
     """Set if this node has to become the signer, and has the old signer's files."""
+    regains_key: bool = False
+    """Whether this node is that signer itself, and has lost the root's key."""
     needs_new_root: bool = False
     """Whether this node has to become the signer without those files."""
     outdated_copy: SignerCopy | None = None
@@ -343,6 +345,8 @@ def _signer_name(state: State) -> str:
 def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     """If the signer is dead, get its files, and check that this node can sign with them."""
     state = _state(host, found.node)
+    if lost_signer.has_lost_key(state):
+        return _find_own_files(state, found)
     if not _signer_is_dead(state, found):
         return found
     may_sign = state.roots and self_record.is_capable(host, state.spec)
@@ -385,10 +389,24 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
             raise other_ways.with_unusable_export(
                 refusal, found.node, found.retry, _signer_name(state), needs_reset=found.needs_reset
             ) from None
-    offline = _offline(found)
-    if not catch_up.is_enough(offline, health_probe.capable_others(found.node)):
-        raise other_ways.too_few(found.retry, _maybe_dead(found))
+    _refuse_too_few(found)
     return found
+
+
+def _find_own_files(state: State, found: Survey) -> Survey:
+    """This signer has lost the root's key, for example in a restore. Open a copy of its files."""
+    if found.keys is None or (opened := takeover.find_copy(state, found.keys)) is None:
+        return found
+    takeover.check_behind(state, found.retry.command(), may_make_root=False)
+    _refuse_too_few(found)
+    outdated = None if opened.is_newest else opened.record
+    return replace(found, signer_files=opened.state, regains_key=True, outdated_copy=outdated)
+
+
+def _refuse_too_few(found: Survey) -> None:
+    """A new signer must hear from most members before it signs."""
+    if not catch_up.is_enough(_offline(found), health_probe.capable_others(found.node)):
+        raise other_ways.too_few(found.retry, _maybe_dead(found))
 
 
 def _refuse_without_right(found: Survey) -> None:

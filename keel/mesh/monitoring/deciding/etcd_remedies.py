@@ -180,8 +180,18 @@ def restore_root_key(seen: Situation) -> Remedy:
     return Remedy.of(
         "if the signer was just moved, repeat that command on the previous signer",
         "otherwise restore /var/lib/keel/etcd/roots from the newest backup",
-        replace_if_keys_are_old(seen),
+        _replace_on_last_survivor(seen) or replace_if_keys_are_old(seen),
     )
+
+
+def _replace_on_last_survivor(seen: Situation) -> Remedy:
+    """If no other running member can run etcd, this signer has the last data, and must stay on."""
+    has_heir = any(one.capable for one in seen.running() if one.key != seen.node.key)
+    if has_heir or seen.node.view.recovery_key is None:
+        return Remedy()
+    if seen.down() or not (removed := seen.removed_voters()):
+        return replace_if_lost(seen)
+    return replace_members(seen, removed, "to get the key back from its encrypted copy")
 
 
 def unblock_or_vote(seen: Situation) -> Remedy:
