@@ -11,7 +11,7 @@ from pathlib import Path
 from keel.errors import Exit
 from keel.remedy import Place
 from keel.unit_names import ETCD_UNIT
-from tests.simulation import health, hints, judge, obstacles, space
+from tests.simulation import health, hints, judge, last_data, obstacles, space
 from tests.simulation.fault import Fault
 from tests.simulation.joins import Joins
 from tests.simulation.knowledge import Knowledge
@@ -32,7 +32,6 @@ PLACEHOLDERS = {
 ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")
 """The operator answers the question of these commands with yes."""
 INVITE, JOIN = "mesh invite", "mesh join"
-NO_DATA = '"No running member has any data" in docs/recovery.md'
 
 
 class Follower:
@@ -42,10 +41,10 @@ class Follower:
         self._safety = safety
         self._depth = 0
         self._freed_disks = 0
-        self._switched_off = []
         self._warning = None
         """The machine and the hint of the warning that the operator is following."""
         self.joins = Joins(site, vault, self._after_failed_join)
+        self.last_data = last_data.LastData(site, vault)
         self.attempts = []
         """The commands of this turn, because many warnings have the same hint."""
 
@@ -185,7 +184,7 @@ class Follower:
     def _go_on(self, attempt, result, refused):
         """Use the tokens that a command has printed, and follow its hint."""
         is_refused = result.status == Exit.REFUSED
-        if NO_DATA in result.hint and self._take_data_from_switched_off(attempt.machine):
+        if self.last_data.follow_refusal(attempt.machine, result):
             self.type(attempt.machine, attempt.line)
             return
         hint = hints.in_data(result.document)
@@ -214,21 +213,8 @@ class Follower:
             for name in advice.unwanted():
                 if unwanted := site.machine_called(name, on=machine):
                     if site.is_on(unwanted):
-                        self._switched_off.append(unwanted)
+                        self.last_data.switched_off.append(unwanted)
                     site.discard(unwanted)
-
-    def _take_data_from_switched_off(self, machine):
-        """Follow the manual's section NO_DATA. Return whether the machine has data now."""
-        site = self._site
-        while self._switched_off:
-            source = self._switched_off.pop()
-            site.boot(source)
-            result = self._vault.type(source, "mesh etcd reset --only-snapshot")
-            site.discard(source)
-            if result.status == Exit.DONE:
-                site.writes.make_data(machine, result.document["path"])
-                return True
-        return False
 
     def _by_hand(self, machine, line):
         if line.startswith("rm "):

@@ -4,9 +4,12 @@ The operator knows what has happened to the machines (knowledge.py), and has new
 the operator knows only the README's command for a stolen machine.
 """
 
-from tests.simulation import copies, health, hints, space
+from contextlib import suppress
+
+from tests.simulation import copies, health, hints, last_data, space
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower
+from tests.simulation.vault import Missing
 
 MAX_TURNS = 12
 PATIENCE_SECONDS = (0, 1000, 4000, 0)
@@ -33,6 +36,7 @@ class Operator:
         before, waits = None, iter(PATIENCE_SECONDS)
         for _ in range(MAX_TURNS):
             self._site.settle(self._safety.check)
+            self._follower.last_data.restore_into_empty_cluster()
             troubles = health.troubles(self._site)
             if not troubles and not self._open_thefts:
                 troubles = health.exposed_roots(self._site)
@@ -115,6 +119,8 @@ class Operator:
         """
         follower = self._follower
         follower.attempts.clear()
+        if any(last_data.SECTION in trouble.hint for trouble in troubles):
+            follower.last_data.is_cluster_empty = True
         if self._site.clones.running() and any(map(self._points_to_copy, troubles)):
             self._site.clones.shut_down()
             return
@@ -165,12 +171,11 @@ class Operator:
             self._replace_key_without_files()
 
     def _replace_key_without_files(self):
-        """That section applies if every member still has the warning after its tend."""
-        site = self._site
-        members = site.running_members()
-        statuses = (health.warnings(machine, site.status(machine)) for machine in members)
-        if all(any(LOST_FILES in one.hint for one in warnings) for warnings in statuses):
-            self._follower.type(members[0], "mesh recovery-key {new} --replace")
+        """That section applies if the test of the key finds its file on no member."""
+        members, test = self._site.running_members(), "mesh recovery-key --check {key}"
+        with suppress(Missing):
+            if all(self._vault.type(one, test).rule == "recovery-file-missing" for one in members):
+                self._follower.type(members[0], "mesh recovery-key {new} --replace")
 
     def _rejoin_after_new_keys(self, machine):
         """That section has a row for a disk from before all other members have changed keys."""

@@ -32,7 +32,7 @@ class Excuse(Enum):
     OUT_OF_REACH = "A reset began, and no running member within its reach had the write"
     OLD_CLUSTER = "The old cluster acknowledged the write after a reset had started a new one"
     ABANDONED_CLUSTER = "The only relay reset the cluster and then died"
-    NEW_MESH = "The data has moved into a new mesh, and the key is protected"
+    NEW_MESH = "The data has moved into a new mesh or an empty cluster, and the key is protected"
     RECENT_BACKUP = "A voter was restored from a backup that lacked only its last hour of service"
     NO_WITNESS = "A restored voter heard from no member that had seen the later state of its disk"
     TWO_MACHINES = "A copy of a voter ran beside the original"

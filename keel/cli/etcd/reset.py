@@ -23,7 +23,7 @@ from keel.record_types import replace
         action="append",
         default=[],
     ),
-    flag("--only-snapshot", "do not reset; only save this member's data, to restore in a new mesh"),
+    flag("--only-snapshot", "do not reset; only save this member's data as a snapshot"),
 )
 def reset(
     host: Host, *, dead: Sequence[str] = (), only_snapshot: bool = False, dry_run: bool

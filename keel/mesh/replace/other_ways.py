@@ -13,7 +13,7 @@ from keel.errors import Refused
 from keel.majority import is_majority
 from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
-from keel.mesh.etcdstate.remedies import unblock_others
+from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, unblock_others
 from keel.mesh.etcdstate.signer import revive_or_replace
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder, succession
@@ -178,7 +178,7 @@ def without_certificate(retry: Retry, able: Member) -> Refused:
 def without_any_certificate(retry: Retry, capable: str, offline: Iterable[Member]) -> Refused:
     """`capable` is a member that responds and can run etcd, or is empty."""
     form = run("keel mesh etcd form", "to create a new cluster", on=capable or None)
-    remedy = Remedy.of("" if capable else "add a machine that can run etcd", form)
+    remedy = Remedy.of("" if capable else "add a machine that can run etcd", form, EMPTY_CLUSTER)
     if names := sorted(member.display for member in offline):
         remedy = Remedy.of(
             f"bring {join_names(names)} online",

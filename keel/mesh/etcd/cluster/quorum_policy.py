@@ -221,8 +221,8 @@ def _names(members: Sequence[ClusterMember]) -> str:
 def _bring_back(command: str, name: str, option: str, section: str) -> str:
     """Suggest the override only to a node that was already removed, where it costs nothing."""
     start = (
-        "start the voters that are down, which `keel mesh status` lists. If such a voter is"
-        " running, check `keel mesh status` there"
+        "start the voters that `keel mesh status` shows as down. If such a voter is running, check"
+        " `keel mesh status` there"
     )
     if command == LEAVE:
         start += (

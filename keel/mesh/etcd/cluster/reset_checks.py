@@ -18,6 +18,7 @@ from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdstate.remedies import WITHOUT_DATA
 from keel.mesh.etcdstate.signer import (
     lost,
     lost_refusal,
@@ -141,8 +142,7 @@ def refuse_logs(
         raise Refused(
             rule_names.RESET_NO_DATA,
             "cannot reset the cluster: no member that responds has etcd's data",
-            "if you have switched off a member that has its data, follow"
-            ' "No running member has any data" in docs/recovery.md. Otherwise run'
+            f"if a member with data is switched off, follow {WITHOUT_DATA}. Otherwise run"
             " `keel mesh etcd backup list` on each member to find the newest snapshot. On that"
             " member, run `etcdutl snapshot restore FILE --data-dir /var/lib/keel-etcd/data`, where"
             f" FILE is the snapshot. Then run this command on the same member. {BEFORE_A_RESET}",

@@ -64,7 +64,8 @@ def replace_if_keys_are_old(seen: Situation) -> Remedy:
     name, keys = seen.node.name, [seen.node.key]
     is_only_member = len(seen.node.view.members) == 1
     invite = run("keel mesh invite", "to add another member") if is_only_member else ""
-    return when(Case.OLD_KEY, [name], invite, f"switch {name} off", replace_members(seen, keys))
+    switch_off = f"switch {name} off, and keep its disk until etcd serves without it"
+    return when(Case.OLD_KEY, [name], invite, switch_off, replace_members(seen, keys))
 
 
 def remove_member(seen: Situation, member: Member) -> Remedy:

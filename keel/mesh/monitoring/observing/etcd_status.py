@@ -33,6 +33,7 @@ from keel.mesh.etcd.rotation.phases import RotationSummary
 from keel.mesh.etcd.signer import export as signer_export, succession
 from keel.mesh.etcdstate import Failure, Failures, Stage, files
 from keel.mesh.etcdstate.bootstraps import BOOTSTRAP_SIZE
+from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER
 from keel.mesh.etcdstate.signer import lost, signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import quota_of
@@ -381,12 +382,14 @@ def _admission_wait(state: State, phase: ClusterPhase, roles: Roles, signer: str
 
     if set(roles.values()) == {Role.NONE} and reset_record.is_replaced(state):
         return UNFINISHED_RESET
-    if phase is ClusterPhase.WAITING and signer_of(state) is None:
-        why = "etcd has no root certificate. Run `keel mesh etcd form` to create the cluster"
-        return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
+    has_no_signer = phase is ClusterPhase.WAITING and signer_of(state) is None
     can_form = len(roles) >= BOOTSTRAP_SIZE and set(roles.values()) == {Role.NONE}
-    if can_form and lost(state) is not None:
-        why = "the signer was removed. Run `keel mesh etcd form` to create the cluster"
+    form = "Run `keel mesh etcd form` to create the cluster"
+    if (has_no_signer or can_form) and lost(state) is not None:
+        why = f"the signer was removed. {form}. {EMPTY_CLUSTER}"
+        return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
+    if has_no_signer:
+        why = f"etcd has no root certificate. {form}"
         return Waiting(what="the etcd cluster", waiting_for=OPERATOR, why=why)
     if phase is ClusterPhase.WAITING:
         why = "the signer has not issued this node's certificate yet"

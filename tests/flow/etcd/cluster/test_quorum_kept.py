@@ -60,7 +60,7 @@ def test_following_the_hint_of_a_refused_removal_keeps_the_whole_cluster(two_off
     for name in "cd":
         status, _, err = typed(two_off, "a", f"mesh remove {name}")
         assert status == 3
-        assert "start the voters that are down" in err[-1]
+        assert "start the voters that `keel mesh status` shows as down" in err[-1]
         for advised in COMMAND.findall(err[-1]):
             assert typed(two_off, "a", advised)[0] == 0
     assert disk(two_off.net.nodes["a"]) == before
