@@ -15,6 +15,9 @@ class LastData:
         self.is_cluster_empty = False
         """Whether a hint has said that the next cluster starts without the data."""
 
+    def read_warnings(self, troubles):
+        self.is_cluster_empty |= any(SECTION in trouble.hint for trouble in troubles)
+
     def follow_refusal(self, machine, result):
         """Return whether the machine has got the data, so that the refused reset can work."""
         if SECTION not in result.hint:

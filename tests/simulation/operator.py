@@ -6,7 +6,7 @@ the operator knows only the README's command for a stolen machine.
 
 from contextlib import suppress
 
-from tests.simulation import copies, health, hints, last_data, space
+from tests.simulation import copies, health, hints, space
 from tests.simulation.fault import Fault
 from tests.simulation.follower import Follower
 from tests.simulation.vault import Missing
@@ -119,8 +119,7 @@ class Operator:
         """
         follower = self._follower
         follower.attempts.clear()
-        if any(last_data.SECTION in trouble.hint for trouble in troubles):
-            follower.last_data.is_cluster_empty = True
+        follower.last_data.read_warnings(troubles)
         if self._site.clones.running() and any(map(self._points_to_copy, troubles)):
             self._site.clones.shut_down()
             return
