@@ -58,7 +58,8 @@ class Knowledge:
             Place.REACHABLE: list(filter(site.is_public, members)),
             Place.ETCD_MEMBER: voters or list(filter(site.may_vote, members)),
             Place.SIGNER: site.signers() or [None],
-            Place.WITH_DATA: list(filter(site.writes.has_newest_data, members)),
+            Place.WITH_DATA: list(filter(site.writes.has_newest_data, members))
+            or list(filter(site.writes.has_data, members)),
         }[place]
 
     def _is_true(self, case, machine):

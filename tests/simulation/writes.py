@@ -174,7 +174,10 @@ class Writes:
         is_intact = not (self._site.disks.is_restored(machine) or self.has_forgotten(machine))
         is_newest = is_intact and cluster in self._etcd.births()[-1:]
         is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
-        return is_voter and (self._site.nodes[machine].paths.etcd_data / LOG).exists()
+        return is_voter and self.has_data(machine)
+
+    def has_data(self, machine):
+        return (self._site.nodes[machine].paths.etcd_data / LOG).exists()
 
     def has_forgotten(self, machine):
         """Whether the machine's log ends before an entry that its member ID has acknowledged."""
