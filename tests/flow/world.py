@@ -91,7 +91,7 @@ class Asks:
             self.host.clock.sleep(LEADER_SECONDS)
         return leaders
 
-    def report(self, *, patient: bool) -> start_guard.PeerReport | None:
+    def report(self, *, patient: bool) -> start_guard.PeerReport:
         return start_query.ask_members(self.host, patient=patient)
 
     def _saw_leader(self, address: IPv6Address) -> bool:

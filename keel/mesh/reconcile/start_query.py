@@ -11,6 +11,7 @@ Invariants:
   record of a reset. If that fails on this node, the other checks are still made.
 * The start is refused if the roster or an answer shows that a reset has replaced this node's
   cluster. If no member answers in time, only this node's own roster can show a restored disk.
+* A member that refuses the request may still run etcd, so the guard asks that etcd for its size.
 """
 
 import contextlib
@@ -41,8 +42,8 @@ BEHIND_PAUSE_SECONDS = 0.5  # The channel accepts two probes a second.
 Replies = Mapping[Member, Answered[ProbeAnswer] | KeelError]
 
 
-def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
-    """Return None if no member answers. This is the start guard's `PeerChecks.report`."""
+def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
+    """This is the start guard's `PeerChecks.report`."""
     was_away = catch_up.is_behind(host)
     replies = _ask_until_answered(host, was_away=was_away, patient=patient)
     if was_away and not catch_up.is_behind(host):
@@ -54,19 +55,16 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport | None:
     _refuse_ended(state, answers.values())
     silent = [one.address for one, reply in replies.items() if one.capable and _timed_out(reply)]
     silent_peers.refuse_connections(host, silent)
-    if not answers:
-        host.console.say("No member has answered, so only this node's records can show a restore.")
-        return None
-    records = (answer.newest_of_you or b"" for answer in answers.values())
-    remembered = _keep_proof(state, records)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
     running = [member for member, answer in answers.items() if answer.etcd is not None]
     failed = (one for one in replies if one.capable and one not in answers)
     unknown = [one for one in failed if not _timed_out(replies[one])]
-    return PeerReport(
-        remembered_age=remembered,
-        may_serve=tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running))),
-    )
+    may_serve = tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running)))
+    if not answers:
+        host.console.say("No member has answered, so only this node's records can show a restore.")
+        return PeerReport(is_cut_off=True, may_serve=may_serve)
+    records = (answer.newest_of_you or b"" for answer in answers.values())
+    return PeerReport(remembered_age=_keep_proof(state, records), may_serve=may_serve)
 
 
 def _keep_proof(state: State, records: Iterable[bytes]) -> int:
@@ -85,7 +83,7 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
     # A narrow link may carry a probe, but no roster. So every second round begins with the probe.
     rounds = cycle((_sync_and_probe, _probe_and_sync) if was_away else (_probe,))
     while (members := store.others(store.require(host))) and not deadline.passed(host.clock):
-        replies = next(rounds)(host, members)
+        replies = _keep_refusals(replies, next(rounds)(host, members))
         if not patient:
             return replies
         replies = _wait_for_catch_up(host, replies, deadline)
@@ -94,6 +92,12 @@ def _ask_until_answered(host: Host, *, was_away: bool, patient: bool) -> Replies
         host.console.waiting("Waiting up to a minute for any other member to answer")
         host.clock.sleep(PAUSE_SECONDS)
     return replies
+
+
+def _keep_refusals(earlier: Replies, latest: Replies) -> Replies:
+    """A member that has refused a probe is running, even if a larger request times out later."""
+    refused = (member for member in broadcast.answered(earlier) if _timed_out(latest.get(member)))
+    return {**latest, **{member: earlier[member] for member in refused}}
 
 
 def _sync_and_probe(host: Host, members: Collection[Member]) -> Replies:

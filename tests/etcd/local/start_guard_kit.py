@@ -32,7 +32,7 @@ class Answers:
 
     def report(self, *, patient):
         self.asked.append("lived")
-        return None if self.lived is None else PeerReport(remembered_age=self.lived)
+        return PeerReport(remembered_age=self.lived or 0, is_cut_off=self.lived is None)
 
 
 def install(node, *, cluster=None, record=None):

@@ -1,5 +1,7 @@
 """A request that times out permits no action, unless the quorum needs that action."""
 
+from datetime import timedelta
+
 import pytest
 
 from keel.errors import EtcdError, PeerError, Refused
@@ -76,6 +78,14 @@ def test_a_start_with_a_smaller_quota_asks_again_before_it_is_refused(smaller):
     time_out(smaller, "c", "status", at="ab", count=2)
     smaller.boot("c")
     assert running(smaller, "c") == 256
+
+
+def test_a_refusal_counts_although_the_last_request_times_out(smaller):
+    smaller.etcd.used = 272 * MB
+    smaller.net.nodes["c"].clock.wrong_by = timedelta(minutes=20)
+    smaller.net.lose("request", source="c", count=1000, skip=6)
+    smaller.boot("c")
+    assert "c" not in smaller.etcd.processes
 
 
 def test_a_start_that_the_quorum_needs_waits_for_no_answer(smaller):

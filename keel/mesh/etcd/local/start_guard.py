@@ -69,7 +69,8 @@ the list."""
 class PeerReport(Struct, frozen=True, kw_only=True):
     """What the members that responded know about a start with data."""
 
-    remembered_age: int  # the highest age of this node's disk
+    remembered_age: int = 0  # the highest age of this node's disk
+    is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
 
 
@@ -78,8 +79,11 @@ class PeerChecks(Struct, frozen=True, kw_only=True):
 
     leaders: Callable[[Sequence[IPv6Address]], tuple[IPv6Address, ...]]
     """Returns those of the given members whose etcd ever had a leader."""
-    report: Callable[..., PeerReport | None]
-    """Returns None if no member answers. With `patient=True`, the query is retried for a minute."""
+    report: Callable[..., PeerReport]
+    """With `patient=True`, the query is retried for a minute while no member answers."""
+
+
+UNASKED = PeerReport(is_cut_off=True)
 
 
 def guard(
@@ -201,7 +205,7 @@ def refuse_next_start(host: Host) -> None:
     foreign = unit_settings.harmful_change(host, runs)
     if foreign is None and environment.missing:
         foreign = f"the missing file {environment.missing[0]} (EnvironmentFile=)"
-    view = _with_roster(host, replace(_observe(host), foreign=foreign), None)
+    view = _with_roster(host, replace(_observe(host), foreign=foreign), UNASKED)
     judge_start(view, host.clock.now())
     quota.refuse_restart(host, _next_quota(host, environment.variables), _other_members(view))
 
@@ -298,7 +302,7 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView
     """The data may be an old copy, or from before a reset."""
     # A copy that must wait sends no query, because each of its packets would redirect the members'
     # tunnels from the original to the copy.
-    view = _with_roster(host, view, None)
+    view = _with_roster(host, view, UNASKED)
     if view.removed or view.clone_check:
         return view
     # After a reset, the other members may be lost.
@@ -306,17 +310,16 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView
     alone = is_only_member and view.cluster.stage is Stage.STARTING
     report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
-    return replace(view, may_serve=report.may_serve if report else ())
+    return replace(view, may_serve=report.may_serve)
 
 
-def _with_roster(host: Host, view: StartView, report: PeerReport | None) -> StartView:
+def _with_roster(host: Host, view: StartView, report: PeerReport) -> StartView:
     """Add whether this node was removed, whether it may be a copy, and whether it was restored."""
     node = store.load(host)
-    remembered = report.remembered_age if report else 0
-    view = replace(view, restored=disk_age.is_restored(host, node, remembered))
+    view = replace(view, restored=disk_age.is_restored(host, node, report.remembered_age))
     if node is None:
         return view
-    wait = machine_check.wait_before_start(host, node, is_cut_off=report is None)
+    wait = machine_check.wait_before_start(host, node, is_cut_off=report.is_cut_off)
     return replace(view, removed=node.is_removed, clone_check=wait)
 
 

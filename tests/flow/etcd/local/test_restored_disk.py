@@ -44,7 +44,7 @@ def test_another_member_remembers_the_highest_published_disk_age(pair):
 def test_unreachable_members_are_asked_for_a_minute(pair):
     pair.net.cut("a", "b")
     before = pair.net.clock.monotonic()
-    assert ask_members(pair.host("b")) is None
+    assert ask_members(pair.host("b")).is_cut_off
     assert 60 <= pair.net.clock.monotonic() - before < 65
 
 
