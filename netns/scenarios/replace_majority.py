@@ -76,10 +76,12 @@ def last_survivor_lacks_root_key(lab: Lab, report: Report, key: str) -> None:
     writer = Writer(lab, C)
     replacing.wait_for_a_write(lab, writer)
 
+    # The names alone would repeat the first command, which has replaced the earlier machines.
+    addresses = [str(etcdcluster.address(lab, name)) for name in (D, F)]
     lab.kill(D, F)
     lab.exec(C, etcdcluster.without_passes("rm", "-r", "/var/lib/keel/etcd/roots"))
     replacing.bring_key(lab, C, key)
-    replacing.replace(lab, C, [A, B], report.note)
+    replacing.replace(lab, C, [A, B], report.note, typed=addresses)
 
     replacing.wait_for_a_write(lab, writer)
     writer.judge(report, [C])

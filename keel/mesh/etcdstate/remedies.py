@@ -19,6 +19,11 @@ def unblock_others(node: Node, *, but: Collection[SigningKey]) -> Remedy:
     return Remedy.of(*(when(Case.TRUSTED, [one], run(f"keel mesh unblock {one}")) for one in names))
 
 
+def switch_off(name: str) -> str:
+    """For a working member that must be replaced. It may have the newest data."""
+    return f"switch {name} off, and keep its disk until etcd serves without it"
+
+
 def replace_root(signer_name: str, why: str) -> Remedy:
     command = f"keel mesh etcd replace-ca-now --confirm {signer_name} --follow"
     return run(command, why, on=signer_name)

@@ -13,7 +13,7 @@ from keel.errors import Refused
 from keel.majority import is_majority
 from keel.mesh.etcd.cluster import reset_checks
 from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
-from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, unblock_others
+from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, switch_off, unblock_others
 from keel.mesh.etcdstate.signer import revive_or_replace
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder, succession
@@ -212,6 +212,28 @@ def without_signer_files(node: Node, retry: Retry, signer: str, *, needs_reset: 
         "replace-no-signer",
         f"{problem}. etcd has also lost its quorum",
         Remedy.of(with_export, when(Case.NO_EXPORT, [signer], new_mesh)),
+    )
+
+
+def without_own_key(node: Node, retry: Retry, survivors: Collection[Member]) -> Refused:
+    """For a signer that has lost the root's key, in a mesh with a recovery key."""
+    name = node.name
+    problem = f"{name} is the signer, but the root's key is not installed there"
+    if not retry.has_key:
+        return Refused(rule_names.NOT_THE_SIGNER, problem, _with_key(retry))
+    with_me = replace(retry, dead=(*retry.dead, node.key))
+    elsewhere = Remedy.of(
+        "" if survivors else run("keel mesh invite", "to add another member"),
+        switch_off(name),
+        run(with_me.command(), on=Place.ANOTHER),
+    )
+    return Refused(
+        rule_names.NOT_THE_SIGNER,
+        f"{problem}, and no reachable member has a copy of that key",
+        Remedy.of(
+            "restore /var/lib/keel/etcd/roots from the newest backup, and run this command again",
+            when(Case.OLD_KEY, [name], elsewhere),
+        ),
     )
 
 

@@ -346,7 +346,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     """If the signer is dead, get its files, and check that this node can sign with them."""
     state = _state(host, found.node)
     if lost_signer.has_lost_key(state):
-        return _find_own_files(state, found)
+        return _find_own_files(state, found, order)
     if not _signer_is_dead(state, found):
         return found
     may_sign = state.roots and self_record.is_capable(host, state.spec)
@@ -393,14 +393,23 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     return found
 
 
-def _find_own_files(state: State, found: Survey) -> Survey:
+def _find_own_files(state: State, found: Survey, order: Order) -> Survey:
     """This signer has lost the root's key, for example in a restore. Open a copy of its files."""
-    if found.keys is None or (opened := takeover.find_copy(state, found.keys)) is None:
+    host, node = state.host, found.node
+    if order.read_export is not None:
+        copied = order.read_export()
+        signer_record.root_for_takeover(host, node, copied)  # refuses the key of another root
+    elif found.keys is not None and (opened := takeover.find_copy(state, found.keys)):
+        copied = opened.state
+        found = replace(found, outdated_copy=None if opened.is_newest else opened.record)
+    elif node.view.recovery_key and any(node.was_capable(one.key) for one in found.targets):
+        raise other_ways.without_own_key(node, found.retry, found.survivors)
+    else:
         return found
     takeover.check_behind(state, found.retry.command(), may_make_root=False)
     _refuse_too_few(found)
-    outdated = None if opened.is_newest else opened.record
-    return replace(found, signer_files=opened.state, regains_key=True, outdated_copy=outdated)
+    signer_files = signer_state.with_own_ledger(host, copied)
+    return replace(found, signer_files=signer_files, regains_key=True)
 
 
 def _refuse_too_few(found: Survey) -> None:

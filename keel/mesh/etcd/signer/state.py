@@ -15,13 +15,13 @@ import re
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from keel import codec, rule_names
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
-from keel.mesh.etcdpki.ledger import Ledger, read_ledger
+from keel.mesh.etcdpki.ledger import Ledger, read_ledger, readable_lines
 from keel.mesh.etcdstate import files, lost_records
 from keel.mesh.membership.records import SignerCopy
 from keel.mesh.node import store
@@ -93,6 +93,19 @@ def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
 def ledger_of(host: Host, state: SignerState) -> Ledger:
     data = {file.name: file.data for file in state.files}
     return read_ledger(host.paths.ledger, data.get(host.paths.ledger.name))
+
+
+def with_own_ledger(host: Host, state: SignerState) -> SignerState:
+    """Add the lines that only this node's ledger has, for a signer that opens a copy of its files.
+
+    Those certificates could otherwise never be revoked.
+    """
+    name = host.paths.ledger.name
+    others = tuple(file for file in state.files if file.name != name)
+    copied = b"".join(file.data for file in state.files if file.name == name)
+    own = host.files.read(host.paths.ledger, max_bytes=files.MAX_LEDGER_BYTES) or b""
+    lines = dict.fromkeys((readable_lines(copied) + readable_lines(own)).splitlines(keepends=True))
+    return structs.replace(state, files=(SignerFile(name=name, data=b"".join(lines)), *others))
 
 
 def authorities(state: SignerState) -> tuple[certs.Authority, ...]:

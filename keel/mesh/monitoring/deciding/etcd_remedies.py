@@ -191,7 +191,8 @@ def _replace_on_last_survivor(seen: Situation) -> Remedy:
         return Remedy()
     if seen.down() or not (removed := seen.removed_voters()):
         return replace_if_lost(seen)
-    return replace_members(seen, removed, "to get the key back from its encrypted copy")
+    replacement = replace_members(seen, removed, "to get the key back from its encrypted copy")
+    return when(Case.NO_NEWER_DISK, (), replacement)
 
 
 def unblock_or_vote(seen: Situation) -> Remedy:

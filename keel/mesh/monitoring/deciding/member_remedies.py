@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from keel.majority import is_majority
+from keel.mesh.etcdstate.remedies import switch_off
 from keel.mesh.invite.fallback import public
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member, join_names
@@ -64,8 +65,7 @@ def replace_if_keys_are_old(seen: Situation) -> Remedy:
     name, keys = seen.node.name, [seen.node.key]
     is_only_member = len(seen.node.view.members) == 1
     invite = run("keel mesh invite", "to add another member") if is_only_member else ""
-    switch_off = f"switch {name} off, and keep its disk until etcd serves without it"
-    return when(Case.OLD_KEY, [name], invite, switch_off, replace_members(seen, keys))
+    return when(Case.OLD_KEY, [name], invite, switch_off(name), replace_members(seen, keys))
 
 
 def remove_member(seen: Situation, member: Member) -> Remedy:
