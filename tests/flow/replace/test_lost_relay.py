@@ -275,7 +275,7 @@ def test_a_hint_names_the_silent_relay_and_not_the_members_behind_it(tmp_path):
     world = relay_dead(tmp_path, "bcd")
     die(world, "d")
     error = refused(world, "b", f"mesh replace d --key {key(world)}")
-    assert commands(error["remedy"]) == ["mesh replace a d --key FILE"]
+    assert commands(error["remedy"]) == ["mesh status", "mesh replace a d --key FILE"]
 
 
 # --- a relay that is not dead
