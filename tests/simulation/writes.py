@@ -31,7 +31,10 @@ class Excuse(Enum):
     RESTORED = "A restore has returned the key to its state in the snapshot"
     OUT_OF_REACH = "A reset began, and no running member within its reach had the write"
     OLD_CLUSTER = "The old cluster acknowledged the write after a reset had started a new one"
-    ABANDONED_CLUSTER = "The only relay reset the cluster and then died"
+    ABANDONED_CLUSTER = (
+        "The member that reset the cluster died before it could tell the members that were"
+        " declared dead"
+    )
     NEW_MESH = "The data has moved into a new mesh or an empty cluster, and the key is protected"
     RECENT_BACKUP = "A voter was restored from a backup that lacked only its last hour of service"
     NO_WITNESS = "A restored voter heard from no member that had seen the later state of its disk"
@@ -49,6 +52,7 @@ class Writes:
         """The highest term and index that each member ID of a cluster has acknowledged."""
         self._acknowledged_by = {}
         self._reset_on = None
+        self._was_reset_with_old_key = False
         data = self._etcd.clusters[-1].data if self._etcd.clusters else {}
         self._written = dict(data)
         """The last acknowledged value of each key."""
@@ -149,12 +153,14 @@ class Writes:
 
     def check(self, cluster):
         site = self._site
-        relay = self._reset_on
-        is_relay_dead = site.has_nat() and relay in site.dead and site.is_public(relay)
+        origin = self._reset_on
+        is_untold = origin in site.dead and (
+            self._was_reset_with_old_key or (site.has_nat() and site.is_public(origin))
+        )
         for key, written in self._written.items():
             if (value := cluster.data.get(key)) == written:
                 continue
-            if is_relay_dead and self._acknowledged_by.get(key, 0) > cluster.serial:
+            if is_untold and self._acknowledged_by.get(key, 0) > cluster.serial:
                 self._excuse(key, value, Excuse.ABANDONED_CLUSTER)
             loss = f"{key.decode()} has {value} instead of {written}"
             if value not in self._excused.get(key, ()):
@@ -254,9 +260,17 @@ class Writes:
 
     def _note_reset(self, node, own):
         self._reset_on = node.name
+        self._was_reset_with_old_key = self._has_old_key(node.name)
         newest = max([own, *self._disks_in_reach(node.name)], key=lambda disk: disk.revision)
         for key in self._written:
             self._excuse(key, newest.data.get(key), Excuse.OUT_OF_REACH)
+
+    def _has_old_key(self, machine):
+        """Whether every other member knows this member only by another WireGuard key."""
+        site, own = self._site, self._site.node_of(machine)
+        others = (site.node_of(other) for other in site.living_members() if other != machine)
+        known = {one.claimed for node in others if (one := node.view.by_key(own.key))}
+        return bool(known) and own.identity.wireguard.public not in known
 
     def _disks_in_reach(self, machine):
         site = self._site

@@ -20,8 +20,8 @@ def unblock_others(node: Node, *, but: Collection[SigningKey]) -> Remedy:
 
 
 def switch_off(name: str) -> str:
-    """For a working member that must be replaced. It may have the newest data."""
-    return f"switch {name} off, and keep its disk until etcd serves without it"
+    """For a working member that must be replaced."""
+    return f"switch {name} off, and keep its disk, which may have the newest writes"
 
 
 def replace_root(signer_name: str, why: str) -> Remedy:
