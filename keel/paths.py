@@ -236,6 +236,8 @@ class Paths:
         """The newest signing record of which the signer has said that no rotation is open."""
         self.restart = self.run / "restart.json"
         """The time since which this node has been asking for permission to restart etcd."""
+        self.start_queue = self.run / "start-queue.json"
+        """The voters that lacked committed entries of this node when they asked to start."""
         self.disk_age_counted = self.run / "lived-counted"
         """The time when `disk_age` was last increased, and for which start of etcd."""
 

@@ -7,6 +7,7 @@ docs/rules.md lists all rules.
 """
 
 CHANNEL_BEHIND = "channel-behind"
+CHANNEL_BUSY = "channel-busy"
 CREDENTIAL_NOT_GRANTED = "credential-not-granted"
 ENROLMENT_NOT_ADMITTED = "enrolment-not-admitted"
 ETCD_DATA_MISSING = "etcd-data-missing"

@@ -46,6 +46,15 @@ class DataIdentity(Struct, frozen=True, kw_only=True):
     is_unused: bool  # the log has never seen an election, as after `etcdutl snapshot restore`
 
 
+class DataProgress(Struct, frozen=True, kw_only=True):
+    """How far a data directory goes. etcd writes its database up to a second after its log."""
+
+    member_id: int
+    end: int  # the index of the log's last entry
+    applied: int = 0  # the index of the last entry in the database, which is committed
+    voters: tuple[int, ...] = ()  # as of that entry
+
+
 class LocalEtcd(Protocol):
     def installed(self) -> bool:
         """Whether this machine has the software to run etcd for keel."""
@@ -79,6 +88,9 @@ class LocalEtcd(Protocol):
 
     def data_identity(self) -> DataIdentity | None:
         """None if there is no log, or if the beginning of the log is damaged."""
+
+    def data_progress(self) -> DataProgress | None:
+        """None if there is no readable log. etcd may be running."""
 
     def set_data_aside(self, label: str) -> Path | None:
         """Rename the data and its marker to NAME.label. Returns the new path, if any existed."""

@@ -23,7 +23,7 @@ from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
 from keel.ports import Files, Processes, Units
-from keel.ports.local_etcd import DataIdentity, DataState, StrayMember
+from keel.ports.local_etcd import DataIdentity, DataProgress, DataState, StrayMember
 from keel.spec import unit_environment
 from keel.spec.etcd_overrides import ENV_FILE, find_change
 from keel.types import Secret
@@ -183,6 +183,18 @@ class EtcdUnit:
         is_whole_log = len(names) == 1 and not any(head[log.end :])
         is_unused = is_whole_log and log.last.term <= 1  # the first leader has term 2
         return DataIdentity(cluster_id=log.cluster, member_id=log.member, is_unused=is_unused)
+
+    def data_progress(self) -> DataProgress | None:
+        """Read the end of the log, and the database's own records. Returns None if there is no
+        readable log. etcd does not start with such a log."""
+        identity = self.data_identity()
+        if identity is None:
+            return None
+        from keel.system import etcd_progress  # a sync must stay cheap
+
+        logs = [self._paths.etcd_log / name for name in self._log_files()]
+        database = self._paths.etcd_raft_snapshots / "db"
+        return etcd_progress.read(self._files, identity.member_id, logs, database)
 
     def _log_files(self) -> list[str]:
         return [name for name in self._files.names(self._paths.etcd_log) if name.endswith(".wal")]

@@ -36,7 +36,7 @@ from keel.mesh.etcd.backup import copy_formats, protobuf
 from keel.paths import Paths
 from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
-from keel.system import boltdb
+from keel.system import boltdb, etcd_progress
 from keel.system.files import disk_errors
 
 PIECE = 1 << 20
@@ -46,7 +46,6 @@ MAX_UNPACKED_BYTES = 16 << 30  # twice etcd's largest quota
 RESERVE_BYTES = 512 << 20
 REVISION_BYTES = 17
 """The size of an entry's key in etcd's bucket `key`. A deletion's key has one more byte."""
-INDEX_BYTES = 8
 KEY, VALUE, LEASE = 1, 5, 6  # the fields of mvccpb.KeyValue
 LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
 LIST_REMEDY = "`keel mesh etcd backup list` shows this member's snapshots"
@@ -180,11 +179,7 @@ def read_through(file: Path, name: Path) -> Iterator[int]:
 def applied_index(file: Path) -> int:
     """Return the index of the last log entry that is in the database, or 0 if there is none."""
     with _errors(file), _open(file, file) as source:
-        database = boltdb.Database(source.fileno(), _header(source, file))
-        for entry in database.bucket(b"meta"):
-            if entry.key == b"consistent_index":
-                return int.from_bytes(database.read(entry.offset, INDEX_BYTES))
-    return 0
+        return etcd_progress.applied_index(boltdb.Database(source.fileno(), _header(source, file)))
 
 
 def _history(database: boltdb.Database) -> Iterator[tuple[bytes, boltdb.Entry]]:

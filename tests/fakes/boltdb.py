@@ -1,5 +1,7 @@
 """Writes a small bbolt database as etcd has it, with one leaf page for each bucket."""
 
+import json
+
 from keel.system import boltdb
 
 PAGE = 4096
@@ -40,6 +42,7 @@ def database(
     *,
     bumped: bool = False,
     applied: int = 0,
+    is_learner: dict[int, bool] | None = None,
 ) -> bytes:
     """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
     empty record that `etcdutl snapshot restore --bump-revision` leaves."""
@@ -56,7 +59,12 @@ def database(
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
     buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
     meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"consistent_index", applied.to_bytes(8))])
-    root = leaf([*buckets, (b"meta", meta)])
+    listed = [
+        (b"%x" % id, json.dumps({"id": id, **({"isLearner": True} if learner else {})}).encode())
+        for id, learner in (is_learner or {}).items()
+    ]
+    members = boltdb.BUCKET.pack(0, 0) + leaf(sorted(listed))
+    root = leaf([*buckets, (b"members", members), (b"meta", meta)])
     body = padded(root) + keys + padded(leaf(sorted(granted))) + padded(rest)
     pages = 2 + len(body) // PAGE
     header = boltdb.HEADER.pack(boltdb.MAGIC, boltdb.VERSION, PAGE, 0, 2, 0, 0, pages, 1)

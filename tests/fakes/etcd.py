@@ -552,6 +552,10 @@ class FakeEtcd:
             for each in self.processes.values()
         )
 
+    def commit_of(self, process: Process) -> int:
+        """The commit index that it knows. See simulation/writes.py for a member that is cut off."""
+        return process.cluster.index
+
     def _publish(self, process: Process, member: Member) -> None:
         process.published = True
         if not process.had_leader and process.node.name not in self.undecided:
@@ -655,13 +659,14 @@ class FakeGateway:
         # A removed member that does not know of its removal continues as before.
         member = cluster.members.get(process.member) or Member(process.member, "", caught_up=True)
         alarms = self._alarms(process)
+        commit = self._world.commit_of(process)
         return EtcdStatus(
             member_id=process.member,
             cluster_id=cluster.id,
             leader=cluster.leader if led else 0,
             raft_term=cluster.term,
-            raft_index=cluster.index,
-            applied_index=cluster.index if member.caught_up else cluster.index // 2,
+            raft_index=commit,
+            applied_index=commit if member.caught_up else commit // 2,
             learner=member.learner,
             db_size_bytes=self._world.used + self._world.free.get(process.node.name, 0),
             db_used_bytes=self._world.used,
@@ -968,7 +973,13 @@ def _database(cluster: Cluster) -> bytes:
     raw = json.dumps({**every, "leases": list(cluster.leases.items())}).encode()
     bumped = cluster.revision > REVISION_BUMP
     return boltdb.database(
-        cluster.data, cluster.leased, cluster.leases, raw, bumped=bumped, applied=cluster.index
+        cluster.data,
+        cluster.leased,
+        cluster.leases,
+        raw,
+        bumped=bumped,
+        applied=cluster.index,
+        is_learner={member.id: member.learner for member in cluster.members.values()},
     )
 
 

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 from msgspec import Struct
 
+from keel import rule_names
 from keel.errors import Refused
 
 
@@ -100,7 +101,7 @@ class ConcurrencyLimits:
             serving = self._serving.setdefault(kind, [])
             if bound.at_once is not None and (member in serving or len(serving) >= bound.at_once):
                 raise Refused(
-                    "channel-busy",
+                    rule_names.CHANNEL_BUSY,
                     f"too many {kind} requests are in progress",
                     "wait a minute, then run the same command again",
                 )

@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from keel import codec
+from keel import codec, rule_names
 from keel.errors import BadValue, Refused
 from keel.mesh.channel.refusals import Refusal
 from keel.ports.local_etcd import ForeignEtcd
@@ -30,6 +30,7 @@ class WorkerRequest(StrEnum):
     DISK_CHECK = "ground"
     MARKER = "marker"  # Return the Marker of etcd's data, if there is one.
     LOG = "log"  # Return the position of etcd's raft log.
+    LOG_END = "log-end"  # Return the indexes in etcd's data, without reading all of it.
     TYPED = "typed"  # Return the log of the operator's commands.
     REFUSED_CLIENTS = "refused-clients"  # Return the clients that etcd has refused.
     DATA_COPY = "data-copy"  # Return the progress of the copy that etcd is receiving.
@@ -60,7 +61,7 @@ def open_answer(raw: bytes) -> bytes:
     """Return the body of the worker's answer. Raises Refused if the worker refused or was busy."""
     if not raw:
         raise Refused(
-            "channel-busy",
+            rule_names.CHANNEL_BUSY,
             "keel-passes.service is busy with other requests",
             "wait a minute, then run the same command again",
         )

@@ -5,7 +5,7 @@ Invariants:
 * (D1) A removed or blocked member is treated as an unknown sender.
 * (D2) A node whose join is not confirmed may send only a hello, besides the join's own request.
 * A node that knows that it was removed serves no request about etcd. A node that is catching up
-  serves only `reach` and `health` (keel.mesh.node.catch_up).
+  serves only `reach`, `health` and `log-end` (keel.mesh.node.catch_up).
 """
 
 from collections.abc import Callable, Mapping
@@ -22,7 +22,7 @@ from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.lifecycle import inviter, join_confirmation
 from keel.mesh.membership import roster
-from keel.mesh.membership.records import HEALTH, REACH
+from keel.mesh.membership.records import HEALTH, LOG_END, REACH
 from keel.mesh.node import catch_up, last_pass, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.reconcile import received
@@ -122,9 +122,9 @@ def _handle(
                 node, _ = received.merge(host, spec, body.records, sender)
             return exchange.reply_to(node.roster, body)
         member = next(member for member in node.view.members if member.key == sender)
-        # The answers to REACH and HEALTH do not depend on an up-to-date roster. A request to itself
-        # does not show that this node can now sync.
-        if kind not in (REACH, HEALTH) and sender != node.key:
+        # These three answers do not depend on an up-to-date roster. A request to itself does not
+        # show that this node can now sync.
+        if kind not in (REACH, HEALTH, LOG_END) and sender != node.key:
             catch_up.refuse_while_behind(host, member.display)
         if node.is_removed:
             raise Refused(

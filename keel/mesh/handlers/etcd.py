@@ -25,7 +25,8 @@ from keel.mesh.etcd.credentials import (
     signing as credential_signing,
 )
 from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import data_copy, status as local_status
+from keel.mesh.etcd.local import data_copy, log_reports, status as local_status
+from keel.mesh.etcd.local.start_order import AskLogEnd
 from keel.mesh.etcd.rotation import kept_connections, member
 from keel.mesh.etcd.rotation.refused_clients import RefusedAnswer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
@@ -44,6 +45,7 @@ from keel.mesh.membership.records import (
     ELECTION,
     HEALTH,
     HISTORY,
+    LOG_END,
     PACKAGE,
     PORT_CERTIFICATE,
     QUOTA,
@@ -104,6 +106,7 @@ def kinds() -> Mapping[str, Handler]:
         member_place.PLACE: Handler(etcdmsg.AskPlace, _queue_position, STARTS_PASS),
         member_place.REPLACE: Handler(etcdmsg.AskReplace, _replace, SLOW),
         LOG: Handler(Ask, _log, SLOW),
+        LOG_END: Handler(AskLogEnd, log_reports.answer),
         TYPED: Handler(Ask, _typed),
         ALERT_LOG: Handler(Ask, _alert_log),
         HISTORY: Handler(Ask, history.answer),

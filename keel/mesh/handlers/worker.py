@@ -7,7 +7,7 @@ from keel import codec
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.form import measure
-from keel.mesh.etcd.local import data_copy
+from keel.mesh.etcd.local import data_copy, log_reports
 from keel.mesh.etcd.local.copy_progress import CopyAnswer
 from keel.mesh.etcd.rotation import refused_clients
 from keel.mesh.etcdstate import files
@@ -36,6 +36,8 @@ def answer(host: Host, name: str) -> bytes:
             return b"" if marker is None else codec.dumps(marker)
         case WorkerRequest.LOG:
             return codec.dumps(reset.inspect_own_data(host))
+        case WorkerRequest.LOG_END:
+            return codec.dumps(log_reports.report_from_disk(host))
         case WorkerRequest.TYPED:
             return codec.dumps(command_log.TypedAnswer(commands=command_log.read(host)))
         case WorkerRequest.REFUSED_CLIENTS:

@@ -63,6 +63,7 @@ PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's 
 SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
+LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender's etcd starts
 
 LOWEST_VERSION = "0.7"
 """An older member is reported as too old. Only the previous release is tested with this one."""
@@ -428,6 +429,7 @@ _MESSAGES = (
     SETTINGS,
     QUOTA,
     DATA_COPY,
+    LOG_END,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES, *FEATURES)))
 

@@ -2,8 +2,8 @@
 
 Invariants:
 * After a boot, or after a sync that reached no member, a node refuses requests about etcd until it
-  has exchanged rosters with one member. The node still answers `reach` and `health`, whose answers
-  do not depend on a current roster.
+  has exchanged rosters with one member. The node still answers `reach`, `health` and `log-end`,
+  whose answers do not depend on a current roster.
 * Pings and records are always accepted. A ping changes no permission, and a record has its own
   signature.
 """

@@ -10,7 +10,7 @@ Invariants:
 * (Q1) After a boot or an outage, the node first exchanges rosters, because any member may have the
   record of a reset. If that fails on this node, the other checks are still made.
 * The start is refused if the roster or an answer shows that a reset has replaced this node's
-  cluster. If no member answers in time, only this node's own roster can show a restored disk.
+  cluster.
 * A member that refuses the request may still run etcd, so the guard asks that etcd for its size.
 """
 
@@ -60,11 +60,17 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     failed = (one for one in replies if one.capable and one not in answers)
     unknown = [one for one in failed if not _timed_out(replies[one])]
     may_serve = tuple(one.address for one in dict.fromkeys((*with_leader, *unknown, *running)))
-    if not answers:
-        host.console.say("No member has answered, so only this node's records can show a restore.")
-        return PeerReport(is_cut_off=True, may_serve=may_serve)
-    records = (answer.newest_of_you or b"" for answer in answers.values())
-    return PeerReport(remembered_age=_keep_proof(state, records), may_serve=may_serve)
+    capable = [one for one in store.others(state.node) if one.capable]
+    has_replied = any(one.capable for one in broadcast.answered(replies))
+    records = [answer.newest_of_you or b"" for answer in answers.values()]
+    return PeerReport(
+        remembered_age=_keep_proof(state, records) if answers else 0,
+        is_cut_off=not answers,
+        may_serve=may_serve,
+        responding=dict.fromkeys(unknown)
+        | {one: answer.etcd for one, answer in answers.items() if one.capable},
+        silent=() if has_replied else tuple(one.address for one in capable),
+    )
 
 
 def _keep_proof(state: State, records: Iterable[bytes]) -> int:

@@ -12,6 +12,7 @@ one record is in memory at a time.
 
 import io
 import struct
+from collections import deque
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import BinaryIO
@@ -23,6 +24,7 @@ from keel.mesh.etcd.backup import protobuf
 CHECKED_BYTES = 4 << 20
 """This is far more than etcd writes between two syncs. Python checks it in about a second."""
 MAX_RECORD_BYTES = 32 << 20  # etcd accepts requests of 1.5 MB, and advises at most 10 MB
+LAST_RECORDS = 10_000  # far more than etcd writes between two entries
 _HEAD = struct.Struct("<Q")
 _LENGTH = (1 << 56) - 1
 _CASTAGNOLI = 0x82F63B78
@@ -96,6 +98,25 @@ def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
             log.voters -= {member}
     log.changes = {}
     return log
+
+
+def last_index(files: Iterable[BinaryIO]) -> int:
+    """Return the index of a log's last entry. The files begin with the newest.
+
+    Only the last records are parsed, because each start of etcd waits for this function. Raises
+    ValueError for a record that etcd cannot have written.
+    """
+    snapshot = 0  # A snapshot from the leader may follow the last entry.
+    for file in files:
+        for frame_at in reversed(deque(_frames(file), LAST_RECORDS)):
+            if (record := _record(file, *frame_at)) is None:
+                continue
+            log = RaftLog()
+            _apply(log, record)
+            if record.kind == _Kind.ENTRY:
+                return max(log.last.index, snapshot)
+            snapshot = max(snapshot, log.last.index)
+    return snapshot
 
 
 def commit_record(log: RaftLog) -> bytes:
@@ -188,19 +209,27 @@ def _frames(file: BinaryIO) -> Iterator[tuple[int, int, int]]:
 
 def _records(file: BinaryIO) -> Iterator[_Record]:
     """Yield the records before the first one that cannot be read."""
-    for begin, length, end in _frames(file):
-        if length > MAX_RECORD_BYTES:
-            raise ValueError(f"a record of {length} bytes is too large")
-        file.seek(begin)
-        try:
-            outer = dict(protobuf.fields(file.read(length)))
-            data = outer.get(3, b"")
-            if not isinstance(data, bytes):
-                return
-            fields = tuple(protobuf.fields(data))
-        except ValueError:
+    for frame_at in _frames(file):
+        record = _record(file, *frame_at)
+        if record is None:
             return
-        yield _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, end)
+        yield record
+
+
+def _record(file: BinaryIO, begin: int, length: int, end: int) -> _Record | None:
+    """Return None if the record cannot be read."""
+    if length > MAX_RECORD_BYTES:
+        raise ValueError(f"a record of {length} bytes is too large")
+    file.seek(begin)
+    try:
+        outer = dict(protobuf.fields(file.read(length)))
+        data = outer.get(3, b"")
+        if not isinstance(data, bytes):
+            return None
+        fields = tuple(protobuf.fields(data))
+    except ValueError:
+        return None
+    return _Record(int(outer.get(1, 0)), int(outer.get(2, 0)), data, fields, end)
 
 
 def _number(field: int, value: int) -> bytes:

@@ -15,6 +15,7 @@ Invariants:
 * (S2) Only a start adapts etcd.env to the installed series of etcd. So the file always fits the
   program that reads it, and the installation of a package makes no restart due.
 * etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
+* etcd does not complete a quorum that lacks a committed entry (keel.mesh.etcd.local.start_order).
 * Only the first query goes to all members. So a start waits for one timeout, however many members
   are silent.
 * A failed write never prevents a start with data, unless one of etcd's files is missing. The
@@ -28,7 +29,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv6Address
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from keel import codec
 from keel.errors import DeadlinePassed, DiskTrouble, EtcdError, PkiRejected, Refused, StateCorrupt
@@ -36,6 +37,7 @@ from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import (
     disk_age,
+    log_reports,
     machine_check,
     quota,
     status as local_status,
@@ -72,6 +74,8 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     remembered_age: int = 0  # the highest age of this node's disk
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
+    responding: log_reports.Responding = field(default_factory=dict)
+    silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
 
 
 class PeerChecks(Struct, frozen=True, kw_only=True):
@@ -108,9 +112,14 @@ def guard(
             if view.address_present or host.overlay.address_usable(view.address):
                 view = replace(view, address_present=True)
                 break
-    view = _ask_peers(host, view, peers)
+    report = PeerReport()
+    if view.data is DataState.PRESENT:
+        view, report = _ask_about_data(host, view, peers)
+    else:
+        view = _ask_about_cluster(host, view, peers)
     allowed = judge_start(view, host.clock.now())
     quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
+    log_reports.refuse_out_of_turn(host, report.responding)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
@@ -279,10 +288,8 @@ def runs_without(host: Host, unit: UnitState, settings: str) -> bool:
     return loaded is not None and unit.active == "active" and loaded.settings != settings
 
 
-def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
-    """Complete the view. Send only the queries on which this start depends."""
-    if view.data is DataState.PRESENT:
-        return _ask_about_data(host, view, peers)
+def _ask_about_cluster(host: Host, view: StartView, peers: PeerChecks) -> StartView:
+    """Complete the view for a start without data. Send only the queries on which it depends."""
     record = view.record
     if record is None or view.cluster.stage is not Stage.STARTING:
         return view
@@ -298,19 +305,30 @@ def _ask_peers(host: Host, view: StartView, peers: PeerChecks) -> StartView:
     return replace(view, served=served, may_serve=leaders)
 
 
-def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> StartView:
+def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> tuple[StartView, PeerReport]:
     """The data may be an old copy, or from before a reset."""
     # A copy that must wait sends no query, because each of its packets would redirect the members'
     # tunnels from the original to the copy.
     view = _with_roster(host, view, UNASKED)
     if view.removed or view.clone_check:
-        return view
+        return view, UNASKED
     # After a reset, the other members may be lost.
     is_only_member = view.record is not None and view.record.members == (view.address,)
     alone = is_only_member and view.cluster.stage is Stage.STARTING
     report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
-    return replace(view, may_serve=report.may_serve)
+    is_unheard = bool(report.silent) and not view.restored and not _is_only_voter(host, view)
+    # A member's etcd may run although its channel does not.
+    is_unheard = is_unheard and not peers.leaders(report.silent)
+    return replace(view, may_serve=report.may_serve, unheard=is_unheard), report
+
+
+def _is_only_voter(host: Host, view: StartView) -> bool:
+    """The cluster record lists the learners too, so only etcd's data has the voters."""
+    if view.record is not None and view.record.members == (view.address,):
+        return True
+    data = host.overlay.data_progress()
+    return data is not None and data.voters == (data.member_id,)
 
 
 def _with_roster(host: Host, view: StartView, report: PeerReport) -> StartView:

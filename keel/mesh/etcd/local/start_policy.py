@@ -11,6 +11,9 @@ Invariants:
 * etcd does not start from a disk that is older than the other members remember, or with data that
   is older than keel's state. Such a member has forgotten writes that it acknowledged
   (keel.mesh.etcd.local.disk_age).
+* etcd does not start with data before another member that can run etcd has replied, unless this
+  member is the only voter. There would be no quorum to serve, and the first member that returns may
+  know that this disk was restored.
 * etcd does not start with data on a node that knows that it was removed, or on a machine that may
   be a copy of a running member (keel.mesh.etcd.local.machine_check).
 * etcd does not start with harmful changes to its unit, without its mesh address, or with an invalid
@@ -29,7 +32,7 @@ from msgspec import Struct, field
 
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.local import data_identity
-from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, UNMARKED
+from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, NO_REPLY, UNMARKED
 from keel.mesh.etcdmsg import ClusterRecord
 from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
@@ -62,6 +65,7 @@ class StartView(Struct, frozen=True, kw_only=True):
     served: bool = False  # the cluster lists this member as started, so the member had data
     foreign: str | None = None  # a harmful change to etcd's unit or environment
     restored: bool = False  # the disk is known to be an old copy
+    unheard: bool = False  # no other member that can run etcd has replied, and a quorum needs one
     may_serve: tuple[IPv6Address, ...] = ()  # the members to ask for the size of the data
     removed: bool = False  # this node was removed from the mesh
     names: Mapping[IPv6Address, str] = field(default_factory=dict)  # the names of `leaders`
@@ -151,6 +155,13 @@ def _start_with_data(view: StartView) -> Allowed:
         )
     if why := data_identity.why_foreign(view.identity, view.cluster):
         raise Refused("start-data-replaced", f"cannot start etcd: {why}", data_identity.REPLACED)
+    if view.unheard:
+        raise Refused(
+            "start-alone",
+            NO_REPLY,
+            "start the other members. etcd starts automatically when one of them responds. If they"
+            " are permanently lost, run `keel mesh status`, and follow its hints",
+        )
     # etcd ignores the initial cluster state when it has data.
     return Allowed(state=RecordState.EXISTING, marker=None, why="the data belongs to this member")
 

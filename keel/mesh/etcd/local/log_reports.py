@@ -1,0 +1,206 @@
+"""Asks the members how far their logs go before etcd starts, and answers that question.
+
+keel.mesh.etcd.local.start_order has the rule that these reports serve.
+
+Invariants:
+* (R1) A commit index is read before the logs that are compared with it. Otherwise the writes in
+  between would look like entries that a voter lacks.
+* A member reports from its disk unless its etcd has a leader. So a member is a witness while it
+  boots, and while its etcd is stopped.
+* The guard asks after all of its other checks. So the witness queues no voter that cannot start.
+* (R2) A member that has just responded may be the only witness. A request to such a member is
+  repeated after a timeout. If the member cannot answer at all, its etcd is asked instead.
+* (R3) The voter that asks may just have delivered the proof that this disk was restored. If etcd
+  still waits for its first quorum, it is stopped before the answer, so the two cannot vote together.
+"""
+
+import threading
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from itertools import takewhile
+
+from msgspec import Struct
+
+from keel import codec, rule_names
+from keel.errors import EtcdError, KeelError, PeerError, Refused
+from keel.mesh.channel import rpc
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.local import disk_age, start_order, status as local_status
+from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport
+from keel.mesh.etcdmsg import PROBE_SECONDS
+from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.mesh.membership.members import Member, list_names
+from keel.mesh.membership.records import LOG_END
+from keel.mesh.node import store
+from keel.ports import Host, attempts
+from keel.ports.etcd import EtcdApi
+from keel.record_types import replace
+from keel.types import EtcdMemberId
+from keel.unit_names import ETCD_UNIT
+
+ASK_SECONDS = 60.0  # A slow machine must first start its worker.
+MAX_QUEUED = 64  # A member that is replaced returns with another ID.
+
+Responding = Mapping[Member, EtcdHealth | None]
+"""The members that can run etcd and were not silent, with the status that each has reported."""
+
+_QUEUE_LOCK = threading.Lock()  # The channel serves each request in a thread.
+
+
+class Queue(Struct, frozen=True, kw_only=True):
+    """The voters that have asked this node while they lacked entries, the earliest first."""
+
+    gaps: tuple[Gap, ...] = ()
+
+
+def refuse_out_of_turn(host: Host, responding: Responding) -> None:
+    """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
+    data = host.overlay.data_progress() if responding else None
+    if data is None or all(one and one.commit <= data.end for one in responding.values()):
+        return
+    own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end)
+    reports = _collect(host, own, responding)
+    if not reports:
+        return
+    witness = max(reports, key=lambda member: (reports[member].commit, member.address))
+    newest = reports[witness]
+    if not newest.voters:
+        newest = _in_place_of_queue(host, witness, reports)
+    by_id = {report.member_id: report for report in reports.values()}
+    if earlier := start_order.find_earlier(own, newest, by_id):
+        names = list_names(one for one in reports if reports[one].member_id in earlier)
+        raise _out_of_turn(witness.display, names or "another voter")
+
+
+def _out_of_turn(witness: str, earlier: str) -> Refused:
+    return Refused(
+        "start-behind",
+        f"cannot start etcd yet: most voters lack writes that {witness} has, so a disk was"
+        f" restored. This node waits until {earlier} has these writes again",
+        f"etcd starts automatically once etcd runs on {witness} and {earlier}. If that is not"
+        f" possible, run `keel mesh etcd reset` on {witness}",
+    )
+
+
+def _collect(host: Host, own: AskLogEnd, responding: Responding) -> dict[Member, LogReport]:
+    """Return the reports of the members that have data."""
+    answers = _ask_members(host, own, [member for member in responding if member.speaks(LOG_END)])
+    reports = {}
+    for member, health in responding.items():
+        report = answers.get(member) or _ask_etcd(host, member, health)
+        if report.member_id:
+            # The commit index of the probe was read before all logs (R1).
+            reports[member] = replace(report, commit=health.commit) if health else report
+    return reports
+
+
+def _ask_members(
+    host: Host, own: AskLogEnd, members: Collection[Member]
+) -> dict[Member, LogReport]:
+    answers: dict[Member, LogReport] = {}
+    for _ in attempts(host.clock, ASK_SECONDS, pause=1.0):
+        requests = dict.fromkeys(members, own)
+        replies = rpc.call_all(host, store.require(host), requests, LOG_END, LogReport)
+        answers |= rpc.bodies(replies)
+        members = [member for member, reply in replies.items() if _may_answer_later(reply)]
+        if not members:
+            break
+        host.console.waiting(f"Waiting for the log of {list_names(members)}")
+    return answers
+
+
+def _may_answer_later(reply: object) -> bool:
+    """A refused connection has an error number (R2)."""
+    if not isinstance(reply, PeerError) or reply.error_number:
+        return False
+    return reply.reason in (*rule_names.NO_RESPONSE, rule_names.CHANNEL_BUSY)
+
+
+def _ask_etcd(host: Host, member: Member, health: EtcdHealth | None) -> LogReport:
+    """Describe a member of the previous release, or one that refuses keel's requests."""
+    if health is not None:
+        return LogReport(member_id=health.member_id, commit=health.commit, is_running=True)
+    try:
+        status = host.etcd_at(member.address).status(timeout_seconds=PROBE_SECONDS)
+    except EtcdError:
+        return LogReport()
+    member_id = EtcdMemberId(status.member_id)
+    return LogReport(member_id=member_id, commit=status.raft_index, is_running=True)
+
+
+def _in_place_of_queue(
+    host: Host, witness: Member, reports: Mapping[Member, LogReport]
+) -> LogReport:
+    """Complete the report of a witness that keeps no queue. The lower address goes first."""
+    newest, me = reports[witness], store.require(host).address
+    behind = {
+        member: Gap(member_id=report.member_id, end=report.end, commit=newest.commit)
+        for member, report in reports.items()
+        if report.end is not None and report.end < newest.commit
+    }
+    if behind:
+        with suppress(EtcdError):
+            newest = replace(newest, voters=_voters(host.etcd_at(witness.address)))
+    return replace(newest, earlier=tuple(gap for one, gap in behind.items() if one.address < me))
+
+
+def answer(request: Request) -> LogReport:
+    """Report this node's log, and queue the sender if it lacks a committed entry."""
+    host, asked = request.host, request.body
+    report = _report_own(host, request)
+    if asked.end >= report.commit:
+        return report
+    gap = Gap(member_id=asked.member_id, end=asked.end, commit=report.commit)
+    with _QUEUE_LOCK:
+        stored = store.load_optional(host, Queue, host.paths.start_queue) or Queue()
+        gaps = start_order.queued(stored.gaps, gap)[-MAX_QUEUED:]
+        store.save_optional(host, host.paths.start_queue, Queue(gaps=gaps))
+    return replace(report, earlier=tuple(takewhile(lambda one: one != gap, gaps)))
+
+
+def _report_own(host: Host, request: Request) -> LogReport:
+    status = local_status.status(host)
+    if status is None:
+        return _ask_worker(host)
+    serving = LogReport(
+        member_id=EtcdMemberId(status.member_id),
+        commit=status.raft_index,
+        end=status.raft_index if status.leader else None,
+        voters=_voters(host.etcd_at(request.node.address)),
+        is_running=True,
+    )
+    if not status.leader:  # Without a leader, the log may go beyond the commit index for good.
+        with suppress(KeelError):
+            return replace(serving, end=_ask_worker(host).end)
+    return serving
+
+
+def _ask_worker(host: Host) -> LogReport:
+    return codec.loads(LogReport, host.worker(WorkerRequest.LOG_END), max_bytes=MAX_ANSWER_BYTES)
+
+
+def _voters(etcd: EtcdApi) -> tuple[EtcdMemberId, ...]:
+    listed = etcd.peer_port_members(timeout_seconds=PROBE_SECONDS)
+    return tuple(EtcdMemberId(member.id) for member in listed if not member.learner)
+
+
+def report_from_disk(host: Host) -> LogReport:
+    """The worker's part of the answer, because the channel cannot read etcd's data."""
+    data = host.overlay.data_progress()
+    if data is None:
+        return LogReport()
+    is_running = bool(host.units.state(ETCD_UNIT).main_pid)
+    is_restored = disk_age.is_restored(host, store.load(host))
+    if is_restored and is_running and local_status.status(host) is None:
+        host.console.say("etcd: stopping etcd, because this disk was restored")  # R3
+        host.units.stop(ETCD_UNIT)
+        is_running = False
+    return LogReport(
+        member_id=EtcdMemberId(data.member_id),
+        commit=data.applied,
+        end=data.end,
+        voters=tuple(map(EtcdMemberId, data.voters)),
+        is_running=is_running,
+        is_restored=is_restored,
+    )

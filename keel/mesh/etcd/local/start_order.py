@@ -1,0 +1,93 @@
+"""Decides whether a voter that lacks committed entries must wait for its turn. Pure.
+
+Every committed entry is on a majority of the voters. If a majority lacks such an entry, a disk has
+gone back in time, and those voters could elect a leader that drops the entry. It is not known whose
+disk that is. So all but a minority of them wait. Every quorum then includes a member that has the
+entry, and only such a member can be elected. The waiting voters start when the others have caught
+up. keel.mesh.etcd.local.log_reports collects the facts.
+
+Invariants:
+* A voter waits only if a majority of the voters lack one and the same committed entry, or have
+  lacked it after its commit. That never happens while every disk keeps what it has acknowledged.
+* The rule uses no clock, so the age of a snapshot does not matter.
+* The *witness* is the responding member with the highest commit index. Its list of voters counts,
+  because the list of a voter that lacks entries may be outdated.
+* (O1) The witness decides the order: a voter waits for those that have asked the witness earlier.
+  So two voters that boot together agree, even if they cannot reach each other.
+* A voter that already runs counts as earlier, because it may have started without the witness.
+"""
+
+from collections.abc import Collection, Mapping
+
+from msgspec import Struct
+
+from keel.majority import is_majority
+from keel.types import EtcdMemberId
+
+LogIndex = int
+
+
+class Gap(Struct, frozen=True, kw_only=True):
+    """A voter's log ended at `end`, although the entries up to `commit` were committed."""
+
+    member_id: EtcdMemberId
+    end: LogIndex
+    commit: LogIndex
+
+
+class AskLogEnd(Struct, frozen=True, kw_only=True):
+    """The sender is about to start etcd with a log that ends at `end`."""
+
+    member_id: EtcdMemberId
+    end: LogIndex
+
+    def __post_init__(self) -> None:
+        if not (0 <= self.member_id < 2**64 and 0 <= self.end < 2**64):
+            raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
+
+
+class LogReport(Struct, frozen=True, kw_only=True):
+    """How far a member's log goes. A member without data has the ID 0."""
+
+    member_id: EtcdMemberId = EtcdMemberId(0)
+    commit: LogIndex = 0  # The entries up to this one are committed.
+    end: LogIndex | None = None  # None if it is not known
+    voters: tuple[EtcdMemberId, ...] = ()
+    is_running: bool = False
+    is_restored: bool = False  # The start guard refuses this disk.
+    earlier: tuple[Gap, ...] = ()  # the voters that have asked this member before the sender (O1)
+
+
+def queued(queue: Collection[Gap], gap: Gap) -> tuple[Gap, ...]:
+    """Return the witness's queue with this voter. A voter whose log is unchanged keeps its turn."""
+    if any((one.member_id, one.end) == (gap.member_id, gap.end) for one in queue):
+        return tuple(gap if one.member_id == gap.member_id else one for one in queue)
+    return (*(one for one in queue if one.member_id != gap.member_id), gap)
+
+
+def find_earlier(
+    own: AskLogEnd, witness: LogReport, reports: Mapping[EtcdMemberId, LogReport]
+) -> frozenset[EtcdMemberId]:
+    """Return the voters that must catch up before this one starts. Empty if this one may start."""
+    if own.member_id not in witness.voters:
+        return frozenset()
+    gaps = [gap for gap in witness.earlier if _still_counts(gap, reports.get(gap.member_id))]
+    gaps += [
+        Gap(member_id=report.member_id, end=report.end, commit=witness.commit)
+        for report in reports.values()
+        if report.is_running and report.end is not None
+    ]
+    for entry in sorted({gap.commit for gap in gaps}, reverse=True):
+        lacking = {gap.member_id for gap in gaps if gap.end < entry <= gap.commit}
+        others = lacking.intersection(witness.voters) - {own.member_id}
+        if own.end < entry and is_majority(len(others) + 1, of=len(witness.voters)):
+            return frozenset(others)
+    return frozenset()
+
+
+def _still_counts(gap: Gap, report: LogReport | None) -> bool:
+    """A voter that is silent now may be running."""
+    if report is None:
+        return True
+    has_caught_up = max(report.commit, report.end or 0) >= gap.commit
+    return not has_caught_up and (report.is_running or not report.is_restored)
