@@ -11,6 +11,8 @@ CHANCE = 0.15
 CHANCE_IN_FLOW = 0.6
 """The chance of such a fault while one of FLOWS is at work."""
 TIMEOUT_CHANCE = 0.5
+FORGETFUL_CHANCE = 0.6
+"""The chance that a seed with such faults has a restore that most voters could not survive."""
 FLOWS = {
     "a join": re.compile(r"(re)?join"),
     "a replacement": re.compile(r"\w# mesh (replace|etcd recover)"),
@@ -48,8 +50,16 @@ class FaultChoice:
         families += [self._copied_machine, self._wrong_clock, self._hanging_disk, self._long_copy]
         count = self._random.choice([1, 1, 2]) if seed % WITHOUT_EVERY else 0
         self._families = self._random.sample(families, count)
+        self._is_forgetful = bool(count) and self._random.random() < FORGETFUL_CHANCE
 
     def between_draws(self):
+        if (
+            self._is_forgetful
+            and (voters := self._healthy_voters())
+            and self._random.random() < 0.5
+        ):
+            self._is_forgetful = False
+            yield from self._forgetful_quorum(voters)
         if self._old_disk in self._families or self._copied_machine in self._families:
             for machine in self._site.running_members():
                 if self._random.random() < (0.1 if machine in self._site.disks.images else 0.5):
@@ -92,6 +102,45 @@ class FaultChoice:
         for machine in site.clocks.wrong():
             if draw.random() < 0.2:
                 yield f"clock {machine} 0"
+
+    def _healthy_voters(self):
+        """Return the voters in a random order, if there are at least three and all of them serve."""
+        site = self._site
+        cluster = site.serving_cluster()
+        serving = [m for m in site.running_members() if site.served_cluster(m) is cluster]
+        voters = list(filter(site.writes.votes, serving))
+        is_whole = cluster and len(voters) == len(cluster.voters()) >= 3
+        return self._random.sample(voters, len(voters)) if is_whole else []
+
+    def _forgetful_quorum(self, voters):
+        """Return a story after which most voters lack an acknowledged write."""
+        draw = self._random
+        most, rest = voters[: len(voters) // 2 + 1], voters[len(voters) // 2 + 1 :]
+        victim, *holders = most
+
+        def each(verb, machines, *words):
+            return [" ".join((verb, machine, *words)) for machine in machines]
+
+        # Most voters go back by minutes. The others run, or boot with them.
+        part = draw.choice(["disk", "disk", "data"])
+        most_restored = [*each("image", most), "put app/one", *each("restore", most, part)]
+        most_restored += [*each("on", draw.choice([[], rest])), *each("on", most)]
+
+        def after_bare_majority(part):
+            """The write is only on the victim, and on members that are off afterwards."""
+            is_cut = draw.random() < 0.7
+            everyone = "".join(m for m in self._site.nodes if m not in rest)
+            leave = [f"cut {''.join(rest)} {everyone}"] if is_cut else each("off", rest)
+            write = [f"image {victim}", "hours 2", *leave, "put app/one", *each("off", holders)]
+            restore = [f"restore {victim} {part}", f"on {victim}", "wait 100"]
+            return [*write, *restore, *(["heal"] if is_cut else each("on", rest)), "wait 50"]
+
+        stories = [most_restored, after_bare_majority("disk"), after_bare_majority("data")]
+        return [
+            *draw.choice(stories),
+            "wait 25",
+            *each("on", holders if draw.random() < 0.7 else ()),
+        ]
 
     # Each family returns its single faults, and a function for the stories that single steps rarely
     # add up to. A story needs three running members.

@@ -21,14 +21,21 @@ PANIC = (
 
 
 class Votes:
+    """A loss is excused only by what the responding members lacked when the voters started."""
+
     def __init__(self, site):
         self._site = site
         self._etcd = site.world.etcd
         self._etcd._elect = partial(self._elect, self._etcd._elect)
         self.restores = {}
         """The part and the image of each restored machine, until its etcd has caught up."""
-        self._excuses = {}
-        """Why the manual allows that a restored voter's etcd has started."""
+        self._proven = set()
+        """The restored machines whose restore a responding member could have proven."""
+        self._unheard = set()
+        """The restored machines whose etcd has started while no other member was within reach."""
+        self._offered = {}
+        """The newest entry that a responding member had at each machine's last start, in the order
+        of those starts."""
         self.panicking = set()
 
     def watch(self, node):
@@ -37,25 +44,45 @@ class Votes:
 
     def note_restore(self, machine, part, image):
         self.restores[machine] = (part, image)
-        self._excuses.pop(machine, None)
+        self._proven.discard(machine)
 
     def _start(self, node, start):
         machine, unit = node.name, node.units.unit(ETCD_UNIT)
         self.panicking.discard(machine)
         unit.failure, unit.output = None, ()
-        if machine in self.restores:
-            self._excuses[machine] = self._why_undetected(machine)
+        self._note_start(machine)
         has_started = start()
         return False if machine in self.panicking else has_started
 
-    def _why_undetected(self, machine):
-        site, (part, image) = self._site, self.restores[machine]
-        if not image.is_outdated:
-            return Excuse.RECENT_BACKUP
-        witnesses = filter(site.node_of, image.witnesses)  # A witness may have left.
-        heard = (m for m in witnesses if site.responds(m) and site.reaches(machine, m))
-        has_proof = part == "data" or (site.responds(machine) and any(heard))
-        return None if has_proof else Excuse.NO_WITNESS
+    def _note_start(self, machine):
+        site = self._site
+        self._offered.pop(machine, None)
+        if not (self.restores and site.node_of(machine)):
+            return
+        others = (m for m in site.nodes if m != machine and site.nodes[m].alive and site.node_of(m))
+        in_reach = [other for other in others if site.reaches(machine, other)]
+        heard = list(filter(site.responds, in_reach)) if site.responds(machine) else []
+        self._offered[machine] = max(map(partial(self._entry_of, like=machine), heard), default=0)
+        self._unheard.discard(machine)
+        if machine in self.restores and not in_reach:
+            self._unheard.add(machine)
+        if machine in self.restores and self._has_proof(machine, heard):
+            self._proven.add(machine)
+        # A member that starts takes its proof to a restored voter that waits for a quorum.
+        waiting = (m for m in heard if m in self.restores and m in self._etcd.processes)
+        self._proven.update(other for other in waiting if self._has_proof(other, [machine]))
+
+    def _entry_of(self, machine, *, like):
+        """Return the last entry on the machine's disk, if it is in the same cluster as `like`."""
+        logs = self._site.writes.logs
+        log, own = logs.get(machine), logs.get(like)
+        is_usable = log and own and log[0] is own[0] and self._site.writes.has_data(machine)
+        return log[3] if is_usable else 0
+
+    def _has_proof(self, machine, members):
+        """Whether keel's own state, or one of these members, has the later age of the disk."""
+        part, image = self.restores[machine]
+        return image.is_outdated and (part == "data" or not image.witnesses.isdisjoint(members))
 
     def _elect(self, elect, cluster, running):
         term = cluster.term
@@ -83,16 +110,32 @@ class Votes:
         culprits = [machine for machine in behind if voters[machine] in forgetful]
         if not culprits or len(behind) < cluster.quorum():
             return
-        excuses = list(filter(None, map(self._excuse_of, culprits)))
-        if len(behind) - len(culprits) + len(excuses) < cluster.quorum() or excuses == []:
+        excuses = {machine: self._excuse_of(machine, voters) for machine in culprits}
+        may_run = [machine for machine in behind if excuses.get(machine, True)]
+        excuse = next(filter(None, excuses.values()), None)
+        if len(may_run) < cluster.quorum() or excuse is None:
             raise Fault("an acknowledged write is lost", f"{', '.join(culprits)} has forgotten it")
+        if excuse is Excuse.NO_WITNESS:
+            self._require_no_witness(may_run, cluster.quorum(), disks)
         newest = max((disks[machine] for machine in behind), key=lambda disk: disk.revision)
-        writes.go_back(cluster, newest, excuses[0])
+        writes.go_back(cluster, newest, excuse)
 
-    def _excuse_of(self, machine):
+    def _excuse_of(self, machine, voters):
         if self._site.clones.has_had_twin(machine):
             return Excuse.TWO_MACHINES
-        return self._excuses.get(machine)
+        if machine not in self.restores or machine in self._proven:
+            return None
+        # A voter that has started alone could have waited for the proof.
+        is_hasty = machine in self._unheard and self._has_proof(machine, voters)
+        return None if is_hasty else Excuse.NO_WITNESS
+
+    def _require_no_witness(self, behind, quorum, disks):
+        """The voter that completes a quorum must wait if it hears of a write that they all lack."""
+        starts = list(self._offered)
+        first = sorted(behind, key=lambda m: starts.index(m) if m in starts else -1)[:quorum]
+        if self._offered.get(first[-1], 0) > max(disks[machine].revision for machine in first):
+            detail = f"{', '.join(first)} have voted, although a responding member had it"
+            raise Fault("an acknowledged write is lost", detail)
 
     def _panic(self, process):
         node, unit = process.node, process.node.units.unit(ETCD_UNIT)

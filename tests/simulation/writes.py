@@ -36,8 +36,7 @@ class Excuse(Enum):
         " declared dead"
     )
     NEW_MESH = "The data has moved into a new mesh or an empty cluster, and the key is protected"
-    RECENT_BACKUP = "A voter was restored from a backup that lacked only its last hour of service"
-    NO_WITNESS = "A restored voter heard from no member that had seen the later state of its disk"
+    NO_WITNESS = "A restored voter started, and no responding member had the write or the proof"
     TWO_MACHINES = "A copy of a voter ran beside the original"
 
 
@@ -45,6 +44,7 @@ class Writes:
     def __init__(self, site):
         self._site = site
         self._etcd = site.world.etcd
+        self._etcd.commit_of = self._commit_of
         self._count = 0
         self.logs = {}
         """The cluster, the member ID, the term and the index of each machine's log."""
@@ -189,6 +189,12 @@ class Writes:
         """Whether the machine's log ends before an entry that its member ID has acknowledged."""
         log = self.logs.get(machine)
         return log is not None and log[3] < self._ends[log[:2]][1]
+
+    def _commit_of(self, process):
+        """A member without a leader knows only what its own log has."""
+        log = self.logs.get(process.node.name)
+        is_own = log is not None and log[:2] == (process.cluster, process.member)
+        return log[3] if is_own and not self._etcd.led(process) else process.cluster.index
 
     def last_term(self, process):
         return self._ends.get((process.cluster, process.member), (None,))[0]
