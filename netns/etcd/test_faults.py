@@ -7,6 +7,9 @@ from collections.abc import Callable
 from datetime import timedelta
 
 from keel.mesh.etcdpki import encode_credential
+from keel.ports.local_etcd import DataProgress
+from keel.system import etcd_progress
+from keel.system.files import DurableFiles
 from netns.etcd.cluster import ELECTIONS, NOW, Member, Network, panics, until
 from tests.etcdpki import make as pki
 
@@ -57,6 +60,28 @@ def test_a_restored_voter_helps_to_elect_a_leader_that_lacks_a_write(cluster: Ne
     c.start("abc")
     until(lambda: cluster.client("b").status().leader)
     assert cluster.client("b").get(b"key") is None
+
+
+def test_the_data_shows_how_far_the_log_and_the_database_go(cluster: Network) -> None:
+    member, client = cluster.members["a"], cluster.client("a")
+    for number in range(20):
+        client.put(b"key", b"%d" % number)
+    status = client.status()
+    data = member.scratch / "data/member"
+
+    def progress() -> DataProgress | None:
+        logs = sorted(data.glob("wal/*.wal"))
+        return etcd_progress.read(DurableFiles(), status.member_id, logs, data / "snap/db")
+
+    until(lambda: (found := progress()) and found.applied >= status.raft_index)
+    voters = sorted(cluster.client(name).status().member_id for name in "abc")
+    member.kill()
+    found = progress()
+    assert found is not None
+    assert (
+        status.raft_index <= found.applied <= found.end <= cluster.client("b").status().raft_index
+    )
+    assert sorted(found.voters) == voters
 
 
 def test_a_certificate_from_the_future_stops_only_new_connections(cluster: Network) -> None:

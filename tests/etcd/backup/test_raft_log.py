@@ -111,6 +111,7 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     log = read(earlier, last)
     assert (log.member, log.cluster) == (1, 5)
     assert log.last == Position(member.entries[-1][0], len(member.entries))
+    assert raft_log.last_index(map(io.BytesIO, reversed([*earlier, last]))) == len(member.entries)
     assert log.commit == member.committed
     assert log.voters == member.voters(up_to=len(member.entries))
     told = member.committed
@@ -121,6 +122,11 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     again = read(earlier, whole)
     assert (again.commit, again.last, again.voters) == (log.last.index, log.last, log.voters)
     assert commit_tail(again, whole) == whole
+
+
+def test_a_snapshot_from_the_leader_ends_the_log():
+    file, _ = file_of([entry(1, 7), snapshot(2, 900, [1, 2, 3])])
+    assert raft_log.last_index([io.BytesIO(file)]) == 900
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -4,6 +4,7 @@ Invariants:
 (Z1) No reset begins while a reachable member has a leader, or while most voters have their data and
      respond. The data on a restored disk does not count, because etcd may not start with it. Nor
      does the data of a cluster that a reset has replaced, because its members have abandoned it.
+     Nor do voters that all lack the end of the newest log, because the start guard holds them back.
      Every member that does not respond must have been declared dead by the operator.
 (Z2) Only the survivor with the newest log may reset. The new cluster then has every acknowledged
      write that is on the disk of a responding member.
@@ -153,7 +154,9 @@ def refuse_logs(
     newest = max(current, key=lambda m: (logs[m].term, logs[m].index, m == me))
     voters = logs[newest].voters
     alive = [m for m, log in logs.items() if log.member in voters]
-    if is_majority(len(alive), of=len(voters)) and not is_replaced:
+    end = (logs[newest].term, logs[newest].index)
+    has_newest = any((logs[m].term, logs[m].index) == end for m in alive)
+    if is_majority(len(alive), of=len(voters)) and has_newest and not is_replaced:
         raise Refused(
             rule_names.RESET_HAS_QUORUM,
             f"no reset is needed: the surviving voters ({list_names(alive)}) are a quorum",

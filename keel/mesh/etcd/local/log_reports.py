@@ -11,7 +11,7 @@ Invariants:
 * (R2) A member that has just responded may be the only witness. A request to such a member is
   repeated after a timeout. If the member cannot answer at all, its etcd is asked instead.
 * (R3) The voter that asks may just have delivered the proof that this disk was restored. If etcd
-  still waits for its first quorum, it is stopped before the answer, so the two cannot vote together.
+  still waits for its first quorum, it is stopped before the answer. So the two never vote.
 """
 
 import threading
@@ -27,7 +27,7 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
 from keel.mesh.etcd.local import disk_age, start_order, status as local_status
-from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport
+from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport, Turn
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.members import Member, list_names
@@ -51,7 +51,7 @@ _QUEUE_LOCK = threading.Lock()  # The channel serves each request in a thread.
 class Queue(Struct, frozen=True, kw_only=True):
     """The voters that have asked this node while they lacked entries, the earliest first."""
 
-    gaps: tuple[Gap, ...] = ()
+    turns: tuple[Turn, ...] = ()
 
 
 def refuse_out_of_turn(host: Host, responding: Responding) -> None:
@@ -61,9 +61,11 @@ def refuse_out_of_turn(host: Host, responding: Responding) -> None:
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end)
     reports = _collect(host, own, responding)
-    if not reports:
+    # A member that lists other voters may have the data of a cluster from before a reset.
+    related = [m for m, one in reports.items() if own.member_id in one.voters or not one.voters]
+    if not related:
         return
-    witness = max(reports, key=lambda member: (reports[member].commit, member.address))
+    witness = max(related, key=lambda member: (reports[member].commit, member.address))
     newest = reports[witness]
     if not newest.voters:
         newest = _in_place_of_queue(host, witness, reports)
@@ -78,8 +80,9 @@ def _out_of_turn(witness: str, earlier: str) -> Refused:
         "start-behind",
         f"cannot start etcd yet: most voters lack writes that {witness} has, so a disk was"
         f" restored. This node waits until {earlier} has these writes again",
-        f"etcd starts automatically once etcd runs on {witness} and {earlier}. If that is not"
-        f" possible, run `keel mesh etcd reset` on {witness}",
+        f"etcd starts automatically once etcd runs on {witness} and {earlier}. If that takes more"
+        f" than a few minutes, run `keel mesh status` there. If etcd cannot run on {earlier},"
+        f" switch that machine off. Keep {witness} running",
     )
 
 
@@ -154,8 +157,10 @@ def answer(request: Request) -> LogReport:
     gap = Gap(member_id=asked.member_id, end=asked.end, commit=report.commit)
     with _QUEUE_LOCK:
         stored = store.load_optional(host, Queue, host.paths.start_queue) or Queue()
-        gaps = start_order.queued(stored.gaps, gap)[-MAX_QUEUED:]
-        store.save_optional(host, host.paths.start_queue, Queue(gaps=gaps))
+        new = Turn(gap=gap, asked_at=host.clock.monotonic())
+        turns = start_order.queued(stored.turns, new)[-MAX_QUEUED:]
+        store.save_optional(host, host.paths.start_queue, Queue(turns=turns))
+    gaps = (turn.gap for turn in turns)
     return replace(report, earlier=tuple(takewhile(lambda one: one != gap, gaps)))
 
 
@@ -193,7 +198,8 @@ def report_from_disk(host: Host) -> LogReport:
     is_running = bool(host.units.state(ETCD_UNIT).main_pid)
     is_restored = disk_age.is_restored(host, store.load(host))
     if is_restored and is_running and local_status.status(host) is None:
-        host.console.say("etcd: stopping etcd, because this disk was restored")  # R3
+        # The voter that asks must not find this etcd running (R3).
+        host.console.say("etcd: stopping etcd, because this disk was restored")
         host.units.stop(ETCD_UNIT)
         is_running = False
     return LogReport(

@@ -9,12 +9,13 @@ up. keel.mesh.etcd.local.log_reports collects the facts.
 Invariants:
 * A voter waits only if a majority of the voters lack one and the same committed entry, or have
   lacked it after its commit. That never happens while every disk keeps what it has acknowledged.
-* The rule uses no clock, so the age of a snapshot does not matter.
-* The *witness* is the responding member with the highest commit index. Its list of voters counts,
-  because the list of a voter that lacks entries may be outdated.
+* The rule compares no times, so the age of a snapshot does not matter.
+* The *witness* is the responding member of this cluster with the highest commit index. Its list of
+  voters counts, because the list of a voter that lacks entries may be outdated.
 * (O1) The witness decides the order: a voter waits for those that have asked the witness earlier.
   So two voters that boot together agree, even if they cannot reach each other.
 * A voter that already runs counts as earlier, because it may have started without the witness.
+* A voter that neither runs nor asks again loses its turn. So its death keeps no other voter down.
 """
 
 from collections.abc import Collection, Mapping
@@ -23,6 +24,9 @@ from msgspec import Struct
 
 from keel.majority import is_majority
 from keel.types import EtcdMemberId
+
+TURN_SECONDS = 120.0
+"""A voter's etcd runs within this time after its last request, and then reports that itself."""
 
 LogIndex = int
 
@@ -33,6 +37,13 @@ class Gap(Struct, frozen=True, kw_only=True):
     member_id: EtcdMemberId
     end: LogIndex
     commit: LogIndex
+
+
+class Turn(Struct, frozen=True, kw_only=True):
+    """An entry of the witness's queue."""
+
+    gap: Gap
+    asked_at: float  # by the witness's monotonic clock
 
 
 class AskLogEnd(Struct, frozen=True, kw_only=True):
@@ -58,11 +69,13 @@ class LogReport(Struct, frozen=True, kw_only=True):
     earlier: tuple[Gap, ...] = ()  # the voters that have asked this member before the sender (O1)
 
 
-def queued(queue: Collection[Gap], gap: Gap) -> tuple[Gap, ...]:
+def queued(queue: Collection[Turn], new: Turn) -> tuple[Turn, ...]:
     """Return the witness's queue with this voter. A voter whose log is unchanged keeps its turn."""
-    if any((one.member_id, one.end) == (gap.member_id, gap.end) for one in queue):
-        return tuple(gap if one.member_id == gap.member_id else one for one in queue)
-    return (*(one for one in queue if one.member_id != gap.member_id), gap)
+    voter = new.gap.member_id
+    current = [turn for turn in queue if new.asked_at - turn.asked_at < TURN_SECONDS]
+    if any((turn.gap.member_id, turn.gap.end) == (voter, new.gap.end) for turn in current):
+        return tuple(new if turn.gap.member_id == voter else turn for turn in current)
+    return (*(turn for turn in current if turn.gap.member_id != voter), new)
 
 
 def find_earlier(

@@ -137,9 +137,22 @@ def test_a_disk_that_knows_of_its_restore_does_not_start_without_the_others(thre
 
 
 @pytest.mark.parametrize("boots", [True, False], ids=["boot", "restart"])
-def test_an_intact_disk_starts_without_the_others(three, boots):
+def test_an_intact_disk_starts_once_another_member_responds(three, boots):
     start_alone(three, "c", boots=boots)
-    assert "c" in three.etcd.processes
+    assert {error.rule for name, error in three.refused if name == "c"} == {"start-alone"}
+    assert "c" not in three.etcd.processes
+    three.boot("b")
+    three.net.nodes["c"].units.restart(UNIT)
+    assert three.etcd.processes.keys() == {"b", "c"}
+
+
+def test_a_member_that_boots_later_has_the_proof(three):
+    remember_later_age(three, "c", at="b")
+    start_alone(three, "c", boots=True)
+    three.boot("b")
+    three.net.nodes["c"].units.restart(UNIT)
+    assert three.refused[-1][1].rule == "start-restored"
+    assert "c" not in three.etcd.processes
 
 
 def test_the_proof_of_one_refusal_outlasts_the_member_that_gave_it(three):
@@ -170,6 +183,8 @@ def test_a_restored_disk_that_started_unaware_stays_restored_until_its_recovery(
     assert "c" in three.etcd.processes
 
     three.net.nodes["c"].units.stop(UNIT)
+    three.timers("c")
+    assert "c" not in three.etcd.processes
     assert typed(three, "c", "mesh etcd recover")[0] == 0
     three.rest(*"abc")
     assert three.formed("abc")
@@ -215,6 +230,7 @@ def as_release_0_10_wrote(world, name):
         path.write_text(json.dumps(fields))
 
 
+@pytest.mark.lives
 @pytest.mark.parametrize("is_old_release", [False, True])
 def test_restored_data_does_not_vote_although_keels_state_is_current(three, is_old_release):
     if is_old_release:
@@ -232,7 +248,8 @@ def test_restored_data_does_not_vote_although_keels_state_is_current(three, is_o
 
 def test_data_of_release_0_10_starts(three):
     as_release_0_10_wrote(three, "c")
-    start_alone(three, "c", boots=True)
+    die(three, "c")
+    three.boot("c")
     assert "c" in three.etcd.processes
 
 
@@ -254,7 +271,8 @@ def test_a_crash_during_the_count_does_not_make_the_data_look_restored(three, fi
     three.net.clock.leap(3600)
     node.effects.crash_on = lambda effect: effect.startswith("disk rename") and file in effect
     assert node.dies(lambda: three.tend("c"))
-    start_alone(three, "c", boots=True)
+    die(three, "c")
+    three.boot("c")
     assert "c" in three.etcd.processes
 
 

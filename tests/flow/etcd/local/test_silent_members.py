@@ -143,7 +143,10 @@ def test_the_boot_is_announced_after_the_guard(three):
 def test_a_node_that_reaches_nobody_asks_for_a_minute(three):
     die(three, "ac")
     halt(three, "b")
-    assert guard(three, "b") == 60
+    before = three.net.clock.monotonic()
+    with raises(Refused, "start-alone"):
+        guard(three, "b")
+    assert 60 <= three.net.clock.monotonic() - before <= 60 + 2 * TIMEOUT
     assert three.host("b").paths.catching_up.exists()
 
 

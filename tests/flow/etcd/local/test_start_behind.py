@@ -1,0 +1,119 @@
+"""Voters that went back by minutes do not outvote the member that has the newer writes."""
+
+import math
+import shutil
+
+import pytest
+
+from keel.mesh.etcd.local.start_order import TURN_SECONDS
+from keel.mesh.membership.records import LOG_END, VERSIONS
+from keel.mesh.node import store
+from keel.types import LOCALHOST
+from tests.fakes.etcd import UNIT
+from tests.flow.arranged import arranged, given
+from tests.flow.commands import document
+from tests.flow.etcd.local.test_restored_disk import remember_later_age
+from tests.flow.growing import three_voters
+from tests.flow.replace.replace_kit import die
+from tests.records import replace
+
+
+@arranged
+def b_and_c_gone_back(scratch):
+    """b and c are off, and their data lacks a write. No disk age has changed since."""
+    world = three_voters(scratch)
+    world.etcd.write_logs()
+    data = {name: world.host(name).paths.etcd_data for name in "bc"}
+    copies = {name: shutil.copytree(data[name], world.scratch() / f"{name}.old") for name in data}
+    world.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    die(world, "bc")
+    for name, copy in copies.items():
+        shutil.rmtree(data[name])
+        shutil.copytree(copy, data[name])
+    # After an election, the fake would let b catch up at once.
+    world.etcd.processes["a"].cluster.elects_at = math.inf
+    return world
+
+
+gone_back = given(b_and_c_gone_back)
+
+
+def refusals(world, name):
+    return [error for refused, error in world.refused if refused == name]
+
+
+def boot_both(world):
+    for name in "bc":
+        world.boot(name)
+
+
+@pytest.mark.parametrize("witness", ["runs", "is stopped", "has booted too"])
+def test_only_the_first_of_them_starts(gone_back, witness):
+    if witness != "runs":
+        gone_back.net.nodes["a"].units.stop(UNIT)
+    if witness == "has booted too":
+        gone_back.net.nodes["a"].units.disable(UNIT)
+        gone_back.net.nodes["a"].power_off()
+        gone_back.boot("a")
+    boot_both(gone_back)
+    assert gone_back.etcd.processes.keys() - {"a"} == {"b"}
+    refusal = refusals(gone_back, "c")[-1]
+    assert refusal.rule == "start-behind"
+    assert "lack writes that a has" in refusal.summary()
+    assert "waits until b has" in refusal.summary()
+
+
+def test_they_agree_although_they_cannot_reach_each_other(gone_back):
+    gone_back.net.cut("b", "c")
+    boot_both(gone_back)
+    assert gone_back.etcd.processes.keys() == {"a", "b"}
+
+
+def test_the_second_starts_when_the_first_has_caught_up(gone_back):
+    boot_both(gone_back)
+    gone_back.etcd.write_logs()
+    gone_back.net.nodes["c"].units.restart(UNIT)
+    assert gone_back.etcd.processes.keys() == {"a", "b", "c"}
+
+
+def test_the_second_starts_when_the_first_has_died(gone_back):
+    boot_both(gone_back)
+    gone_back.net.nodes["b"].power_off()
+    gone_back.net.clock.sleep(TURN_SECONDS)
+    gone_back.net.nodes["c"].units.restart(UNIT)
+    assert gone_back.etcd.processes.keys() == {"a", "c"}
+
+
+def test_a_member_of_the_previous_release_is_a_witness_too(gone_back):
+    node = gone_back.loaded("a")
+    record = gone_back.member("a", "a").self_record
+    versions = tuple(one for one in VERSIONS if not one.startswith(LOG_END))
+    sealed = node.seal("self", replace(record, versions=versions, counter=record.counter + 1))
+    for name in "bc":
+        gone_back.net.nodes[name].units.disable(UNIT)
+        gone_back.boot(name)
+        store.merge_into(gone_back.host(name), gone_back.loaded(name), [sealed])
+    assert not gone_back.member("b", "a").speaks(LOG_END)
+    for name in "bc":
+        gone_back.net.nodes[name].units.start(UNIT, block=False)
+    assert len(gone_back.etcd.processes.keys() & {"b", "c"}) == 1
+
+
+def test_a_witness_that_may_not_start_can_reset(gone_back):
+    gone_back.net.nodes["a"].units.stop(UNIT)
+    remember_later_age(gone_back, "a", at="a")
+    boot_both(gone_back)
+    gone_back.sync("b")
+    gone_back.sync("c")
+    refused = document(gone_back, "b", "mesh etcd reset --dry-run")[1]["refused"]
+    assert refused["rule"] == "reset-not-newest"
+    assert document(gone_back, "a", "mesh etcd reset --dry-run")[0] == 0
+
+
+def test_a_restored_voter_that_waits_for_a_quorum_stops_when_the_proof_arrives(gone_back):
+    gone_back.boot("c")
+    gone_back.sync("c")
+    assert "c" in gone_back.etcd.processes
+    remember_later_age(gone_back, "c", at="c")
+    gone_back.boot("b")
+    assert gone_back.etcd.processes.keys() == {"a", "b"}
