@@ -16,6 +16,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import SHORT, STANDARD, Report
 from netns.steps import etcdcluster, mesh
+from netns.steps.disk_ages import age_disks
 from netns.steps.writer import Writer
 
 NAME = "etcd_life"
@@ -114,30 +115,6 @@ def shrink(lab: Lab, report: Report, name: Name) -> str:
     report.expect(probe.returncode != 0, f"{name} cannot reach a through the mesh")
     report.expect(not etcdcluster.put(lab, name, "from-outside", "1"), f"{name} cannot write")
     return stolen
-
-
-def age_disks(lab: Lab, names: tuple[Name, ...]) -> None:
-    """Raise the members' disk age above the snapshot's. keel counts hours and starts of etcd."""
-    for name in names:
-        before = disk_age(lab, name)
-        lab.exec(name, ["systemctl", "restart", "etcd.service"])
-        etcdcluster.wait_for_voters(lab, (name,))
-        counted = partial(counts_more, lab, name, before)
-        lab.wait(counted, PATIENCE_SECONDS, f"{name} to count and publish the start of its etcd")
-
-
-def counts_more(lab: Lab, name: Name, before: int) -> bool:
-    """Run a pass, and return whether the disk age has grown and is published.
-
-    A member publishes the age in its self record, which it does not sign while it catches up.
-    """
-    output = lab.exec(name, ["keel", "mesh", "etcd", "tend", "-v"], check=False).stdout
-    return "counted less than an hour ago" in output and disk_age(lab, name) > before
-
-
-def disk_age(lab: Lab, name: Name) -> int:
-    output = lab.exec(name, ["cat", "/var/lib/keel/etcd/lived"], check=False).stdout
-    return int(json.loads(output)["counter"]) if output else 0
 
 
 def restore_disk(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -> None:

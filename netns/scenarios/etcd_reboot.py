@@ -1,8 +1,9 @@
 """Enables disabled units, and reboots the leader.
 
 `keel spec apply` enables the units, and status shows that at once. In the reboot, etcd transfers
-the leadership before the tunnel stops. The member then returns to the cluster. Finally, a voter
-starts while one and then both of the other voters are off.
+the leadership before the tunnel stops. The member then returns to the cluster. All voters
+lose their power, and three or two of them boot together. Finally, a voter starts while one and then
+both of the other voters are off.
 """
 
 from netns.machines.lab import Lab
@@ -28,6 +29,7 @@ TUNNEL = "keel-wireguard@keel0.service"
 def run(lab: Lab, report: Report) -> None:
     enable_units(lab, report)
     reboot_leader(lab, report)
+    cut_power(lab, report)
     start_beside_dead(lab, report)
 
 
@@ -60,6 +62,20 @@ def reboot_leader(lab: Lab, report: Report) -> None:
         report.expect(in_order, "systemd stopped the tunnel after etcd had stopped")
     etcdcluster.wait_for_voters(lab, EVERYONE)
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "after the reboot")
+
+
+def cut_power(lab: Lab, report: Report) -> None:
+    """The logs differ in their ends, because a client writes until the power fails."""
+    for returning in (EVERYONE, EVERYONE[:2]):
+        client = reboots.start_client(lab, EVERYONE[0])
+        seconds = reboots.power_cut(lab, returning)
+        client.communicate()
+        report.note(f"{', '.join(returning)} serve {seconds:.1f} s after they have booted together")
+        journals = (lab.journal(name, "-u", "etcd", "-o", "cat") for name in returning)
+        is_refused = any("cannot start etcd" in journal for journal in journals)
+        report.expect(not is_refused, "the start guard refused no start")
+    lab.start(*EVERYONE)
+    etcdcluster.wait_for_voters(lab, EVERYONE)
 
 
 def start_beside_dead(lab: Lab, report: Report) -> None:

@@ -63,6 +63,21 @@ def restore_quorum(lab: Lab, rebooted: Name, survivor: Name) -> float:
     return min(float(at) for at in seen["acknowledged"] if at > booted) - booted
 
 
+def power_cut(lab: Lab, returning: Sequence[Name]) -> float:
+    """Cut the power of all voters, and boot these. Return the time until each etcd serves."""
+    lab.kill(*lab.state().members)
+    booted = time.time()
+    lab.start(*returning)
+
+    def serves_since(name: Name) -> float:
+        lines = lab.journal(name, "-u", "etcd", "-o", "short-unix").splitlines()
+        times = (float(line.split()[0]) for line in lines if "ready to serve client" in line)
+        return min((at for at in times if at > booted), default=0.0)
+
+    lab.wait(lambda: all(map(serves_since, returning)), PATIENCE_SECONDS, "etcd to serve")
+    return max(map(serves_since, returning)) - booted
+
+
 def write_past_snapshot(lab: Lab, name: Name) -> None:
     """After its first snapshot, etcd contacts every member at its start."""
     client = start_client(lab, name)
