@@ -104,7 +104,7 @@ class FaultChoice:
                 yield f"clock {machine} 0"
 
     def _healthy_voters(self):
-        """Return the voters in a random order, if there are at least three and all of them serve."""
+        """Return the voters in a random order, if there are three or more, and all serve."""
         site = self._site
         cluster = site.serving_cluster()
         serving = [m for m in site.running_members() if site.served_cluster(m) is cluster]
