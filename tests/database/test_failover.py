@@ -116,11 +116,12 @@ def test_a_host_without_the_lock_records_nothing(cluster):
     assert cluster.settings["keel_promotion"] == {"name": "a", "timeline": 1}
 
 
-def test_the_last_primary_restarts_alone(cluster):
+def test_the_last_primary_needs_another_host_to_restart(cluster):
     primary, *standbys = cluster.nodes
     for node in standbys:
         node.power_off()
-    assert cluster.elect(primary)
+    assert not cluster.elect(primary)
+    standbys[0].power_on()
     assert cluster.elect(primary)
 
 

@@ -190,6 +190,7 @@ def test_the_check_does_not_offer_to_drop_those_commits(cluster):
 
 def test_the_check_does_not_wait_for_a_host_that_was_passed_over(cluster):
     returned, primary = pass_over_b(cluster)
+    returned.log.append(Record(2, "another promotion"))
     primary.power_off()
     health.main(returned.host, ["primary", *"abc"])
     assert "because c is away, and has continued without b. Hint" in returned.host.said[-1]
@@ -223,7 +224,6 @@ def test_a_host_that_was_passed_over_takes_no_part_in_an_election(cluster):
     returned, primary = pass_over_b(cluster)
     returned.log += [Record(2, "another promotion")] * 9
     assert not cluster.elect(returned)
-    cluster.nodes[0].power_off()
     assert cluster.elect(primary)
 
 
@@ -315,17 +315,16 @@ def test_a_rewind_waits_for_a_primary_that_is_silent_for_a_moment(cluster):
 
 
 @pytest.mark.parametrize("event", ["failover", "switchover"])
-@pytest.mark.parametrize("record", ["current", "outdated", "of an earlier release"])
+@pytest.mark.parametrize("record", ["current", "of an earlier release"])
 def test_an_ordinary_promotion_lets_the_other_hosts_be_rewound(cluster, event, record):
     former, successor, third = cluster.nodes
     former.run_timer()
-    before = cluster.settings
     if event == "failover":
         cluster.commit(former)
         former.power_off()
     assert cluster.elect(successor)
     former.power_on()
-    cluster.settings = {"current": cluster.settings, "outdated": before}.get(record, {"ttl": 42})
+    cluster.settings = cluster.settings if record == "current" else {"ttl": 42}
     for _ in ("before the primary's timer", "after it"):
         assert [failover.main(one.host, ["may-rewind"]) for one in (former, third)] == [0, 0]
         successor.run_timer()

@@ -42,14 +42,13 @@ def host(tmp_path):
         pytest.param(
             {"sync": SYNC, "config": PROMOTED},
             {"a": True, "b": False, "c": False},
-            [],
-            id="the primary survives",
+            ["a"],
+            id="only the primary survives",
         ),
         pytest.param(
             {"sync": LAST_C}, {"a": False, "c": True}, ["c"], id="a is new, and b is away"
         ),
-        pytest.param({"sync": SYNC, "config": PROMOTED}, {"a": True}, [], id="it survives alone"),
-        pytest.param({"sync": SYNC}, {"a": True}, ["a"], id="no record says that it was the last"),
+        pytest.param({"sync": SYNC, "config": PROMOTED}, {"a": True}, ["a"], id="it is alone"),
         pytest.param({"sync": LAST_C}, {"c": True}, ["c"], id="c may be a slow standby"),
         pytest.param(
             {"sync": LAST_C, "leader": "c", "members/c": '{"role": "replica"}'},
@@ -74,12 +73,6 @@ def host(tmp_path):
             {"c": True},
             ["c"],
             id="an empty host is outside the run",
-        ),
-        pytest.param(
-            {"sync": '{"leader":"b"}', "config": PROMOTED},
-            {"a": True},
-            ["a"],
-            id="Patroni does not elect the last primary",
         ),
     ],
 )

@@ -55,3 +55,13 @@ class Layout:
     @property
     def sockets(self) -> Path:
         return self.path("/run/postgresql")
+
+    @property
+    def doubt(self) -> Path:
+        """Exists while the data may have gone back in time. `start-patroni` creates it."""
+        return self.sockets / "keel.doubt"
+
+    @property
+    def isolation(self) -> Path:
+        """While it exists, the script `server` starts a server that receives no log."""
+        return self.sockets / "keel.isolated"

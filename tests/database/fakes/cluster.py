@@ -8,20 +8,21 @@ from __future__ import annotations
 
 import json
 import shutil
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from keel_postgresql import timer
+from keel_postgresql import sql, timer
 from keel_postgresql.failover import cli as failover
 from keel_postgresql.host import MB, Done, Process, Reply, Row, SqlError
 from keel_postgresql.repair import transfer
 from tests.database.fakes.host import Call, Clock, FakeHost, Query, no_server
 
 RECORD_BYTES = 256
+SEGMENT_BYTES = 256 * RECORD_BYTES
 STARTED = "2027-01-15 07:00:00.123456+00:00"
 PASS_SECONDS = 20
 
@@ -58,6 +59,7 @@ class Node:
         host.api = partial(cluster.request, self)
         host.programs |= {"mountpoint": lambda _: Done(status=32), "sync": lambda _: Done()}
         host.programs |= {"cp": _link_tree, "pg_basebackup": lambda _: Done()}
+        host.programs["pg_waldump"] = self._dump_log
         host.gateway = cluster.transact
 
     def write_files(self) -> None:
@@ -66,6 +68,15 @@ class Node:
             (data / name).mkdir(parents=True, exist_ok=True)
         (data / "global/pg_control").touch()
         (data / "commits").write_text(" ".join(self.commits))
+        for segment in data.glob("pg_wal/*"):
+            segment.unlink()
+        (data / f"pg_wal/{self.timeline:08X}{0:016X}").write_bytes(bytes(SEGMENT_BYTES))
+
+    def _dump_log(self, call: Call) -> Done:
+        records = self.log[sql.position(call.option("start")) // RECORD_BYTES :]
+        if any(record.label.startswith("commit") for record in records):
+            return Done(output="rmgr: Transaction len (rec/tot): 34/34, desc: COMMIT\n")
+        return Done(status=1, errors="pg_waldump: error: error in WAL record at 0/100: invalid")
 
     @property
     def commits(self) -> list[str]:
@@ -88,7 +99,8 @@ class Node:
         source = self.source
         if not (self.serves and self.is_connected and source and source.serves):
             return False
-        return source.log[: len(self.log)] == self.log
+        is_isolated = self.host.layout.isolation.exists()
+        return not is_isolated and source.log[: len(self.log)] == self.log
 
     def receive(self) -> None:
         if self.source and self.streams:
@@ -104,7 +116,15 @@ class Node:
 
     def power_on(self) -> None:
         self.is_on = True
+        self.host.layout.doubt.touch()
+        if self.host.layout.data.exists():
+            self.write_files()
         self.cluster.follow()
+
+    def go_back(self, records: int) -> None:
+        """Restore the disk from the time when the log had this length. The host is left off."""
+        self.power_off()
+        del self.log[records:]
 
     def damage(self) -> None:
         """Let the server fail at every start."""
@@ -167,6 +187,8 @@ class Node:
             if failover.main(self.host, ["has-room"]) != 0:
                 raise SqlError('program "failover has-room" failed', "38000")
             return []
+        if "pg_last_wal_replay_lsn" in statement:
+            return [(_text(self.offset),)]
         if "replay_lsn" in statement:
             return [(one.name, _text(one.offset)) for one in self.standbys()]
         answers: dict[str, list[Row]] = {
@@ -182,7 +204,7 @@ class Node:
         assert old_data.name == self.host.layout.old_data.name
         has_old_data = any(self.host.layout.old_data.glob("*/data"))
         if self.is_primary:
-            return (False, "", None, None, has_old_data)
+            return (False, "", None, None, has_old_data, self.host.layout.doubt.exists())
         address = self.source.host.address if self.source else None
         setting = f"user=replicator passfile=/run/pgpass host={address} port=5432"
         waits = "RecoveryWalStream" if self.streams else "RecoveryRetrieveRetryInterval"
@@ -192,6 +214,7 @@ class Node:
             address if self.streams else None,
             "WalRead" if self.unreplayed else waits,
             has_old_data,
+            self.host.layout.doubt.exists(),
         )
 
 
@@ -308,6 +331,10 @@ class Cluster:
         return Reply(status=200)
 
     def transact(self, transaction: Any) -> Reply:
+        if "key" in transaction:
+            assert b64decode(transaction["key"]) == b"/service/keel/config"
+            pairs = [{"value": b64encode(json.dumps(self.settings).encode()).decode()}]
+            return Reply(status=200, body=json.dumps({"kvs": pairs} if self.settings else {}))
         (condition,), (step, *_) = transaction["compare"], transaction["success"]
         assert b64decode(condition["key"]) == b"/service/keel/leader"
         holder = b64decode(condition["value"]).decode() if condition["target"] == "VALUE" else None

@@ -93,7 +93,7 @@ class FakeHost:
         self.server: Server = no_server
         self.api: Api = lambda *_: Reply(status=0)
         self.gateway: Callable[[Any], Reply] = lambda _: Reply(status=0)
-        """Takes a transaction of etcd."""
+        """Takes a transaction of etcd, or a request for a key."""
         self.running: list[Process] = []
         self.space = Disk(total=100_000 * MB, free=80_000 * MB)
         self.user = "root"
@@ -196,8 +196,8 @@ class FakeHost:
             return Reply(status=401, body="no auth header received")
         return self.api(address, method, path, body)
 
-    def etcd(self, address: str, path: str, body: object, *, seconds: float) -> Reply:
-        assert path == "/v3/kv/txn"
+    def etcd(self, address: str, path: str, body: Any, *, seconds: float) -> Reply:
+        assert path == ("/v3/kv/range" if "key" in body else "/v3/kv/txn")
         return Reply(status=0) if address.startswith("dead.") else self.gateway(body)
 
     def read_yaml(self, path: Path) -> Any:

@@ -7,7 +7,7 @@ from collections.abc import Hashable, Set
 from typing import NamedTuple
 
 from tests.database.search import model
-from tests.database.search.model import NAMES, NOBODY, Bounds, Host, Role, Safeguards, State
+from tests.database.search.model import NAMES, NOBODY, Bounds, Role, Safeguards, State
 
 
 class Result(NamedTuple):
@@ -18,19 +18,24 @@ class Result(NamedTuple):
 
 def broken_promise(state: State, *, excuses_waking: bool) -> str | None:
     is_excused = excuses_waking and state.has_woken
-    primary = state.primary
-    if primary and not is_excused and not state.acknowledged.issubset(primary.log):
+    # After a step back in time, a host that has not reported may be alone with a commit.
+    was_away = [state.hosts[index].log for index in state.passed_over]
+    was_away += [log for _, log in state.kept]
+    awaited = state.acknowledged.difference(*was_away if state.has_gone_back else ())
+    if state.primary and not is_excused and not awaited.issubset(state.primary.log):
         return "the primary lacks an acknowledged commit"
-    logs = [*(one.log for one in state.hosts), *(log for _, log in state.kept)]
-    if any(all(commit not in log for log in logs) for commit in state.acknowledged):
+    if not state.acknowledged <= state.stored:
         return "no disk has an acknowledged commit"
     if is_excused:
         return None
-    if len(set(state.begun)) < len(state.begun):
+    if len(set(state.begun)) < len(state.begun) and not state.has_gone_back:
         return "a timeline was begun twice"
-    are_all_back = all(one.log and one == Host(one.log, Role.STANDBY) for one in state.hosts)
+    are_all_back = all(one.log and one[1:3] == (Role.STANDBY, NOBODY) for one in state.hosts)
     candidates = range(len(state.hosts))
-    if are_all_back and not any(model.guard_may_allow(state, index) for index in candidates):
+    if not are_all_back or any(model.outcomes_of_guard(state, index) for index in candidates):
+        return None
+    # If only a barred host has the last timeline, the operator must choose.
+    if not any(state.record.bars(NAMES[one], state.hosts[one].timeline) for one in candidates):
         return "all hosts are back, and none may be promoted"
     return None
 
@@ -45,11 +50,12 @@ def without_names(state: State) -> Hashable:
     }
     order = sorted(looks, key=lambda one: (looks[one], looks.get(sources[one], ())))
     number = {old: new for new, old in enumerate(order)} | {NOBODY: NOBODY}
-    renamed = tuple((hosts[one].log, hosts[one].role, number[hosts[one].source]) for one in order)
+    renamed = tuple(hosts[one]._replace(source=number[hosts[one].source]) for one in order)
     rest = state._replace(hosts=(), lock=number[lock], recorded_host=number[recorded])
     if state.passed_over or state.kept:
         rest = rest._replace(
             passed_over=frozenset(number[one] for one in state.passed_over),
+            doubts=frozenset((number[one], position) for one, position in state.doubts),
             kept=frozenset((number[one], log) for one, log in state.kept),
         )
     return renamed, rest

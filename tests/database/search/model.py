@@ -5,6 +5,9 @@ than Patroni does: any standby may take a free lock, and any host may take its n
 late. So a standby lags for as long as it does not receive, and a Patroni hangs for as long as it
 does not follow.
 
+A disk may go back to any earlier length of its log, and Patroni's keys to any host as the first
+primary.
+
 Not modeled: outages of etcd, Patroni's pause and its failsafe mode, changes of the list of hosts,
 old data, and the operator's consent. The guard's survey and its record are one step, and so are a
 repair that keeps a host's data and its copy.
@@ -12,7 +15,8 @@ repair that keeps a host's data and its copy.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
+from dataclasses import replace
 from enum import IntEnum
 from functools import cache
 from itertools import product
@@ -28,6 +32,8 @@ UNLIMITED = -1
 
 Entry = tuple[int, int]
 """The timeline, and the number of a commit. The beginning of a timeline has the number 0."""
+CHECKPOINT = -1
+"""The number of an entry that a crash recovery writes."""
 Log = tuple[Entry, ...]
 """It is empty if the host has no data."""
 
@@ -39,6 +45,9 @@ class Safeguards(NamedTuple):
     keeps_data_before_record: bool
     """Without this and the next safeguard, a woken primary spares only its successor's data."""
     timer_passes_over_all: bool
+    recovery_writes_no_log: bool
+    boot_raises_doubt: bool
+    keeps_later_timeline: bool
 
 
 class Bounds(NamedTuple):
@@ -51,6 +60,8 @@ class Bounds(NamedTuple):
     lost_disks: int = 0
     repairs: int = 0
     outdated_caches: int = 0
+    restored_disks: int = 0
+    etcd_resets: int = 0
 
 
 class Role(IntEnum):
@@ -65,6 +76,7 @@ class Host(NamedTuple):
     log: Log
     role: Role
     source: int = NOBODY
+    is_doubted: bool = False
 
     @property
     def timeline(self) -> int:
@@ -83,12 +95,32 @@ class State(NamedTuple):
     acknowledged: frozenset[Entry] = frozenset()
     has_woken: bool = False
     """A primary has renewed its expired lock."""
+    has_gone_back: bool = False
+    """A disk or etcd has gone back in time."""
     passed_over: frozenset[int] = frozenset()
+    doubts: frozenset[tuple[int, Position]] = frozenset()
     kept: frozenset[tuple[int, Log]] = frozenset()
     """The hosts that keep an earlier log for the operator, with that log."""
 
     def with_host(self, index: int, host: Host) -> State:
         return self._replace(hosts=(*self.hosts[:index], host, *self.hosts[index + 1 :]))
+
+    def with_role(self, index: int, role: Role, source: int = NOBODY) -> State:
+        return self.with_host(index, self.hosts[index]._replace(role=role, source=source))
+
+    def passing_over(self, hosts: Set[int], after: Position | None = None) -> State:
+        doubts = self.taking_back(*hosts).doubts | {(one, after) for one in hosts if after}
+        return self._replace(passed_over=self.passed_over | hosts, doubts=doubts)
+
+    def taking_back(self, *hosts: int) -> State:
+        doubts = frozenset(one for one in self.doubts if one[0] not in hosts)
+        return self._replace(passed_over=self.passed_over - set(hosts), doubts=doubts)
+
+    @property
+    def stored(self) -> set[Entry]:
+        """What any disk has."""
+        logs = [*(one.log for one in self.hosts), *(log for _, log in self.kept)]
+        return {entry for log in logs for entry in log}
 
     def spending(self, event: str) -> State:
         if (left := getattr(self.left, event)) == UNLIMITED:
@@ -103,7 +135,9 @@ class State(NamedTuple):
         if self.has_woken and self.record.is_former(self.promotion_of(index)):
             return self  # The manual excepts these commits, until the timer has recorded that.
         timeline = self.hosts[index].timeline
-        commits = {entry for entry in log if entry[0] == timeline and entry[1]}
+        if self.has_woken and self.recorded_timeline < max(self.begun):
+            return self  # After a reset, the manual excepts them until the other hosts have copies.
+        commits = {entry for entry in log if entry[0] == timeline and entry[1] > 0}
         return self._replace(acknowledged=self.acknowledged | commits)
 
     def promotion_of(self, index: int) -> Promotion:
@@ -116,6 +150,7 @@ class State(NamedTuple):
             hosts=frozenset(NAMES[: len(self.hosts)]),
             is_list_stored=True,
             passed_over=frozenset(NAMES[index] for index in self.passed_over),
+            doubts={NAMES[index]: position for index, position in self.doubts},
         )
 
     @property
@@ -140,10 +175,14 @@ def events(state: State, index: int, safeguards: Safeguards) -> Events:
         yield from _of_empty_host(state, index, safeguards)
         return
     yield from _faults(state, index)
+    yield from _ways_back(state, index, safeguards)
     if host.role is Role.OFF:  # Ha.recover
-        yield "starts", state.with_host(index, Host(host.log, Role.STANDBY))
+        yield "starts", state.with_role(index, Role.STANDBY)
         return
     yield from _of_patroni(state, index, safeguards)
+    if host.is_doubted and (primary := state.primary):  # election.end_doubt
+        if state.lock == index or (host.log, host.source) == (primary.log, state.lock):
+            yield "has caught up", state.with_host(index, host._replace(is_doubted=False))
     if host.role is Role.PRIMARY:
         yield from _of_primary(state, index, safeguards)
     else:
@@ -160,7 +199,7 @@ def _of_empty_host(state: State, index: int, safeguards: Safeguards) -> Events:
 def _faults(state: State, index: int) -> Events:
     host, unlocked = state.hosts[index], state.without_lock_of(index)
     if state.left.stops and host.role is not Role.OFF:
-        yield "stops", unlocked.with_host(index, Host(host.log, Role.OFF)).spending("stops")
+        yield "stops", unlocked.with_role(index, Role.OFF).spending("stops")
     if state.left.lost_disks:
         emptied = unlocked.with_host(index, Host((), Role.OFF)).spending("lost_disks")
         kept = frozenset(one for one in state.kept if one[0] != index)
@@ -169,48 +208,79 @@ def _faults(state: State, index: int) -> Events:
         yield "hangs beyond its lock", unlocked.spending("hangs")
 
 
+def _ways_back(state: State, index: int, safeguards: Safeguards) -> Events:
+    host, back = state.hosts[index], state._replace(has_gone_back=True)
+    if state.left.etcd_resets:
+        first = first_state(len(state.hosts), state.left)
+        keys = ("recorded_timeline", "history", "passed_over", "doubts")
+        old = back._replace(**{key: getattr(first, key) for key in keys}, recorded_host=index)
+        yield "is named by old keys", old._replace(lock=NOBODY).spending("etcd_resets")
+    if not state.left.restored_disks:
+        return
+    # With its whole log, the host has only booted.
+    for length in range(1, len(host.log) + 1):
+        log = host.log[:length]
+        if host.role is Role.PRIMARY and not safeguards.recovery_writes_no_log:
+            log += ((log[-1][0], CHECKPOINT),)
+        restored = Host(log, Role.OFF, is_doubted=safeguards.boot_raises_doubt)
+        after = back.without_lock_of(index).with_host(index, restored).spending("restored_disks")
+        # No design saves a commit once its last copy has gone back.
+        yield "goes back", after._replace(acknowledged=state.acknowledged & after.stored)
+
+
 def _of_patroni(state: State, index: int, safeguards: Safeguards) -> Events:
     host = state.hosts[index]
     if host.role is Role.ALLOWED:  # Postgresql.promote does not look at the lock again.
-        promoted = Host((*host.log, (host.timeline + 1, 0)), Role.PRIMARY)
+        log = (*host.log, (host.timeline + 1, 0))
+        promoted = Host(log, Role.PRIMARY, is_doubted=host.is_doubted)
         begun = (*state.begun, promoted.timeline)
         yield "is promoted", state.with_host(index, promoted)._replace(begun=begun)
     if state.lock != index:
-        following = Host(host.log, Role.STANDBY, state.lock)  # Ha.follow
+        following = host._replace(role=Role.STANDBY, source=state.lock)  # Ha.follow
         if following != host:
             yield "follows the lock", state.with_host(index, following)
         is_current = host.role is Role.PRIMARY and host.timeline >= state.history
         if state.lock == NOBODY and (host.role is Role.STANDBY or is_current):
-            yield "takes the lock", state._replace(lock=index)  # Ha.is_healthiest_node
+            # Ha.is_healthiest_node. After a reset, the history does not stop a former primary.
+            wakes = is_current and state.has_gone_back and state.history < max(state.begun)
+            yield "takes the lock", state._replace(lock=index, has_woken=state.has_woken or wakes)
         elif state.lock == NOBODY and host.role is Role.PRIMARY and state.left.outdated_caches:
             renewed = state._replace(lock=index, has_woken=True).spending("outdated_caches")
             yield "renews its expired lock", renewed  # Etcd3._update_leader
     elif host.role is Role.PRIMARY:  # Ha.update_cluster_history
         yield "writes the history", state._replace(history=host.timeline)
-        if state.has_woken:
+        if state.has_woken or state.has_gone_back:
             yield from _of_timer(state, index, safeguards)
     elif host.role is Role.STANDBY:
         yield "releases the lock", state.without_lock_of(index)
-        if state.left.promotions and guard_may_allow(state, index):
-            yield from _allowed(state.spending("promotions"), index, safeguards)
+        for doubted in outcomes_of_guard(state, index) if state.left.promotions else ():
+            is_old = state.recorded_timeline < host.timeline
+            noted = state.passing_over(doubted, None if is_old else _end_of(host.log))
+            noted = noted.taking_back(index)
+            yield from _allowed(noted.spending("promotions"), index, safeguards)
 
 
 def _of_timer(state: State, index: int, safeguards: Safeguards) -> Events:
     """election.complete_record, and standby.has_returned."""
     own = state.promotion_of(index)
+    log, others = state.hosts[index].log, set(range(len(state.hosts))) - {index}
+    streaming = {
+        place
+        for place, host in enumerate(state.hosts)
+        if host.log and host[:3] == (log[: len(host.log)], Role.STANDBY, index)
+    }
+    recorded = state._replace(recorded_host=index, recorded_timeline=own.timeline)
     if state.record.is_former(own):
-        hosts = set(range(len(state.hosts)))
-        others = hosts - {index} if safeguards.timer_passes_over_all else {state.recorded_host}
-        recorded = state._replace(recorded_host=index, recorded_timeline=own.timeline)
-        yield "records its return", recorded._replace(passed_over=state.passed_over | others)
+        others = others if safeguards.timer_passes_over_all else {state.recorded_host}
+        yield "records its return", recorded.passing_over(others)
+    elif state.record.is_before(own):
+        yield "corrects the record", recorded.passing_over(others - streaming)
     elif state.record.last == own:
-        log = state.hosts[index].log
         for place in state.passed_over:
-            host = state.hosts[place]
-            streams = host.log and host == Host(log[: len(host.log)], Role.STANDBY, index)
-            if place == index or (streams and host.timeline == own.timeline):
-                returned = state._replace(passed_over=state.passed_over - {place})
-                yield "has a host back", returned
+            if place == index or (
+                place in streaming and state.hosts[place].timeline == own.timeline
+            ):
+                yield "has a host back", state.taking_back(place)
 
 
 def _allowed(state: State, index: int, safeguards: Safeguards) -> Events:
@@ -247,61 +317,80 @@ def _of_standby(state: State, index: int, safeguards: Safeguards) -> Events:
     is_diverged = source.log[: len(host.log)] != host.log  # Rewind._check_timeline_and_lsn
     if _must_keep_data(state, index, safeguards):
         if is_diverged:
-            kept, rest = state.kept | {(index, host.log)}, state.passed_over - {index}
-            yield "keeps its data, and copies", copied._replace(kept=kept, passed_over=rest)
+            kept = state.kept | {(index, host.log)}
+            yield "keeps its data, and copies", copied.taking_back(index)._replace(kept=kept)
         return
     if is_diverged:
         yield "is rewound", copied
-    others = (one for place, one in enumerate(state.hosts) if place != index)
+    others = (one[:3] for place, one in enumerate(state.hosts) if place != index)
     # As in repair/policy.py, data is given up only if another standby has the primary's log.
-    if state.left.repairs and Host(source.log, Role.STANDBY, state.lock) in others:
+    if state.left.repairs and (source.log, Role.STANDBY, state.lock) in others:
         emptied = state.with_host(index, Host((), Role.OFF))
         yield "gives up its data for a repair", emptied.spending("repairs")
 
 
 def _must_keep_data(state: State, index: int, safeguards: Safeguards) -> bool:
-    if safeguards.keeps_data_before_record:
-        return state.record.must_keep_data(NAMES[index], state.promotion_of(state.lock))
-    return index in state.passed_over or index == state.recorded_host
+    """Primary.may_lack_commits."""
+    host, primary = state.hosts[index], state.promotion_of(state.lock)
+    if not safeguards.keeps_data_before_record:
+        return index in state.passed_over or index == state.recorded_host
+    if doubt := state.record.doubt_about(NAMES[index], primary):
+        has_commits = any(number > 0 for _, number in host.log[doubt.offset :])
+        return host.timeline > doubt.timeline or (host.timeline == doubt.timeline and has_commits)
+    is_later = safeguards.keeps_later_timeline and host.timeline > primary.timeline
+    return is_later or state.record.must_keep_data(NAMES[index], primary)
 
 
-def guard_may_allow(state: State, index: int) -> bool:
-    """A host that was passed over is no candidate, and is not asked."""
-    if index in state.passed_over:
-        return False
-    hosts = tuple(
-        Host((), Role.OFF) if place in state.passed_over else one
-        for place, one in enumerate(state.hosts)
-    )
-    return _may_allow(hosts, index, state.recorded_host, state.recorded_timeline)
+def outcomes_of_guard(state: State, index: int) -> frozenset[frozenset[int]]:
+    """Return each set of hosts that an allowed promotion of this host may pass over."""
+    keys = State((), Bounds(0, 0), NOBODY, state.recorded_host, state.recorded_timeline)
+    keys = keys._replace(passed_over=state.passed_over, doubts=state.doubts)
+    return _outcomes(keys._replace(hosts=state.hosts), index)
 
 
 @cache
-def _may_allow(hosts: tuple[Host, ...], index: int, recorded: int, timeline: int) -> bool:
+def _outcomes(state: State, index: int) -> frozenset[frozenset[int]]:
     """Ask the real rule, with every combination of what the other hosts may report."""
-    own = Report(name=NAMES[index], position=_end_of(hosts[index].log))
-    choices = [_reports(one, place, index) for place, one in enumerate(hosts) if place != index]
-    last = Promotion(name=NAMES[recorded], timeline=timeline)
+    hosts, record = state.hosts, state.record
+    barred = [
+        one.log and record.bars(NAMES[place], one.timeline) for place, one in enumerate(hosts)
+    ]
+    if barred[index]:
+        return frozenset()
+    position, is_doubted = _end_of(hosts[index].log), hosts[index].is_doubted
+    own = Report(name=NAMES[index], position=position, may_have_gone_back=is_doubted)
+    choices = [
+        _reports(one, place, index, is_barred=bool(barred[place]))
+        for place, one in enumerate(hosts)
+        if place != index
+    ]
     surveys = (
-        Survey(own=own, others=[one for one in others if one], hosts=len(hosts), last=last)
+        Survey(own=own, others=[one for one in others if one], hosts=len(hosts), last=record.last)
         for others in product(*choices)
     )
-    return any(rule.decide(survey).answer is Answer.YES for survey in surveys)
+    return frozenset(
+        frozenset(map(NAMES.index, record.doubted_by(survey)))
+        for survey in surveys
+        if rule.decide(survey).answer is Answer.YES
+    )
 
 
 @cache
-def _reports(host: Host, index: int, candidate: int) -> tuple[Report | None, ...]:
+def _reports(
+    host: Host, index: int, candidate: int, *, is_barred: bool
+) -> tuple[Report | None, ...]:
     """A host tells its position, understates it during its replay, or is silent."""
     # An allowed host has lost its lock with its registration, and the guard asks only members.
     if host.role in (Role.OFF, Role.ALLOWED):
         return (None,)
-    name = NAMES[index]
-    has_other_source = host.role is Role.PRIMARY or host.source not in (candidate, NOBODY)
-    return (
-        Report(name=name, position=_end_of(host.log), has_other_source=has_other_source),
-        Report(name=name, position=_end_of(host.log[:1]), is_replaying=True),
-        None,
+    report = Report(
+        name=NAMES[index],
+        position=_end_of(host.log),
+        has_other_source=host.role is Role.PRIMARY or host.source not in (candidate, NOBODY),
+        may_have_gone_back=host.is_doubted,
+        is_barred=is_barred,
     )
+    return report, replace(report, position=_end_of(host.log[:1]), is_replaying=True), None
 
 
 def _end_of(log: Log) -> Position:

@@ -7,7 +7,7 @@ import pytest
 
 from keel_postgresql.failover import cli as failover
 from keel_postgresql.host import Failure
-from tests.database.fakes.cluster import Cluster
+from tests.database.fakes.cluster import Cluster, Record
 from tests.database.search.explore import explore
 from tests.database.search.model import UNLIMITED, Bounds, Safeguards
 
@@ -37,7 +37,13 @@ def safeguards(tmp_path):
     former, _, third = Cluster(tmp_path / "waking").wake_former_primary()
     keeps_at_once = keeps_data(third)
     former.run_timer()
-    defaults = (ROLE / "templates/defaults.conf.j2").read_text()
+    reset = Cluster(tmp_path / "reset")
+    old_primary, later, _ = reset.nodes
+    later.log.append(Record(2, "promotion of b"))
+    later.write_files()
+    old_primary.run_timer()
+    scripts = {path.stem: path.read_text() for path in ROLE.glob("templates/*.j2")}
+    defaults = scripts["defaults.conf"]
     (needed,) = re.findall(r"^synchronous_standby_names = 'ANY (\d+) ", defaults, re.MULTILINE)
     is_strict = "synchronous_mode_strict: false" not in (ROLE / "vars/main.yml").read_text()
     return Safeguards(
@@ -46,6 +52,9 @@ def safeguards(tmp_path):
         guard_ends_timeline=[row[0] for row in cluster.history] == [1],
         keeps_data_before_record=keeps_at_once,
         timer_passes_over_all=keeps_data(third),
+        recovery_writes_no_log="postgres: {{ _keel_pg_library }}/server" in scripts["config.yml"],
+        boot_raises_doubt="/start-patroni\n" in scripts["keel.conf"],
+        keeps_later_timeline=keeps_data(later),
     )
 
 

@@ -1,5 +1,6 @@
 """The commands for Patroni, for another host, and for the playbook.
 
+prepare-start       prints the members of etcd with which Patroni can start
 guard               succeeds if this host may be promoted
 may-rewind          succeeds if a rewind of this host discards no acknowledged commit
 has-room            succeeds if this host has enough room to take over
@@ -12,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from keel_postgresql import patroni, room
-from keel_postgresql.failover import guard, record
+from keel_postgresql.failover import guard, record, start
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.repair.primary import find_healthy, find_promoted
 from keel_postgresql.retry import repeat
@@ -56,6 +57,8 @@ def keep_hosts(host: Host, names: Collection[str]) -> None:
 def main(host: Host, arguments: Sequence[str]) -> int:
     host.become_postgres()
     match list(arguments):
+        case ["prepare-start"]:
+            host.say(",".join(start.prepare(host)))
         case ["guard"]:
             return 0 if guard.allows_promotion(host) else 1
         case ["may-rewind"]:
@@ -70,5 +73,8 @@ def main(host: Host, arguments: Sequence[str]) -> int:
             except SqlError as error:
                 raise Failure(f"The primary cannot be asked: {error}") from None
         case _:
-            raise Failure("The command must be guard, may-rewind, has-room, consent or keep-hosts.")
+            raise Failure(
+                "The command must be prepare-start, guard, may-rewind, has-room, consent or"
+                " keep-hosts."
+            )
     return 0

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from keel_postgresql import patroni, timer_state as state
-from keel_postgresql.failover import guard, handover, keys, record, rule, survey
+from keel_postgresql.failover import guard, handover, keys, record, survey
 from keel_postgresql.failover.rule import Answer, Promotion
 from keel_postgresql.host import Failure, Host, SqlError
 from keel_postgresql.patroni import Config, Document, Member
@@ -33,8 +33,7 @@ def stand_for_election(host: Host, config: Config) -> None:
         return
     known = record.read(host, config.api)
     found, _ = survey.take(host, config, members, known)
-    # Patroni elects the last primary by itself. If it does not, the record may be an old one.
-    verdict = guard.judge(host, rule.not_alone(found), known)
+    verdict = guard.judge(host, found)
     if verdict.answer is not Answer.YES:
         state.say(host, TOPIC, f"There is no primary. This host waits, because {verdict.reason}.")
     elif keys.request_promotion(host, config):
@@ -46,8 +45,12 @@ def complete_record(host: Host, config: Config, status: Document) -> None:
     """Record a primary that the guard has not promoted, and the hosts that stream from it."""
     known = record.read(host, config.api)
     last, own = known.last, Promotion(name=config.name, timeline=status["timeline"])
+    rows = status.get("replication", [])
+    names = {row["application_name"] for row in rows if row["state"] == "streaming"}
     if last != own and not known.is_former(own):
-        record.note_promotion(host, config, own)
+        # An old record may have forgotten a host that was passed over.
+        missing = known.hosts - {config.name, *names} if known.is_before(own) else ()
+        record.note_promotion(host, config, own, passed_over=missing)
     elif last and last != own and keys.has_lock(host, config):
         # Patroni 4.0.7 renews an expired lock without a look at the history, if its cache is old.
         # Any other host may have confirmed the commits of a later primary.
@@ -56,11 +59,16 @@ def complete_record(host: Host, config: Config, status: Document) -> None:
             f"This primary has taken the lock back after the promotion of {last.name}. The other"
             " hosts keep their data, which may have commits that this primary lacks."
         )
-    rows = status.get("replication", [])
-    names = {row["application_name"] for row in rows if row["state"] == "streaming"}
     if not names <= known.hosts:  # Any other client of the replication is no member.
         names &= {one.name for one in patroni.members(host, config)}
     record.add_hosts(host, config, known, {config.name, *names})
+
+
+def end_doubt(host: Host, config: Config) -> None:
+    """A host that has all of a primary's log also has every commit that it has ever confirmed."""
+    primary = find_healthy(host, config) if host.layout.doubt.exists() else None
+    if primary and (primary.name == config.name or config.name in primary.current_standbys()):
+        host.layout.doubt.unlink()
 
 
 def take_step(host: Host, config: Config, status: Document) -> None:
@@ -77,6 +85,7 @@ def take_step(host: Host, config: Config, status: Document) -> None:
     # A standby also streams from a host that still waits for its promotion.
     if record.consent(host).exists() and find_healthy(host, config):
         record.consent(host).unlink()
+    end_doubt(host, config)
 
 
 def tend(host: Host, config: Config) -> None:

@@ -1,9 +1,9 @@
-"""Writes two of Patroni's keys directly to etcd, because Patroni's API has no conditional write."""
+"""Uses Patroni's keys directly in etcd, for a conditional write, and before Patroni has started."""
 
 from __future__ import annotations
 
 import json
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -43,6 +43,17 @@ def has_lock(host: Host, config: Config) -> bool:
     # With no step at all, etcd would compare without a quorum.
     read = {"request_range": {"key": _encode(f"{PREFIX}leader")}}
     return _transact(host, config, _held_by(config.name), read)
+
+
+def read_settings(host: Host, address: str) -> Document | None:
+    """Return None unless this member serves with a quorum. Raises Failure."""
+    request = {"key": _encode(f"{PREFIX}config")}
+    reply = host.etcd(address, "/v3/kv/range", request, seconds=patroni.SECONDS)
+    if reply.status != HTTPStatus.OK:
+        return None
+    with suppress(KeyError, ValueError):  # Patroni writes its settings again if it finds none.
+        return dict(json.loads(b64decode(json.loads(reply.body)["kvs"][0]["value"])))
+    return {}
 
 
 def _held_by(name: str) -> Document:

@@ -7,20 +7,24 @@ Invariants:
   after its copy, and before its server starts.
 * (L1) A host leaves the list only after a standby that stays has received all of the primary's log.
 * (L2) A host that was passed over may have commits that the primary lacks, even on a timeline with
-  the same number. It takes no part in a promotion, and its data is not deleted.
+  the same number. Its data is not deleted, and it is barred from promotions. If the reason was only
+  a doubt about a witness, such commits lie after the recorded position. The host is then barred
+  only while it has a later timeline.
 * (L3) A former primary that takes the lock back passes over all other hosts, because any of them
   may have confirmed its successor's commits. They keep their data even before that is recorded.
+* (L4) A record that lacks the primary's promotion or a host has gone back in time, and may have
+  forgotten that a host was passed over. The host then keeps its data too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, astuple, dataclass, field
 from pathlib import Path
 
 from keel_postgresql import durable, patroni
 from keel_postgresql.failover import rule
-from keel_postgresql.failover.rule import Promotion
+from keel_postgresql.failover.rule import Position, Promotion, Survey
 from keel_postgresql.host import Failure, Host
 from keel_postgresql.layout import KEPT_DATA
 from keel_postgresql.patroni import Config, Document, History
@@ -38,6 +42,8 @@ class Record:
     is_list_stored: bool
     passed_over: frozenset[str]
     """The hosts that may have commits which a primary has left behind."""
+    doubts: Mapping[str, Position] = field(default_factory=dict)
+    """For some of those hosts, the position up to which the primary has their log (L2)."""
 
     def is_former(self, primary: Promotion) -> bool:
         """Return whether this primary has taken the lock back after a later promotion.
@@ -49,32 +55,55 @@ class Record:
         return self.last.timeline > primary.timeline or primary.name in self.passed_over
 
     def must_keep_data(self, standby: str, primary: Promotion) -> bool:
-        """Whether a primary has passed over the standby (L2, L3).
+        """Whether a primary may have passed over the standby (L2, L3, L4).
 
         Observe the primary first, so that the record is not older.
         """
-        return standby in self.passed_over or self.is_former(primary)
+        return standby in self.passed_over or not self._describes(standby, primary)
+
+    def doubt_about(self, standby: str, primary: Promotion) -> Position | None:
+        """Return a position if the standby must keep its data only for commits after it (L2)."""
+        return self.doubts.get(standby) if self._describes(standby, primary) else None
+
+    def bars(self, name: str, timeline: int | None) -> bool:
+        """Return whether a host's log may belong to a history that was left behind (L2)."""
+        doubt = self.doubts.get(name)
+        is_comparable = doubt is not None and timeline is not None and timeline <= doubt.timeline
+        return name in self.passed_over and not is_comparable
+
+    def may_share_number(self, name: str, timeline: int) -> bool:
+        """Return whether the primary may have another timeline with this host's number (L2)."""
+        if name in self.doubts:
+            return self.bars(name, timeline)
+        return name in self.passed_over and self.last is not None and timeline >= self.last.timeline
+
+    def doubted_by(self, found: Survey) -> frozenset[str]:
+        """Return the hosts that a promotion must pass over, beyond what the record says."""
+        end = found.own.position
+        covered = {name for name in self.passed_over if self.doubts.get(name, end) <= end}
+        missing = self.hosts - covered - {found.own.name, *found.witnesses}
+        return missing if found.is_doubtful else frozenset()
+
+    def is_before(self, primary: Promotion) -> bool:
+        """Return whether the record lacks this primary's promotion (L4)."""
+        return self.last is not None and self.last.timeline < primary.timeline
+
+    def _describes(self, standby: str, primary: Promotion) -> bool:
+        is_listed = standby in self.hosts or not self.is_list_stored
+        return is_listed and not self.is_former(primary) and not self.is_before(primary)
 
     def foresee(
-        self,
-        timelines: Mapping[str, int | None],
-        *,
-        with_old_data: Collection[str] = (),
-        may_lead_alone: bool = False,
+        self, timelines: Mapping[str, int | None], *, with_old_data: Collection[str] = ()
     ) -> None:
         """Raise Impasse unless the guard can allow one of these hosts."""
-        eligible = {name: timelines[name] for name in timelines.keys() - self.passed_over}
+        barred = {name for name, timeline in timelines.items() if self.bars(name, timeline)}
         try:
             rule.foresee(
-                eligible,
-                {*self.hosts, *timelines},
-                self.last,
-                with_old_data=with_old_data,
-                may_lead_alone=may_lead_alone,
+                timelines, self.hosts, self.last, with_old_data=with_old_data, barred=barred
             )
         except rule.Impasse:
             # The rule would name these hosts as missing, although they run.
-            left_behind = ", ".join(sorted(timelines.keys() & self.passed_over))
+            left_behind = ", ".join(sorted(barred))
             if left_behind and self.last and self.last.name not in timelines:
                 reason = f"{self.last.name} is away, and has continued without {left_behind}"
                 raise rule.Impasse(reason) from None
@@ -89,11 +118,13 @@ def parse(host: Host, settings: Document, *, history: History, failsafe: Collect
             last = Promotion(name=name, timeline=timeline)
         case _, [*_, [int(ended), *_]]:
             last = Promotion(name="the last primary", timeline=ended + 1)
+    passed_over = settings.get(PASSED_OVER) or {}
     return Record(
         last=last,
         hosts=frozenset(settings.get(HOSTS) or max(failsafe, _hosts_of_last_run(host), key=len)),
         is_list_stored=bool(settings.get(HOSTS)),
-        passed_over=frozenset(settings.get(PASSED_OVER) or ()),
+        passed_over=frozenset(passed_over),
+        doubts={name: Position(*end) for name, end in passed_over.items() if isinstance(end, list)},
     )
 
 
@@ -113,10 +144,16 @@ def read(host: Host, api: str, *, seconds: float = patroni.SECONDS) -> Record:
 
 
 def note_promotion(
-    host: Host, config: Config, promotion: Promotion, *, passed_over: Collection[str] = ()
+    host: Host,
+    config: Config,
+    promotion: Promotion,
+    *,
+    passed_over: Collection[str] = (),
+    after: Position | None = None,
 ) -> None:
-    """Raises Failure."""
-    more = {PASSED_OVER: dict.fromkeys(sorted(passed_over), True)} if passed_over else {}
+    """With `after`, the primary has those hosts' log up to that position. Raises Failure."""
+    value = list(astuple(after)) if after else True
+    more = {PASSED_OVER: dict.fromkeys(sorted(passed_over), value)} if passed_over else {}
     _change(host, config, {PROMOTION: asdict(promotion), **more})
 
 
@@ -137,6 +174,7 @@ def remove_hosts(host: Host, config: Config, names: Collection[str]) -> None:
 
 def note_return(host: Host, config: Config, current: Record) -> None:
     """This host has no log beyond the primary's history any more (L2). Raises Failure."""
+    host.layout.isolation.unlink(missing_ok=True)
     if config.name in current.passed_over:
         protect_old_data(host)
         _change(host, config, {PASSED_OVER: {config.name: None}})

@@ -5,17 +5,20 @@ the other one to catch up, and then promotes that other one without a vote (seen
 
 Invariants:
 (F1) Every acknowledged commit is on two hosts, so of n hosts any n - 1 have it. A candidate is
-     promoted only if that many hosts, itself included, are not ahead of it. The exceptions are
-     (F4), and the operator's consent in guard.py.
+     promoted only if that many hosts, itself included, are not ahead of it. These hosts are its
+     witnesses. The only exception is the operator's consent in guard.py.
 (F2) A host counts only if its position is final: the host has replayed all of its log, and no
      former primary can still send it more.
 (F3) No two promotions begin the same timeline, so a higher timeline is a later history. Each
      promotion is recorded in etcd before it happens. While the recorded timeline may exist, no host
      of an earlier timeline is promoted.
-(F4) The host of the last promotion needs no other host, because nobody has been promoted since. It
-     still yields to a host that is ahead, because its disk or etcd may have gone back in time.
+(F4) A witness whose disk may have gone back in time does not show that the remaining host has no
+     further commits. The candidate then yields to any host that is ahead. If the remaining host
+     does not report, the promotion passes over that host, which keeps its commits.
 
-The rule relies on three facts. tests/database/search loses commits without any one of them:
+The rule relies on four facts. tests/database/search loses commits without any one of them:
+* A crashed primary adds nothing to its log before its next promotion (the role's script `server`).
+  Of two logs on one timeline, the longer one therefore contains the shorter one.
 * Only hosts confirm commits (synchronous_standby_names in the role's defaults).
 * An empty host copies only a promoted primary (repair/transfer.py).
 * A former primary does not take the lock after a promotion was allowed. keys.py ensures that,
@@ -48,6 +51,10 @@ class Report:
     """The host is a primary, or takes its log from a host other than the candidate."""
     has_old_data: bool = False
     """A repair has put aside data that may have more commits than this server."""
+    may_have_gone_back: bool = False
+    """The host has not caught up with a primary since it booted, or since its data was replaced."""
+    is_barred: bool = False
+    """The host's log may belong to a history that a primary has left behind. It wins nothing."""
 
     @property
     def is_final(self) -> bool:
@@ -79,8 +86,21 @@ class Survey:
         own = self.own
         # The candidate may stream up to its promotion, and keeps all that it confirms until then.
         names = [] if own.has_old_data else [own.name]
-        names += [one.name for one in self.others if one.position <= own.position and one.is_final]
-        return sorted(names)
+        behind = (one for one in self.others if one.position <= own.position)
+        return sorted(names + [one.name for one in behind if one.is_final])
+
+    @property
+    def has_old_record(self) -> bool:
+        """Whether etcd has gone back in time. It may have forgotten hosts that were passed over."""
+        return self.last is not None and self.last.timeline < self.own.position.timeline
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether a host that is no witness may have acknowledged commits after all (F4)."""
+        witnesses = self.witnesses
+        reports = (one for one in (self.own, *self.others) if one.name in witnesses)
+        has_doubt = self.has_old_record or any(one.may_have_gone_back for one in reports)
+        return has_doubt and len(witnesses) < self.hosts
 
 
 class Answer(Enum):
@@ -104,20 +124,23 @@ def decide(survey: Survey) -> Verdict:
     own = survey.own
     if own.is_replaying:
         return Verdict(Answer.NOT_YET, "this host still replays its log")
-    ahead = [one.name for one in survey.others if one.position > own.position]
+    ahead = [one.name for one in survey.others if one.position > own.position and not one.is_barred]
     behind = [one for one in survey.others if one.position <= own.position]
     yields = Verdict(Answer.NO, f"the log of {' and '.join(ahead)} is ahead")
-    # A later timeline may have commits that this host lacks (F3).
-    if (last := survey.last) and _may_exist(last, own, behind):
-        reason = f"{last.name} may have commits of timeline {last.timeline}, and has not reported"
-        return yields if ahead else Verdict(Answer.NOT_YET, reason)
     witnesses, needed = survey.witnesses, survey.hosts - 1
+    # A later timeline may have commits that this host lacks (F3).
+    if (last := survey.last) and _may_exist(last, survey):
+        reason = (
+            f"{last.name} may have commits of timeline {last.timeline},"
+            " and no host has reported that timeline"
+        )
+        return yields if ahead else Verdict(Answer.NOT_YET, reason)
+    if ahead and survey.is_doubtful:  # That host's further commits may be acknowledged (F4).
+        return yields
     if len(witnesses) >= needed:  # One of these hosts has each acknowledged commit (F1).
         return Verdict(Answer.YES, f"it has all the log of {' and '.join(witnesses)}")
     if ahead and 1 + len(behind) < needed:
         return yields
-    if survey.was_primary and not ahead:  # Nobody has been promoted since (F4).
-        return Verdict(Answer.YES, "it was the last primary")
     return Verdict(
         Answer.NOT_YET,
         f"it needs the final position of {needed} of the {survey.hosts} hosts,"
@@ -131,40 +154,47 @@ def foresee(
     last: Promotion | None = None,
     *,
     with_old_data: Collection[str] = (),
-    may_lead_alone: bool = False,
+    barred: Collection[str] = (),
 ) -> None:
     """Raise Impasse if the guard will allow none of these hosts, even once all of them report.
 
-    `timelines` has None for a timeline that is not known. With `may_lead_alone`, the last primary
-    needs no other host (F4).
+    `timelines` has None for a timeline that is not known. The forecast assumes the worst: any
+    host's disk may have gone back, and a barred host is ahead on its timeline.
     """
     newest = last.timeline if last else 1
     reports = [
         Report(
-            name=name, position=Position(timeline or newest, 0), has_old_data=name in with_old_data
+            name=name,
+            position=Position(timeline or newest, int(name in barred)),
+            has_old_data=name in with_old_data,
+            may_have_gone_back=True,
+            is_barred=name in barred,
         )
         for name, timeline in timelines.items()
     ]
     everyone = {*hosts, *timelines}
-    for own in reports:
-        others = [one for one in reports if one is not own]
-        survey = Survey(own=own, others=others, hosts=len(everyone), last=last)
-        if decide(survey if may_lead_alone else not_alone(survey)).answer is Answer.YES:
-            return
-    if last and reports and all(_may_exist(last, own, reports) for own in reports):
-        raise Impasse(f"only {last.name} can have the commits of timeline {last.timeline}")
-    missing = sorted(everyone - {one.name for one in reports if one.is_final})
+    surveys = [
+        Survey(own=own, others=[x for x in reports if x is not own], hosts=len(everyone), last=last)
+        for own in reports
+        if not own.is_barred
+    ]
+    if any(decide(survey).answer is Answer.YES for survey in surveys):
+        return
+    missing = sorted(
+        everyone.difference(max((one.witnesses for one in surveys), key=len, default=()))
+    )
+    if last and surveys and all(_may_exist(last, survey) for survey in surveys):
+        holders = " or ".join(missing) if last.name in timelines else last.name
+        raise Impasse(f"only {holders} can have the commits of timeline {last.timeline}")
     raise Impasse(f"a promotion needs the data of {len(missing) - 1} more of {', '.join(missing)}")
 
 
-def not_alone(survey: Survey) -> Survey:
-    """Return the survey without the last primary's privilege (F4)."""
-    return replace(survey, last=None) if survey.was_primary else survey
-
-
-def _may_exist(last: Promotion, own: Report, behind: Sequence[Report]) -> bool:
-    """Return whether the last promotion may have begun a timeline that this host lacks."""
-    if last.timeline <= own.position.timeline or last.name == own.name:
+def _may_exist(last: Promotion, survey: Survey) -> bool:
+    """Return whether the last promotion may have begun a timeline that the candidate lacks."""
+    if last.timeline <= survey.own.position.timeline:
         return False
-    # That host's own report shows that it was never promoted.
-    return not any(one.name == last.name and one.is_final for one in behind)
+    final = (one for one in survey.others if one.is_final)
+    without = [one for one in (survey.own, *final) if one.position.timeline < last.timeline]
+    # That host's own report shows that it was never promoted, unless its disk has gone back.
+    is_denied = any(one.name == last.name and not one.may_have_gone_back for one in without)
+    return not is_denied and len(without) < survey.hosts

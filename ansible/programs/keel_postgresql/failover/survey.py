@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 
 from keel_postgresql import sql
 from keel_postgresql.failover.record import Record
@@ -30,7 +31,8 @@ STATE = """
         (select sender_host from pg_stat_wal_receiver),
         (select wait_event from pg_stat_activity where backend_type = 'startup'),
         exists (select from pg_ls_dir(%s, true, false) as copy
-                where (pg_stat_file(%s || '/' || copy || '/data', true)).isdir)
+                where (pg_stat_file(%s || '/' || copy || '/data', true)).isdir),
+        (pg_stat_file(%s, true)).size is not null
 """
 WAITS_FOR_LOG = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
 
@@ -46,8 +48,9 @@ def connect_to_peer(host: Host, config: Config, peer: Member) -> AbstractContext
 
 def read_report(host: Host, session: Session, name: str, candidate: str) -> Report:
     """`candidate` is an address. The position is read last, so a final position cannot grow."""
-    old = str(host.layout.old_data)
-    ((is_standby, setting, sender, wait_event, has_old_data),) = session.query(STATE, old, old)
+    old, mark = str(host.layout.old_data), str(host.layout.doubt)
+    (state,) = session.query(STATE, old, old, mark)
+    is_standby, setting, sender, wait_event, has_old_data, may_have_gone_back = state
     ((_, timeline, offset, _),) = session.query("IDENTIFY_SYSTEM")
     sources = {*re.findall(r"\bhost='?([^\s']+)", setting), sender}
     return Report(
@@ -56,6 +59,7 @@ def read_report(host: Host, session: Session, name: str, candidate: str) -> Repo
         is_replaying=is_standby and wait_event not in WAITS_FOR_LOG,
         has_other_source=not is_standby or bool(sources - {candidate, None}),
         has_old_data=has_old_data,
+        may_have_gone_back=may_have_gone_back,
     )
 
 
@@ -74,17 +78,18 @@ def take(
     def ask(peer: Member) -> Report | str:
         try:
             with connect_to_peer(host, config, peer) as session:
-                return read_report(host, session, peer.name, config.address)
+                report = read_report(host, session, peer.name, config.address)
+            return replace(report, is_barred=known.bars(peer.name, report.position.timeline))
         except SqlError as error:
             return f"{peer.name}: {' '.join(str(error).split())}"
 
     peers = running_peers(config, members)
     with ThreadPoolExecutor(max_workers=16) as pool:
-        replies = list(pool.map(ask, (one for one in peers if one.name not in known.passed_over)))
+        replies = list(pool.map(ask, peers))
     # This host is asked last, because it may still receive the log that the others have reported.
     own = read_own_report(host, config)
     survey = Survey(
-        own=own,
+        own=replace(own, is_barred=known.bars(own.name, own.position.timeline)),
         others=[one for one in replies if isinstance(one, Report)],
         hosts=len({*known.hosts, config.name, *(one.name for one in peers)}),
         last=known.last,

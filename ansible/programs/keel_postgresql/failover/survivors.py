@@ -49,11 +49,8 @@ def stranded(
         host, value("config"), history=value("history") or [], failsafe=value("failsafe")
     )
     timelines = {name: members.get(name, {}).get("timeline") for name in available}
-    # The last primary needs no other host only if Patroni itself elects it. Patroni does so unless
-    # its key `sync` names another leader.
-    elects_last = known.last is not None and value("sync").get("leader") in (known.last.name, None)
     try:
-        known.foresee(timelines, with_old_data=with_old_data, may_lead_alone=elects_last)
+        known.foresee(timelines, with_old_data=with_old_data)
     except rule.Impasse:
         return sorted(survivors)
     return []

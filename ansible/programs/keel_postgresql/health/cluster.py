@@ -252,7 +252,7 @@ def require_election(host: Host, cluster: Cluster) -> None:
         return
     try:
         known = record.read(host, patroni.api_of(f"{min(timelines)}.keel"), seconds=3)
-        known.foresee(timelines, may_lead_alone=True)
+        known.foresee(timelines)
     except Failure:
         return  # Without etcd, the check still reports the missing primary.
     except Impasse as impasse:
@@ -288,6 +288,10 @@ def judge(host: Host, question: str, *names: str) -> str:
     name = patroni.read_config(host).name
     questions = {"works": check_works, "spare": check_spare, "successor": check_successor}
     answer, primary = questions[question](cluster, quorum, name), find_primary(cluster)
+    if question == "works" and host.layout.doubt.exists():
+        # Until then, the next host's reboot would pause commits for longer.
+        hint = "wait, or run `systemctl start postgresql-repair.timer`"
+        raise Problem(WARNING, f"{name} has not yet compared its log with the primary's", hint)
     moves_primary = question == ("spare" if name == primary else "successor")
     if moves_primary:
         require_switchover(cluster, record.read(host, patroni.api_of(addresses[primary])), primary)

@@ -10,7 +10,7 @@ import shlex
 from dataclasses import dataclass
 
 from keel_postgresql import patroni, sql
-from keel_postgresql.failover import record
+from keel_postgresql.failover import own_log, record
 from keel_postgresql.failover.rule import Promotion
 from keel_postgresql.host import Host, Row
 from keel_postgresql.patroni import Config
@@ -42,7 +42,11 @@ class Primary:
     def may_lack_commits(self) -> bool:
         """Return whether the host that asks must keep its data. Raises Failure."""
         known = record.read(self.host, self.config.api)
-        return known.must_keep_data(self.config.name, self.promotion)
+        if doubt := known.doubt_about(self.config.name, self.promotion):
+            return own_log.may_have_commits_after(self.host, doubt)
+        # The record does not show a later timeline if etcd has gone back in time.
+        is_later = own_log.timeline(self.host) > self.timeline
+        return is_later or known.must_keep_data(self.config.name, self.promotion)
 
     def query(self, statement: str) -> list[Row]:
         """Raises SqlError."""

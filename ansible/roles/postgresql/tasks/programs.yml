@@ -7,6 +7,8 @@
       /usr/local/lib/keel-postgresql/hosts: "{{ lookup('template', 'hosts.j2') }}"
       /usr/local/lib/keel-postgresql/pg_service.conf: "{{ lookup('file', 'pg_service.conf', rstrip=false) }}"
       /usr/local/lib/keel-postgresql/rewind: "{{ lookup('template', 'rewind.j2') }}"
+      /usr/local/lib/keel-postgresql/server: "{{ lookup('template', 'server.j2') }}"
+      /usr/local/lib/keel-postgresql/start-patroni: "{{ lookup('template', 'start-patroni.j2') }}"
       /etc/systemd/system/postgresql-repair.service: "{{ lookup('template', 'postgresql-repair.service.j2') }}"
       /etc/systemd/system/postgresql-repair.timer: "{{ lookup('file', 'postgresql-repair.timer', rstrip=false) }}"
   keel.cluster.postgresql_program:
