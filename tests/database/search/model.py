@@ -122,6 +122,12 @@ class State(NamedTuple):
         logs = [*(one.log for one in self.hosts), *(log for _, log in self.kept)]
         return {entry for log in logs for entry in log}
 
+    @property
+    def newest_timeline(self) -> int:
+        """Also counts a promotion that is allowed, and has not happened yet."""
+        allowed = (one.timeline + 1 for one in self.hosts if one.role is Role.ALLOWED)
+        return max((*self.begun, *allowed))
+
     def spending(self, event: str) -> State:
         if (left := getattr(self.left, event)) == UNLIMITED:
             return self
@@ -135,7 +141,7 @@ class State(NamedTuple):
         if self.has_woken and self.record.is_former(self.promotion_of(index)):
             return self  # The manual excepts these commits, until the timer has recorded that.
         timeline = self.hosts[index].timeline
-        if self.has_woken and self.recorded_timeline < max(self.begun):
+        if self.has_woken and self.recorded_timeline < self.newest_timeline:
             return self  # After a reset, the manual excepts them until the other hosts have copies.
         commits = {entry for entry in log if entry[0] == timeline and entry[1] > 0}
         return self._replace(acknowledged=self.acknowledged | commits)
@@ -180,9 +186,9 @@ def events(state: State, index: int, safeguards: Safeguards) -> Events:
         yield "starts", state.with_role(index, Role.STANDBY)
         return
     yield from _of_patroni(state, index, safeguards)
-    if host.is_doubted and (primary := state.primary):  # election.end_doubt
-        if state.lock == index or (host.log, host.source) == (primary.log, state.lock):
-            yield "has caught up", state.with_host(index, host._replace(is_doubted=False))
+    follows = state.primary and (host.log, host.source) == (state.primary.log, state.lock)
+    if host.is_doubted and (follows or (state.primary and state.lock == index)):  # end_doubt
+        yield "has caught up", state.with_host(index, host._replace(is_doubted=False))
     if host.role is Role.PRIMARY:
         yield from _of_primary(state, index, safeguards)
     else:
@@ -242,7 +248,7 @@ def _of_patroni(state: State, index: int, safeguards: Safeguards) -> Events:
         is_current = host.role is Role.PRIMARY and host.timeline >= state.history
         if state.lock == NOBODY and (host.role is Role.STANDBY or is_current):
             # Ha.is_healthiest_node. After a reset, the history does not stop a former primary.
-            wakes = is_current and state.has_gone_back and state.history < max(state.begun)
+            wakes = is_current and state.has_gone_back and state.history < state.newest_timeline
             yield "takes the lock", state._replace(lock=index, has_woken=state.has_woken or wakes)
         elif state.lock == NOBODY and host.role is Role.PRIMARY and state.left.outdated_caches:
             renewed = state._replace(lock=index, has_woken=True).spending("outdated_caches")

@@ -16,6 +16,7 @@ ANY_OUTAGES = {"stops": UNLIMITED, "hangs": UNLIMITED}
 LOSS = "the primary lacks an acknowledged commit"
 TOTAL_LOSS = "no disk has an acknowledged commit"
 WAKING = Bounds(commits=1, promotions=1, hangs=1, outdated_caches=1, lost_disks=1)
+RESTORE = Bounds(commits=1, promotions=1, restored_disks=1)
 
 
 def keeps_data(node):
@@ -68,8 +69,15 @@ def large(hosts, **bounds):
         (3, Bounds(commits=1, promotions=1, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES)),
         (3, Bounds(commits=1, promotions=2, hangs=UNLIMITED)),
         (3, WAKING),
+        (3, RESTORE),
+        (3, Bounds(commits=1, promotions=2, etcd_resets=1)),
         large(3, commits=2, promotions=2, lost_disks=1, repairs=UNLIMITED, **ANY_OUTAGES),
         large(3, **WAKING._replace(stops=1, repairs=1)._asdict()),
+        large(3, commits=1, promotions=2, restored_disks=1),
+        large(3, commits=1, promotions=1, restored_disks=2),
+        large(3, commits=1, promotions=2, etcd_resets=1, stops=1),
+        large(3, commits=1, promotions=1, etcd_resets=1, hangs=1),
+        large(3, commits=1, promotions=1, restored_disks=1, etcd_resets=1),
         large(5, commits=1, promotions=1, lost_disks=1, stops=1),
         large(5, commits=1, promotions=1, stops=2),
         large(5, commits=1, promotions=1, stops=1, hangs=1),
@@ -123,6 +131,18 @@ def test_a_rewind_of_the_third_host_would_lose_the_only_copy(safeguards, safegua
     assert {"b loses its disk", "a renews its expired lock", "c is rewound"} <= set(story)
     assert ("a records its return" in story) == (safeguard == "timer_passes_over_all")
     assert story[-1] == TOTAL_LOSS
+
+
+@pytest.mark.parametrize("safeguard", ["recovery_writes_no_log", "boot_raises_doubt"])
+def test_a_restored_primary_would_lose_a_commit(safeguards, safeguard):
+    story = explore(3, RESTORE, safeguards._replace(**{safeguard: False})).story
+    assert {"a goes back", "a is promoted", LOSS} <= set(story)
+
+
+def test_a_rewind_after_a_reset_would_lose_the_commits_of_a_later_timeline(safeguards):
+    bounds = Bounds(commits=1, promotions=1, etcd_resets=1, hangs=1)
+    story = explore(3, bounds, safeguards._replace(keeps_later_timeline=False)).story
+    assert {"a is named by old keys", "b is rewound", TOTAL_LOSS} <= set(story)
 
 
 def test_two_lost_disks_can_lose_a_commit(safeguards):

@@ -28,7 +28,7 @@ The rule relies on four facts. tests/database/search loses commits without any o
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum, auto
 
 
