@@ -69,3 +69,50 @@ passed_over_data() {
     done
     false
 }
+
+crashed_primary() {
+    render server.j2 >/tmp/server
+    recovers() {
+        as_postgres pg_ctl stop -D "$data" -m immediate
+        before=$(cat "$data"/pg_wal/0* | sha256sum)
+        as_postgres sh /tmp/server --single -D "$data" -c archive_command=false template1 </dev/null
+        [ "$before" != "$(cat "$data"/pg_wal/0* | sha256sum)" ]
+    }
+    sql 'insert into orders values (2); checkpoint'
+    if recovers; then false; fi
+    touch "$data/standby.signal"
+    as_postgres pg_ctl start -D "$data" -l /tmp/log
+    [ "$(sql 'select count(*) from orders')" = 2 ]
+    as_postgres pg_ctl promote -D "$data"
+
+    # After this checkpoint, a standby would accept no connection.
+    sql "begin; $(printf 'savepoint s; insert into orders values (3); %.0s' {1..70}) select pg_sleep(600)" &
+    until [ "$(sql "select count(*) from pg_stat_activity where wait_event = 'PgSleep'")" = 1 ]; do sleep 0.2; done
+    sql checkpoint
+    recovers
+}
+
+further_commits() {
+    has_commits_after() {
+        PYTHONPATH=$programs python3 -Bc 'import sys
+from keel_postgresql import sql, system
+from keel_postgresql.failover import own_log, rule
+print(own_log.may_have_commits_after(system.System(), rule.Position(1, sql.position(sys.argv[1]))))' "$1"
+    }
+    sql 'alter system set autovacuum = off'
+    sql "alter system set archive_command = 'true'"
+    as_postgres pg_ctl restart -D "$data" -l /tmp/log
+    # The checkpoint recycles segments, which then follow the end of the log.
+    sql "$(printf 'select pg_current_xact_id(), pg_switch_wal(); %.0s' {1..5})"
+    sleep 1
+    sql checkpoint
+    before=$(sql 'select pg_current_wal_insert_lsn()')
+    sql 'select pg_switch_wal()'
+    sql 'insert into orders values (2)'
+    after=$(sql 'select pg_current_wal_insert_lsn()')
+    [ "$(has_commits_after "$after")" = False ]
+    sql "select pg_create_restore_point(''), pg_switch_wal()"
+    [ "$(has_commits_after "$before")" = True ]
+    [ "$(has_commits_after "$after")" = False ]
+    [ "$(has_commits_after 1/0)" = False ]
+}

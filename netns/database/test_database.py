@@ -29,7 +29,13 @@ STORIES = {
         "differing_tables",
     ),
     "queries": ("current_standbys", "reports", "waiting_commits", "followed_timeline"),
-    "repairs": ("failed_rewind", "lost_slot", "passed_over_data"),
+    "repairs": (
+        "failed_rewind",
+        "lost_slot",
+        "passed_over_data",
+        "crashed_primary",
+        "further_commits",
+    ),
     "settings": ("hashed_passwords", "parameters", "access_rules", "offered_versions"),
 }
 

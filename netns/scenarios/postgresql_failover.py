@@ -16,7 +16,13 @@ from netns.steps import (
     postgresql_faults as faults,
 )
 from netns.steps.postgresql import AS_POSTGRES, ROWS, count_rows, insert_rows, local
-from netns.steps.postgresql_faults import Database, acknowledges, patroni, wait_for_sync_key
+from netns.steps.postgresql_faults import (
+    CONSENT,
+    Database,
+    acknowledges,
+    patroni,
+    wait_for_sync_key,
+)
 from netns.steps.postgresql_maintenance import expect_check
 
 NAME = "postgresql_failover"
@@ -45,11 +51,10 @@ def lone_primary(database: Database) -> None:
     wait_for_sync_key(lab, primary, "null")
     paused = time.monotonic()
     patroni(lab, "restart", primary)
+    expect_check(lab, report, primary, "primary", "critical", "needs the data of 1 more")
+    lab.exec(primary, CONSENT)
     postgresql.wait_for_primary(lab, [primary])
-    report.expect(not acknowledges(lab, primary), "commits wait after a restart")
-    lab.reboot(primary)
-    postgresql.wait_for_primary(lab, [primary])
-    report.expect(not acknowledges(lab, primary), "commits wait after a reboot")
+    report.expect(not acknowledges(lab, primary), "commits wait after a forced promotion")
     time.sleep(max(0, paused + NOTICE_SECONDS - time.monotonic()))
     for name in faults.HOSTS:
         verdict = lab.exec(name, ["keel", "mesh", "status"]).stdout.splitlines()[0]
@@ -63,6 +68,11 @@ def lone_primary(database: Database) -> None:
     expect_check(lab, report, primary, "commits", "critical", "Commits need no standby")
     local(lab, primary, "alter system reset synchronous_standby_names; select pg_reload_conf()")
     patroni(lab, "start", *standbys)
+    lab.wait(
+        lambda: not postgresql.api(lab, primary, "config")["keel_passed_over"],
+        PATIENCE_SECONDS,
+        "both standbys to take part in elections again",
+    )
 
 
 def begin_rewind(database: Database, label: str) -> tuple[Name, Name]:

@@ -34,7 +34,6 @@ OLD = f"{DATA}.old"
 COPY_SECONDS = 160
 """A stuck standby is copied within this time."""
 KEYS = ("sync", "history", "config")
-CONSENT = ["/usr/local/lib/keel-postgresql/failover", "consent"]
 PASS = ["systemctl", "start", "postgresql-repair"]
 
 
@@ -160,7 +159,7 @@ def wrong_order(database: Database) -> None:
     keys = {key: etcdcluster.get(lab, A, f"/service/keel/{key}") for key in KEYS}
     timeline = postgresql.api(lab, primary, "patroni")["timeline"] + 1
     patroni(lab, "stop", primary)
-    lab.exec(last, CONSENT)
+    lab.exec(last, faults.CONSENT)
     wait_for_timeline(database, last, timeline)
     patroni(lab, "stop", last)
     for key, value in keys.items():

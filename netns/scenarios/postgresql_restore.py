@@ -1,21 +1,23 @@
-"""etcd goes back in time under the playbook's database, and no acknowledged commit is lost.
+"""etcd and disks go back in time under the playbook's database. No host discards a commit.
 
-Each time, the snapshot names a as the primary, while only b and c have the newest commits. A
-restore needs no care. After a reset from the snapshot, and in an etcd without Patroni's keys, the
-scenario types the commands of keel's hint and of the manual.
+Nobody takes care: the host that lacks the commits always starts first. etcd's snapshot names a as
+the primary, while only b and c have the newest commits.
 """
 
 from __future__ import annotations
 
 import re
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
-from netns.machines.lab import Lab
+from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, postgresql, postgresql_faults as faults
-from netns.steps.postgresql import script_with, switch_over
-from netns.steps.postgresql_faults import patroni
+from netns.steps.postgresql import ROWS, count_rows, insert_rows, switch_over
+from netns.steps.postgresql_faults import Database, patroni
 
 NAME = "postgresql_restore"
 LINK = "5ms,0ms,0%"
@@ -29,33 +31,58 @@ SAVED = faults.install
 A, B, C = EVERYONE = names(3)
 ETCD = ("keel", "mesh", "etcd")
 SYNC = "/service/keel/sync"
-SECTION = "When etcd goes back in time"
-ROWS = 50
-DECISION = re.compile("promoted self to leader|i am not the healthiest node")
-"""What Patroni logs when it finds no primary."""
+WAITS = "The promotion waits|not the healthiest node"
+"""What a host logs if it finds no primary, and is not promoted itself."""
 
 
 def run(lab: Lab, report: Report) -> None:
-    faults.set_up(lab, report)
+    database = faults.set_up(lab, report)
+    own_etcd_is_down(database)
+    restored_disk(database)
     switch_over(lab, EVERYONE, A)
-    etcdcluster.wait_for_write(lab, A, "greeting", "old", PATIENCE_SECONDS)
-    snapshot = re.findall(r"/var/\S+\.db", lab.exec(A, [*ETCD, "backup", "now"]).stdout)[0]
-    restore(lab, report, snapshot)
-    reset(lab, report, snapshot)
-    without_keys_and_primary(lab, report, snapshot)
-    override(lab, report, snapshot)
+    snapshot = take_snapshot(lab)
+    restore(database, snapshot)
+    reset(database, snapshot)
+    without_keys(database, snapshot)
+    repeated_timeline(database)
 
 
-def restore(lab: Lab, report: Report, snapshot: str) -> None:
+def own_etcd_is_down(database: Database) -> None:
+    lab = database.lab
+    _, standby, _ = database.roles()
+    patroni(lab, "stop", standby)
+    lab.exec(standby, ["systemctl", "mask", "--runtime", "--now", "etcd"])  # A tend would start it.
+    patroni(lab, "start", standby)
+    database.roles()
+    restarts = lab.exec(standby, ["systemctl", "show", "-P", "NRestarts", "patroni"]).stdout.strip()
+    database.report.expect(restarts == "0", f"without its etcd, {standby} has {restarts} restarts")
+    lab.exec(standby, ["systemctl", "unmask", "--runtime", "etcd"])
+    lab.exec(standby, ["systemctl", "start", "etcd"])
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+
+
+def restored_disk(database: Database) -> None:
+    """The hypervisor takes a snapshot of the running primary, and rolls the whole machine back."""
+    lab = database.lab
+    primary, *standbys = database.roles()
+    with rolling_back(lab, primary):
+        insert_rows(lab, primary, "disk")
+        patroni(lab, "stop", *standbys, primary)
+    expect_wait(database, primary, "disk")
+    patroni(lab, "start", *standbys)
+    expect_rows(database, "disk")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+
+
+def restore(database: Database, snapshot: str) -> None:
+    lab, report = database.lab, database.report
     leave_a_behind(lab, "restore")
     etcdcluster.query(lab, A, "put", "greeting", "new")
     plan = lab.exec(A, [*ETCD, "restore", snapshot, "--dry-run"]).stdout
     report.expect("the protected prefix /service/keel/ unchanged" in plan, " ".join(plan.split()))
     notes = lab.exec(A, [*ETCD, "restore", snapshot]).stderr
     report.expect(etcdcluster.get(lab, C, "greeting") == "old", "the other keys are restored")
-    report.expect(not takes_lock(lab, A), "a starts first, and waits")
-    patroni(lab, "start", B, C)
-    expect_rows(lab, report, "restore")
+    start_a_first(database, "restore")
 
     switch_over(lab, EVERYONE, C)
     sync = etcdcluster.query(lab, A, "get", SYNC)["kvs"]
@@ -66,82 +93,113 @@ def restore(lab: Lab, report: Report, snapshot: str) -> None:
     report.expect(is_undone and is_kept, "the undo leaves the running Patroni alone")
 
 
-def reset(lab: Lab, report: Report, snapshot: str) -> None:
+def reset(database: Database, snapshot: str) -> None:
     """Every member loses etcd's data, and keeps the database."""
+    lab = database.lab
     leave_a_behind(lab, "reset")
     for name in EVERYONE:
         wipe = "systemctl stop etcd; rm -r /var/lib/keel-etcd/data"
         lab.exec(name, etcdcluster.without_passes("sh", "-ec", wipe))
     hint = " ".join(lab.exec(A, [*ETCD, "reset"], check=False).stderr.split())
-    report.expect(SECTION in hint, hint)
-    expect_last_primary(lab, report)
     (unpack,) = re.findall(r"`(etcdutl .*?)`", hint)
     lab.exec(A, ["sh", "-ec", unpack.replace("FILE", snapshot)])
-    plan = " ".join(lab.exec(A, [*ETCD, "reset", "--dry-run"]).stdout.split())
-    report.expect(SECTION in plan, "the plan of the reset names the manual's steps")
     lab.exec(A, [*ETCD, "reset"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
     sync = etcdcluster.get(lab, A, SYNC) or ""
-    report.expect('"leader":"a"' in sync, f"the reset has brought back {sync}")
-    lab.exec(A, ["bash", "-ec", script_with(f"put {SYNC}")])
-    report.expect(takes_lock(lab, B), "b starts first, and takes the lock again")
-    patroni(lab, "start", A, C)
-    expect_rows(lab, report, "reset")
+    database.report.expect('"leader":"a"' in sync, f"the reset has brought back {sync}")
+    start_a_first(database, "reset")
 
 
-def without_keys_and_primary(lab: Lab, report: Report, snapshot: str) -> None:
-    """etcd is as empty as in a new mesh, and the last primary stays away."""
+def without_keys(database: Database, snapshot: str) -> None:
+    """etcd is as empty as in a new mesh."""
+    lab, report = database.lab, database.report
     leave_a_behind(lab, "empty")
-    expect_last_primary(lab, report)
     etcdcluster.query(lab, A, "del", "", "--prefix")
     lab.exec(A, [*ETCD, "restore", snapshot])
     report.expect(etcdcluster.get(lab, A, SYNC) is None, "the restore recreates no key of Patroni")
-    lab.exec(A, ["bash", "-ec", script_with(f"put {SYNC}")])
-    report.expect(not takes_lock(lab, A), "a starts first, and waits")
-    patroni(lab, "start", C)
-    report.expect(postgresql.wait_for_primary(lab, (A, C)) == C, "c takes over")
-    patroni(lab, "start", B)
-    expect_rows(lab, report, "empty")
+    start_a_first(database, "empty")
     mode = postgresql.api(lab, A, "config")["synchronous_mode"]
     report.expect(mode == "quorum", "Patroni has stored its settings again")
 
 
-def override(lab: Lab, report: Report, snapshot: str) -> None:
-    """The old keys give the lock to the wrong host, so the checks above can fail."""
-    leave_a_behind(lab, "override")
-    notes = lab.exec(A, [*ETCD, "restore", snapshot, "--prefix", "/service/keel/"]).stderr
-    report.expect(SECTION in " ".join(notes.split()), "a restore of Patroni's prefix warns")
-    report.expect(takes_lock(lab, A), "without the manual's steps, a takes the lock")
-    patroni(lab, "start", B, C)
-    expect_rows(lab, report, "override")
+def repeated_timeline(database: Database) -> None:
+    """Only b is left with a timeline, and is away while the others begin that number again."""
+    lab, report = database.lab, database.report
+    switch_over(lab, EVERYONE, A)
+    snapshot = take_snapshot(lab)
+    with rolling_back(lab, A):
+        patroni(lab, "stop", C)
+        switch_over(lab, (A, B), B)
+        insert_rows(lab, B, "twice")
+        timeline = postgresql.api(lab, B, "patroni")["timeline"]
+        patroni(lab, "stop", A, B)
+        lab.exec(A, [*ETCD, "restore", snapshot, "--prefix", "/service/keel/"])
+    patroni(lab, "start", C)
+    primary = postgresql.wait_for_primary(lab, (A, C))
+    is_repeated = postgresql.api(lab, primary, "patroni")["timeline"] == timeline
+    report.expect(is_repeated, f"{primary} has begun timeline {timeline} again")
+    # The primary now has other records in the place of those commits.
+    postgresql.local(lab, primary, "select pg_current_xact_id(), pg_switch_wal();" * 5)
+    patroni(lab, "start", B)
+    lab.wait(lambda: "xlog" in postgresql.api(lab, B, "patroni"), PATIENCE_SECONDS, "b")
+    time.sleep(10)
+    is_isolated = not postgresql.local(lab, B, "show primary_conninfo")
+    rows = count_rows(lab, B, "twice")
+    report.expect(is_isolated and rows == ROWS, f"b receives no log, and has {rows} of {ROWS} rows")
+
+
+def take_snapshot(lab: Lab) -> str:
+    etcdcluster.wait_for_write(lab, A, "greeting", "old", PATIENCE_SECONDS)
+    return str(re.findall(r"/var/\S+\.db", lab.exec(A, [*ETCD, "backup", "now"]).stdout)[0])
+
+
+@contextmanager
+def rolling_back(lab: Lab, name: Name) -> Iterator[None]:
+    """At the end of the block, boot the host from the disk that it had at the beginning."""
+    lab.save(lab.instance)
+    try:
+        yield
+        lab.put_back(name, lab.instance)
+    finally:
+        forget_snapshot(lab.instance)
+    lab.start(name)
 
 
 def leave_a_behind(lab: Lab, label: str) -> None:
     """Commit rows on b while a is stopped, and then stop the other two."""
     switch_over(lab, EVERYONE, B)
     patroni(lab, "stop", A)
-    inserts = (f"insert into commits values ('{label}', {number});" for number in range(ROWS))
-    postgresql.sql(lab, B, "\n".join(inserts))
+    insert_rows(lab, B, label)
     patroni(lab, "stop", C, B)
 
 
-def takes_lock(lab: Lab, name: Name) -> bool:
+def start_a_first(database: Database, label: str) -> None:
+    expect_wait(database, A, label)
+    patroni(database.lab, "start", B, C)
+    expect_rows(database, label)
+
+
+def expect_wait(database: Database, name: Name, label: str) -> None:
     """Start Patroni on this host alone, and wait for its decision."""
-
-    def decisions() -> list[str]:
-        return DECISION.findall(lab.journal(name, "-u", "patroni", "-o", "cat"))
-
-    known = len(decisions())
+    lab = database.lab
+    since = f"--since=@{time.time():.3f}"
     patroni(lab, "start", name)
-    lab.wait(lambda: len(decisions()) > known, PATIENCE_SECONDS, f"Patroni on {name} to decide")
-    return "promoted self to leader" in decisions()[known:]
+    lab.wait(
+        lambda: bool(re.search(WAITS, lab.journal(name, since, "-u", "patroni"))),
+        PATIENCE_SECONDS,
+        f"{name} to wait for the other hosts",
+    )
+    is_standby = postgresql.local(lab, name, "select pg_is_in_recovery()") == "t"
+    lacks_rows = count_rows(lab, name, label) == 0
+    database.report.expect(is_standby and lacks_rows, f"{name} lacks the rows, and waits")
 
 
-def expect_last_primary(lab: Lab, report: Report) -> None:
-    report.expect(postgresql.last_primary(lab, EVERYONE) == B, "the newest line names b")
-
-
-def expect_rows(lab: Lab, report: Report, label: str) -> None:
-    primary = postgresql.wait_for_primary(lab, EVERYONE)
-    rows = int(postgresql.sql(lab, A, f"select count(*) from commits where writer = '{label}'"))
-    report.expect(rows == ROWS, f"the primary {primary} has {rows} of {ROWS} rows")
+def expect_rows(database: Database, label: str) -> None:
+    lab, names = database.lab, database.roles()
+    lab.wait(
+        lambda: all(count_rows(lab, name, label) == ROWS for name in names),
+        PATIENCE_SECONDS,
+        f"{ROWS} rows on every host",
+    )
+    copies = [name for name in names if faults.copies(lab, name)]
+    database.report.expect(not copies, f"every host has all {ROWS} rows; new copies: {copies}")

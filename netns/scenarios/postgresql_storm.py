@@ -23,7 +23,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.scenario import Report
 from netns.steps import postgresql, postgresql_backup as backup, postgresql_faults
-from netns.steps.postgresql import LOCAL_PORT
+from netns.steps.postgresql import DATA, LOCAL_PORT
 from netns.steps.postgresql_faults import HOSTS, A, Database
 from netns.storm import faults, history
 from netns.storm.bank import Bank
@@ -45,6 +45,7 @@ NOTICE_SECONDS = 120
 """After a pause of this length, no status may be well."""
 GOAL_SECONDS = 40
 WELL = "All is well"
+DELETE_KEPT_DATA = f"ls -d {DATA}.old/*/passed-over 2>/dev/null | xargs -rt rm -r 2>&1"
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -111,10 +112,13 @@ def expect_healing(database: Database, last_fault: float) -> None:
     lab, report = database.lab, database.report
 
     def is_well() -> bool:
-        return all(
-            len(postgresql.roles(lab, name)) == len(HOSTS) and WELL in status(lab, name)
-            for name in HOSTS
-        )
+        if any(len(postgresql.roles(lab, name)) < len(HOSTS) for name in HOSTS):
+            return False
+        # A promotion soon after a boot leaves a host's unacknowledged commits to the operator.
+        for name in HOSTS:
+            if kept := lab.exec(name, ["sh", "-c", DELETE_KEPT_DATA]).stdout.strip():
+                report.note(f"{name}# {kept}")
+        return all(WELL in status(lab, name) for name in HOSTS)
 
     try:
         lab.wait(is_well, last_fault + HEALING_SECONDS - time.time(), "the database to heal")

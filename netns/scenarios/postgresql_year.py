@@ -133,11 +133,8 @@ def failover(story: Story) -> None:
     backup.create_orders(lab, B, ORDERS)
     lab.cut(C)
     lab.kill(C)
-    primary = postgresql.wait_for_primary(lab, [A, B])
+    postgresql.wait_for_primary(lab, [A, B])
     story.writer.wait_for_commit()
-    for name in (A, B):
-        is_named = postgresql.last_primary(lab, [name]) == primary
-        story.report.expect(is_named, f"the journal of {name} alone names the new primary")
     lab.heal(C)
     lab.start(C)
     postgresql.wait_for_primary(lab, HOSTS)

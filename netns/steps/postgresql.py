@@ -112,15 +112,6 @@ def switch_over(lab: Lab, names: Sequence[Name], name: Name) -> None:
     )
 
 
-def last_primary(lab: Lab, names: Sequence[Name]) -> Name:
-    """Find the last primary in the journals of these hosts, as the manual says."""
-    argv = ["sh", "-ec", script_with("journalctl")]
-    line, name = max((lab.exec(name, argv).stdout.strip(), name) for name in names)
-    other = re.search(r"(?:Lock owner: |following a leader \()(\w+)", line)
-    assert other or re.search("the leader with the lock|may be promoted", line), line
-    return Name(other[1]) if other else name
-
-
 def erase(lab: Lab, name: Name) -> None:
     """Kill the database on this host, and delete the files that a new machine lacks."""
     lab.exec(name, ["systemctl", "kill", "--signal=KILL", "patroni"])

@@ -41,6 +41,8 @@ HANDOVER_SECONDS = 120
 SLOW_RATE = 200_000
 """In bytes per second."""
 DISK = "/var/lib/postgresql"
+CONSENT = ["/usr/local/lib/keel-postgresql/failover", "consent"]
+DOUBT = "/run/postgresql/keel.doubt"
 FILLER = f"{DISK}/filler"
 # $0 is the number of megabytes to leave.
 FILL = f"""
@@ -63,6 +65,17 @@ class Database:
     def roles(self) -> list[Name]:
         """Wait until all hosts work, and return the primary, and then the standbys."""
         primary = postgresql.wait_for_primary(self.lab, HOSTS)
+        # A failover soon after a boot would wait for the dead host, and then pass over that host.
+        argv = [
+            "sh",
+            "-c",
+            f"[ ! -e {DOUBT} ] || systemctl start postgresql-repair; [ ! -e {DOUBT} ]",
+        ]
+        self.lab.wait(
+            lambda: not [x for x in HOSTS if self.lab.exec(x, argv, check=False).returncode],
+            PATIENCE_SECONDS,
+            "each host to compare its log with the primary's",
+        )
         return sorted(HOSTS, key=lambda name: name != primary)
 
 

@@ -5,6 +5,8 @@ have those roles depend on the run.
 
 Invariants:
 * A host has one fault of its own at a time. Cuts and the faults of other hosts overlap with it.
+* Only slow links overlap with a step back in time. A host that is cut off would be passed over, and
+  the primary would lack the commits that this host keeps.
 * The end of a fault only undoes that fault. It never repairs the database.
 """
 
@@ -12,6 +14,7 @@ from __future__ import annotations
 
 import json
 import random
+import shutil
 import threading
 import time
 from collections import Counter
@@ -19,9 +22,12 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from netns.machines.appliance import NotRunning
 from netns.machines.lab import ExecFailed
+from netns.machines.process import PATIENCE_SECONDS, copy
 from netns.network.topology import Name
 from netns.steps import etcdcluster, mesh, postgresql_faults as strike
 from netns.steps.postgresql import AS_POSTGRES, DATA, PATRONICTL, roles
@@ -40,6 +46,7 @@ WHOLE_SECONDS = 60
 """How long a fault waits for the two streaming standbys that it is meant to begin with."""
 BULK_MB = 40
 BULK_SECONDS = 90
+PATRONI_KEYS = [f"/service/keel/{key}" for key in ("config", "history", "sync", "failsafe")]
 STARVED_SHARE = 0.1
 """The share of each second in which a starved host runs."""
 
@@ -90,6 +97,7 @@ class Storm:
         self._cuts: Counter[tuple[Name, Name]] = Counter()
         self._throttles: Counter[tuple[Name, Name]] = Counter()
         self._shaping = threading.Lock()
+        self._may_cut = threading.Lock()
 
     def run(self, faults: Sequence[Fault]) -> None:
         """Cause each fault at its time, and wait until all have ended."""
@@ -118,6 +126,14 @@ class Storm:
                 self._locks[name].release()
 
     @contextmanager
+    def undisturbed(self) -> Iterator[None]:
+        """Wait until no host has a fault or is cut off, and keep it so until all hosts work."""
+        with self.claimed(*HOSTS), self._may_cut:
+            self.lab.wait(lambda: not any(self._cuts.values()), ROTATION_SECONDS, "the cuts to end")
+            yield
+            self.becomes_whole()
+
+    @contextmanager
     def outage(self, text: str, *parts: Sequence[Name]) -> Iterator[list[Outage]]:
         """Record that these hosts or links are down. The list has those records afterwards."""
         self.report.note(f"{time.strftime('%T')} begins: {text}")
@@ -144,8 +160,9 @@ class Storm:
         self.bank.start(name)
 
     def cut(self, directions: Sequence[tuple[Name, Name]], seconds: float) -> None:
-        with self.outage(f"cut {' '.join(map('>'.join, directions))}", *directions):
+        with self._may_cut:
             self._change(self._cuts, directions, 1)
+        with self.outage(f"cut {' '.join(map('>'.join, directions))}", *directions):
             time.sleep(seconds)
             self._change(self._cuts, directions, -1)
 
@@ -347,6 +364,51 @@ def slow_standby(storm: Storm, fault: Fault) -> None:
             time.sleep(fault.seconds)
 
 
+def restored_disk(storm: Storm, fault: Fault) -> None:
+    """The primary's data goes back to a snapshot. The standbys run, or start after the primary."""
+    lab = storm.lab
+    with storm.undisturbed(), TemporaryDirectory() as directory:
+        if not storm.becomes_whole():
+            return
+        primary, *standbys = map(storm.host, range(3))
+        machine, snapshot = lab.machine(primary), Path(directory) / "data"
+        data = machine.disk / "root" / DATA.lstrip("/")
+        machine.freeze(frozen=True)
+        copy(data, snapshot)
+        machine.freeze(frozen=False)
+        time.sleep(fault.seconds / 4)
+        stopped = standbys if fault.variant else []
+        with storm.outage(f"the data of {primary} goes back", *([name] for name in stopped)):
+            strike.patroni(lab, "stop", *stopped)
+            with storm.without_power(primary):
+                shutil.rmtree(data)
+                copy(snapshot, data)
+            time.sleep(fault.seconds / 2)
+            strike.patroni(lab, "start", *stopped)
+
+
+def old_keys(storm: Storm, fault: Fault) -> None:
+    """Patroni's keys go back, as in a reset on a primary that has missed a failover."""
+    lab = storm.lab
+    with storm.undisturbed():
+        if not storm.becomes_whole():
+            return
+        former, *others = map(storm.host, range(3))
+        keys = {key: etcdcluster.get(lab, former, key) for key in PATRONI_KEYS}
+        with storm.outage(f"the keys go back to the primary {former}", [former]):
+            strike.patroni(lab, "stop", former)
+            lab.wait(lambda: storm.host(0) != former, PATIENCE_SECONDS, "a failover")
+            with storm.outage("the other hosts are stopped", *([name] for name in others)):
+                strike.patroni(lab, "stop", *sorted(others, key=lambda x: x == storm.host(0)))
+                for key, value in keys.items():
+                    etcdcluster.query(
+                        lab, former, *(("put", key, value) if value else ("del", key))
+                    )
+                strike.patroni(lab, "start", former)
+                time.sleep(fault.seconds / 2)
+                strike.patroni(lab, "start", *others)
+
+
 def during_rewind(storm: Storm, fault: Fault) -> None:
     with storm.claimed(name := storm.host(0)):
         storm.switch_off(name, FAILOVER_SECONDS)
@@ -390,8 +452,8 @@ def new_root(storm: Storm, _: Fault) -> None:
 
 
 KINDS = (
-    *(power_cut, reboot, cut_off, cut_link, cut_one_way),
+    *(power_cut, reboot, old_keys, cut_link, cut_one_way, cut_off),
     *(stop_patroni, freeze_patroni, stop_postgresql, freeze_postgresql, lone_primary),
     *(dead_repository, new_root, during_rewind, during_copy, during_backup),
-    *(throttle, bulk_write, starve, full_disk, full_primary, slow_standby),
+    *(throttle, bulk_write, restored_disk, starve, full_disk, full_primary, slow_standby),
 )
