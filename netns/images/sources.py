@@ -31,7 +31,7 @@ class Release:
 
 
 PREVIOUS = Release(
-    version="0.10.0", commit="09a70fcd286fd95de32772a4bcfb1ae87f785684", image="released"
+    version="0.11.0", commit="ef4a32becdda15b423c95b2d49985721071567bf", image="released"
 )
 """The release that upgrades are tested from. Each release updates it, together with tests/state."""
 RELEASE_0_4 = Release(

@@ -1,5 +1,5 @@
 """A container on c reaches b through a relay of the previous release, which has no IPv4 range.
-b and c get their range before their upgrade, and c masquerades on every interface.
+b and c get their range before their upgrade.
 
 b keeps its address through a reboot, a new key and its replacement. Then c gets ufw, and leaves."""
 
@@ -72,15 +72,12 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def upgrade_with_range(lab: Lab, report: Report) -> None:
-    """The addresses get their prefixes while an IPv4 connection from b to c is open."""
+    """Upgrade b and c while an IPv4 connection between them is open."""
     for name in (B, C):
         bridges.configure(lab, name, RANGE)
         bridges.serve(lab, Place(name), OWN_PORT)
     b, c = (bridges.address(lab, name) for name in (B, C))
     bridges.wait_until_open(lab, Place(C), b, OWN_PORT)
-    lab.exec(C, ["nft", "-f", "-"], input=bridges.MASQUERADE)
-    is_cut_off = not bridges.connects(lab, Place(C), b, OWN_PORT)
-    report.expect(is_cut_off, "with the previous release, the masquerading cuts c off from IPv4")
     with lab.popen(B, ["bash", "-ec", OPEN_CONNECTION, "client", c]) as client:
         assert client.stdout
         report.expect(client.stdout.readline() == "open\n", "b has a connection to c")
@@ -89,7 +86,6 @@ def upgrade_with_range(lab: Lab, report: Report) -> None:
         lab.exec(B, ["systemctl", "start", "keel-mesh-sync.service"])
         answer, _ = client.communicate("\n")
     report.expect("200 OK" in answer, "the connection has outlasted the upgrade of both ends")
-    lab.exec(C, ["nft", "delete", "table", "ip", "everything"])
 
 
 def expect_b(lab: Lab, report: Report, appliance: Name, address: str) -> None:

@@ -9,15 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
-from netns import inside
 from netns.images.image import say
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, keptstate, mesh, replacing
+from netns.steps import bridges, etcdcluster, keptstate, mesh
 from netns.steps.releases import upgrade
 from netns.steps.tunnels import Tunnels
 from netns.steps.writer import Writer
@@ -25,37 +23,32 @@ from netns.steps.writer import Writer
 NAME = "mixed"
 LINK = "5ms,0ms,0%"
 IMAGE = "released"
-MEMBERS = 7
+MEMBERS = 6
 
-A, B, C, D, RECEIVER, F, G = names(7)
+A, B, C, D, E, F = EVERYONE = names(6)
 """The first three are the saved mesh, and a is its signer. A new d, which has no etcd, takes the
-place of the saved one. e never joins."""
-EVERYONE = (A, B, C, D, F, G)
-VOTERS = (A, B, C, F, G)
-NAT = {F: Nat.RANDOM, G: Nat.RANDOM}
-WEBHOOK_PORT = 8099
+place of the saved one."""
+VOTERS = (A, B, C, E, F)
+NAT = {E: Nat.RANDOM, F: Nat.RANDOM}
 COPIES = "/srv/copies"
-ETCD_VARIABLES = "cat /proc/$(systemctl show -P MainPID etcd)/environ"
 PASSES = (("keel", "mesh", "sync"), ("keel", "mesh", "etcd", "tend"))
 
 
 def run(lab: Lab, report: Report) -> None:
-    receive_alerts(lab)
     keptstate.PREVIOUS.restore(lab, report)
-    replacing.bring_key(lab, A, keptstate.PREVIOUS.read("elsewhere/recovery.key").decode())
-    lab.exec(A, ["keel", "mesh", "remove", D, "--key", replacing.KEY_FILE])
     lab.wait(partial(succeeds, lab, B, PASSES[0]), PATIENCE_SECONDS, "b to have the removal")
+    bridges.edit_spec(lab, D, bridges.RANGE)
     token = mesh.invite(lab, B)
     lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
     writer = Writer(lab, B)
-    upgrade(lab, report, C, F)
-    join_through(lab, report, F, A)
-    join_through(lab, report, G, C)
-    Tunnels(lab, EVERYONE).expect_all_pairs(report, (F, G))
+    upgrade(lab, report, C, E)
+    join_through(lab, report, E, A)
+    join_through(lab, report, F, C)
+    Tunnels(lab, EVERYONE).expect_all_pairs(report, (E, F))
     expect_healthy(lab, report)
     upgrade(lab, report, A)
-    upgrade(lab, report, B, D, G)
-    apply_settings(lab, report)
+    upgrade(lab, report, B, D, F)
+    apply_settings(lab)
     expect_healthy(lab, report)
     for name in VOTERS:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
@@ -63,22 +56,13 @@ def run(lab: Lab, report: Report) -> None:
     keptstate.PREVIOUS.restore_copy(lab, report, C)
 
 
-def apply_settings(lab: Lab, report: Report) -> None:
+def apply_settings(lab: Lab) -> None:
     """Give each voter's etcd the new release's settings, as docs/upkeep.md describes."""
     for name in VOTERS:
         applies = partial(succeeds, lab, name, ("keel", "spec", "apply"))
         lab.wait(applies, PATIENCE_SECONDS, f"{name} to apply its spec")
         matches = partial(succeeds, lab, name, ("keel", "diff"))
         lab.wait(matches, PATIENCE_SECONDS, f"etcd on {name} to run with the new settings")
-        variables = lab.exec(name, ["sh", "-c", ETCD_VARIABLES]).stdout
-        report.expect("WARNING_APPLY" in variables, f"etcd on {name} logs fewer slow requests")
-
-
-def receive_alerts(lab: Lab) -> None:
-    """Serve the webhook of the saved specs. A channel that fails would cause a warning."""
-    lab.put(RECEIVER, "/root/webhook.py", (Path(inside.__file__).parent / "webhook.py").read_text())
-    server = ["python3", "/root/webhook.py", str(WEBHOOK_PORT), "/root/alerts"]
-    lab.exec(RECEIVER, ["systemd-run", "--quiet", *server])
 
 
 def join_through(lab: Lab, report: Report, name: Name, through: Name) -> None:

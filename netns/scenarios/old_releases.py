@@ -4,9 +4,13 @@ its encrypted copy. Members from before NAME.keel get that name. `mixed` has the
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from netns import inside
 from netns.machines.lab import Lab
+from netns.network.topology import Name
 from netns.scenario import SHORT, Report
-from netns.scenarios.mixed import receive_alerts, run_passes
+from netns.scenarios.mixed import run_passes
 from netns.scenarios.names import expect_certified, expect_names
 from netns.steps import keptstate, mesh
 
@@ -14,7 +18,9 @@ NAME = "old_releases"
 LINK = "5ms,0ms,0%"
 
 A, B, C = VOTERS = keptstate.VOTERS
-WITH_RECEIVER = 5  # e receives the alerts.
+RECEIVER = Name("e")
+WITH_RECEIVER = 5
+WEBHOOK_PORT = 8099
 
 
 def run(lab: Lab, report: Report) -> None:
@@ -35,3 +41,10 @@ def run(lab: Lab, report: Report) -> None:
             expect_certified(lab, report, C, f"{name}.keel")
         if state.copy:
             state.restore_copy(lab, report, C)
+
+
+def receive_alerts(lab: Lab) -> None:
+    """Serve the webhook of the saved specs. A channel that fails would cause a warning."""
+    lab.put(RECEIVER, "/root/webhook.py", (Path(inside.__file__).parent / "webhook.py").read_text())
+    server = ["python3", "/root/webhook.py", str(WEBHOOK_PORT), "/root/alerts"]
+    lab.exec(RECEIVER, ["systemd-run", "--quiet", *server])

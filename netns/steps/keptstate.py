@@ -49,6 +49,7 @@ class KeptState:
     members: Sequence[Name] = VOTERS
     nat: Mapping[Name, Nat] = field(default_factory=dict)  # The routers that the lab must have.
     has_webhook: bool = False  # The members send their alerts to a webhook on e.
+    lost_voter: Name | None = None  # A fourth voter with old data. It is removed, not restored.
 
     @property
     def archive(self) -> Path:
@@ -74,6 +75,13 @@ class KeptState:
             list(pool.map(unpack, self.members))
         etcdcluster.wait_for_voters(lab, VOTERS)
         report.note(f"restored the mesh that {self.commit} wrote; its three voters are running")
+        if self.lost_voter:
+            self.bring_key(lab, VOTERS[0])
+            remove = ["keel", "mesh", "remove", self.lost_voter, "--key", replacing.KEY_FILE]
+            lab.exec(VOTERS[0], remove)
+
+    def bring_key(self, lab: Lab, name: Name) -> None:
+        replacing.bring_key(lab, name, self.read("elsewhere/recovery.key").decode())
 
     def expect_keys(self, lab: Lab, report: Report, name: Name) -> None:
         written = {"greeting": "hello", "state": self.commit}
@@ -83,7 +91,7 @@ class KeptState:
     def restore_copy(self, lab: Lab, report: Report, name: Name) -> None:
         """The old recovery key must still be valid, and open a copy that the release encrypted."""
         key = replacing.KEY_FILE
-        replacing.bring_key(lab, name, self.read("elsewhere/recovery.key").decode())
+        self.bring_key(lab, name)
         report.note(lab.exec(name, ["keel", "mesh", "recovery-key", "--check", key]).stdout.strip())
         lab.put(name, "/root/copy.age", self.read(f"b/srv/copies/{self.copy}"))
         etcdcluster.query(lab, name, "del", "greeting")
@@ -133,12 +141,21 @@ OLDER = (
         copy="b-1487ded9-6c9fe850-20270103T061853Z.age",
         has_webhook=True,
     ),
+    # a is the signer.
+    KeptState(
+        "09a70fcd",
+        datetime(2028, 1, 3, tzinfo=UTC),
+        copy="b-e52868fb-2f853b4a-20270104T104835Z.age",
+        has_webhook=True,
+        lost_voter=Name("d"),
+    ),
 )
 """The releases before the previous one, from 0.1 on."""
 PREVIOUS = KeptState(
-    "09a70fcd",
-    datetime(2028, 1, 3, tzinfo=UTC),
-    copy="b-e52868fb-2f853b4a-20270104T104835Z.age",
-    has_webhook=True,
+    "ef4a32be",
+    datetime(2028, 1, 4, tzinfo=UTC),
+    copy="b-4f3e7fea-3004fe0c-20270105T202228Z.age",
+    lost_voter=Name("d"),
 )
-"""a is the signer. The archive also has a fourth voter, d, whose disk was restored."""
+"""a is the signer, and has come back from a backup. The members have an IPv4 range, and send their
+alerts to a command."""

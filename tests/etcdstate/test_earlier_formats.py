@@ -58,6 +58,7 @@ RELEASES = (
     "17a2eb61",
     "35106c84",
     "09a70fcd",
+    "ef4a32be",
 )
 RECORDS = {
     ".spec.json": spec_file.CachedSpec,

@@ -47,6 +47,7 @@ SAVED = {
     "17a2eb61": datetime(2027, 1, 1, 1, 56, tzinfo=UTC),
     "35106c84": datetime(2027, 1, 3, 6, 21, tzinfo=UTC),
     "09a70fcd": datetime(2027, 1, 4, 10, 50, tzinfo=UTC),
+    "ef4a32be": datetime(2027, 1, 5, 20, 25, tzinfo=UTC),
 }
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
@@ -59,14 +60,17 @@ UNUSED = {
     "17a2eb61": r"/(pinned|roots/g1/copied|copies/lived)$",
     "35106c84": r"/(pinned|roots/g1/copied|copies/lived)$",
     "09a70fcd": r"/(pinned|roots/g1/copied|copies/lived)$",
+    "ef4a32be": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
 """Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
+SUPERSEDED = {("ef4a32be", "c"): "server/1"}
+"""c got its first certificate for the client port without its names, and then a second one."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
 VOTERS = "abc"
-WITH_FOUR = ("55b13906", "4ba40e33", "17a2eb61", "09a70fcd")
+WITH_FOUR = ("55b13906", "4ba40e33", "17a2eb61", "09a70fcd", "ef4a32be")
 MEMBERS = dict.fromkeys(SAVED, VOTERS) | dict.fromkeys(WITH_FOUR, "abcd")
-RESTORED_VOTER = "09a70fcd"
-"""In this state, d is a fourth voter, and knows that its disk was restored."""
+WITH_RESTORED_VOTER = ("09a70fcd", "ef4a32be")
+"""d is a fourth voter, and knows that its disk was restored. In ef4a32be, only etcd's data was."""
 SIGNER = dict.fromkeys(SAVED, "a") | {"3da32d68": "b", "55b13906": "b", "17a2eb61": "b"}
 WITHOUT_CERTIFICATES = {("4ba40e33", "d"), ("17a2eb61", "d")}
 """These members have no etcd, and have never been its clients."""
@@ -101,7 +105,7 @@ def world(tmp_path, release):
     world = World(tmp_path)
     world.net.clock.leap((SAVED[release] - START).total_seconds())
     restore(world, release, MEMBERS[release])
-    give_data(world, MEMBERS[release] if release == RESTORED_VOTER else VOTERS)
+    give_data(world, MEMBERS[release] if release in WITH_RESTORED_VOTER else VOTERS)
     return world
 
 
@@ -181,7 +185,7 @@ def state(node):
 def test_the_saved_members_continue_as_one_cluster_without_warnings(world, release):
     resume(world)
     refused = {(name, error.rule) for name, error in world.refused}
-    assert refused == ({("d", "start-restored")} if release == RESTORED_VOTER else set())
+    assert refused == ({("d", "start-restored")} if release in WITH_RESTORED_VOTER else set())
     assert world.agree(MEMBERS[release])
     assert world.formed(VOTERS)
     assert len(world.etcd.clusters) == 1
@@ -218,6 +222,8 @@ def test_every_file_is_read_and_loses_nothing_when_it_is_written_again(world, re
     assert isinstance(node.files, WatchedFiles)
     opened = {str(path.relative_to(node.root)) for path in node.files.opened}
     unread = before.keys() - opened
+    if old := SUPERSEDED.get((release, name)):
+        unread -= {f"var/lib/keel/etcd/{old}/{file}" for file in ("cert.pem", "key.pem")}
     assert {path for path in unread if not re.search(UNUSED[release], path)} == set()
 
 
@@ -291,7 +297,7 @@ def test_a_pending_removal_is_undone_and_a_removed_member_can_leave(world, relea
     assert typed(world, "d", "mesh leave --yes")[0] == 0
 
 
-@pytest.mark.parametrize("release", [RESTORED_VOTER])
+@pytest.mark.parametrize("release", WITH_RESTORED_VOTER)
 def test_a_disk_that_was_known_to_be_restored_does_not_start_even_alone(world):
     for name in VOTERS:
         world.net.nodes[name].power_off()
