@@ -1,6 +1,7 @@
 """c has the limits of a container. Without /dev/net/tun, keel names the device and changes nothing.
 In a network that belongs to a user namespace, c votes, and reaches b through a relay.
-b boots once without wireguard-go."""
+b boots once without wireguard-go. A container on a reaches the mesh only while its bridge is
+listed."""
 
 from __future__ import annotations
 
@@ -9,7 +10,8 @@ import json
 from netns.machines.lab import Lab
 from netns.network.topology import WIREGUARD_PORT, Family, Nat, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh, tunnels
+from netns.steps import bridges, diagnosis, etcdcluster, mesh, tunnels
+from netns.steps.bridges import Place
 from netns.steps.tunnels import Tunnels
 
 A, B, C = EVERYONE = names(3)
@@ -24,6 +26,7 @@ REMOVE_TUN = ["sh", "-c", f"umount --lazy {TUN}; rm {TUN}"]
 UNIT = "keel-wireguard@keel0.service"
 WIREGUARD_GO = "/usr/bin/wireguard-go"
 SPEC = "/etc/keel/spec.yaml"
+ETCD_PORT = 2379
 REWRITE = "table inet trial { chain rewrite { udp dport set 1; }; }"
 
 
@@ -34,6 +37,7 @@ def run(lab: Lab, report: Report) -> None:
     if needs_tun:
         new_node_without_tun(lab, report, token)
     unprivileged(lab, report, token)
+    only_listed_bridges(lab, report)
     if needs_tun:
         member_without_tun(lab, report)
         boot_without_wireguard_go(lab, report)
@@ -67,6 +71,26 @@ def unprivileged(lab: Lab, report: Report, token: str) -> None:
     etcdcluster.expect_one_cluster(lab, report, EVERYONE, "container")
     found.expect_status(report, B, C, A)
     lab.exec(C, ["systemctl", "start", "keel-mesh-sync.service"])
+
+
+def only_listed_bridges(lab: Lab, report: Report) -> None:
+    """a has the default spec, and the container's engine forwards and masquerades IPv6."""
+    container = bridges.attach(lab, A, "docker0", ipv6=True)
+    bridges.serve(lab, Place(B))
+    targets = [(etcdcluster.address(lab, B), port) for port in (bridges.PORT, ETCD_PORT)]
+
+    def expect_blocked() -> None:
+        for target in targets:
+            bridges.wait_until_open(lab, Place(A), *target)
+            is_open = bridges.connects(lab, container, *target)
+            report.expect(not is_open, f"the unlisted {container} cannot reach {target}")
+
+    expect_blocked()
+    diagnosis.expect_results(lab, report, A, bridges="unknown")
+    bridges.configure(lab, A, None, [container.bridge])
+    bridges.expect_reaches(lab, report, container, f"{B}.keel", etcdcluster.address(lab, A))
+    bridges.configure(lab, A, None)
+    expect_blocked()
 
 
 def member_without_tun(lab: Lab, report: Report) -> None:

@@ -19,7 +19,7 @@ LINK = "5ms,0ms,0%"
 FAMILY = Family.IPV4
 NAT = {B: Nat.RANDOM, C: Nat.RANDOM}
 
-CHANNEL_PORT, PEER_PORT, BRIDGE_PORT = 4780, 2380, 4782
+CHANNEL_PORT, CLIENT_PORT, PEER_PORT, BRIDGE_PORT = 4780, 2379, 2380, 4782
 PROXY_SOCKET = "keel-etcd-proxy.socket"
 ACROSS_A_RELOAD = rf"""
 exec 3<> /dev/tcp/b.keel/{PORT} 4<> /dev/tcp/c.keel/{PORT}
@@ -148,9 +148,7 @@ def removed_bridge(lab: Lab, report: Report) -> None:
     """The container keeps running, and the rules of its engine masquerade its IPv6 packets."""
     other = Place(C, "other0")
     bridges.configure(lab, C, None)
-    for name in (A, B):
-        bridges.expect_reaches(lab, report, other, f"{name}.keel", etcdcluster.address(lab, C))
-    ports = (CHANNEL_PORT, PEER_PORT)
+    ports = (CLIENT_PORT, CHANNEL_PORT, PEER_PORT)
     private = [(etcdcluster.address(lab, name), port) for name in EVERYONE for port in ports]
     for target in private:
         bridges.wait_until_open(lab, Place(C), *target)

@@ -50,8 +50,13 @@ def rules(network=None, address=None, bridges=(), *, proxy=True):
     )
 
 
-def test_a_node_without_the_settings_has_no_rules():
-    assert rules() == ""
+def test_a_node_without_the_settings_admits_no_bridge_and_forwards_nothing():
+    assert set(rules().splitlines()) >= {
+        '    iifname != { "keel0", "lo" } ip6 daddr fd01::/64 counter drop',
+        '    iifname "keel0" counter goto access_blocked',
+        '    oifname "keel0" counter drop',
+    }
+    assert " ct " not in rules()
 
 
 def test_a_range_alone_forwards_nothing_and_tracks_no_connection():

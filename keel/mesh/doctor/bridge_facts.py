@@ -12,8 +12,12 @@ def observe(host: Host, network: Network) -> Facts:
     interface = network.wireguard.interface
     interfaces = host.links().interfaces()
     if not (network.ipv4_range or network.bridges):
-        # Nothing says that this node's containers or other tunnels need the mesh.
-        interfaces = {name: ports for name, ports in interfaces.items() if name.startswith(GUESTS)}
+        # Nothing says that this node's other tunnels, or containers without IPv6, need the mesh.
+        interfaces = {
+            name: ports
+            for name, ports in interfaces.items()
+            if name.startswith(GUESTS) or (ports and _has_ipv6(host, name))
+        }
     bridges = bridge_survey.survey(network.bridges, interfaces)
     others = set(host.wireguard.interfaces()).intersection(interfaces)
     others -= {interface, *network.bridges}
@@ -28,13 +32,17 @@ def observe(host: Host, network: Network) -> Facts:
     )
 
 
-def _way(host: Host, network: Network, name: str) -> Way:
+def _has_ipv6(host: Host, name: str) -> bool:
     link = host.links().link(name)
     routes = link.routes if link else ()
-    versions = [4] if network.ipv4_range else []
-    if any(
+    return any(
         route.version == 6 and not (route.is_link_local or route.is_multicast) for route in routes
-    ):
+    )
+
+
+def _way(host: Host, network: Network, name: str) -> Way:
+    versions = [4] if network.ipv4_range else []
+    if _has_ipv6(host, name):
         versions.append(6)
     ends = (name, network.wireguard.interface)
     return Way(

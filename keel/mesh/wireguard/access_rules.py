@@ -1,4 +1,4 @@
-"""Renders the nftables rules for `network.ipv4_range` and `network.bridges`. Pure.
+"""Renders the nftables rules that admit `network.bridges` and `network.ipv4_range`. Pure.
 
 The rules extend the table of keel.mesh.wireguard.firewall. Here, a mesh address is an address in
 the mesh's prefix or in the IPv4 range. Bridges are listed by name, because a bridge may be the LAN.
@@ -6,7 +6,8 @@ Because a container uses its member's address, the members need no routes to con
 use the same subnet.
 
 Invariants:
-* A node with neither setting has no rules. Only a listed bridge needs connection tracking.
+* Every node has these rules, also without the settings. Only a listed bridge needs connection
+  tracking.
 * A packet from a mesh address arrives only on the mesh's interface or the loopback. A packet to a
   mesh address may also arrive on a listed bridge. Both are checked before any translation, so a
   port that is published at a mesh address is closed to the LAN.
@@ -59,10 +60,6 @@ class Access(Struct, frozen=True, kw_only=True):
     has_etcd_proxy: bool
 
     @property
-    def has_rules(self) -> bool:
-        return bool(self.ipv4_range or self.bridges)
-
-    @property
     def networks(self) -> Iterator[tuple[str, IPv4Network | IPv6Network]]:
         """The mesh's networks, each after the word for its protocol in nftables."""
         yield "ip6", self.prefix
@@ -78,8 +75,6 @@ class Access(Struct, frozen=True, kw_only=True):
 
 def render(access: Access) -> str:
     """Return the input for `nft -f -` that follows `ruleset` and `relayed_rules`."""
-    if not access.has_rules:
-        return ""
     chains = (
         _BLOCKED_CHAIN,
         _chain(ARRIVALS, "filter hook prerouting priority raw", _arrivals(access)),

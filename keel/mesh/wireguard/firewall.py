@@ -14,10 +14,11 @@ Invariants:
 * (F3) A packet that circles between relays grows with every round, and is dropped as soon as it
   needs fragments. Fragments would multiply.
 * A forwarded packet reaches neither the channel nor etcd's peer port, whatever the spec says.
-  Another program's masquerading would give that packet this member's address.
+  Masquerading would give that packet this member's address.
 
-keel.mesh.wireguard.access_rules has the only exceptions: for the bridges in the spec (F1), and for
-this node's address in the IPv4 range (F2).
+keel.mesh.wireguard.access_rules closes the mesh to every bridge that the spec does not list. That
+module also has the only exceptions: for the listed bridges (F1), and for this node's address in the
+IPv4 range (F2).
 """
 
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network

@@ -147,8 +147,7 @@ def _load_firewall(host: Host, access: access_rules.Access, number: int) -> None
     else:
         if host.files.exists(host.paths.cannot_relay):
             host.files.remove(host.paths.cannot_relay)
-    if access.has_rules:
-        host.proc.run(("nft", "-f", "-"), stdin=access_rules.REJECTIONS.encode(), check=False)
+    host.proc.run(("nft", "-f", "-"), stdin=access_rules.REJECTIONS.encode(), check=False)
 
 
 def _note_cannot_relay(host: Host, cause: str) -> None:

@@ -121,6 +121,16 @@ def test_another_wireguard_interface_is_named_but_is_no_problem(world):
     assert result(world, "bridges") == "unknown"
 
 
+def test_without_the_settings_only_a_blocked_bridge_with_ipv6_is_named(world):
+    configure(world, "a", "null")
+    add_link(world, "a", "docker0", "bridge", "172.17.0.0/16", veth0="veth")
+    assert "docker0" not in str(diagnosis(world))
+    links = world.host("a").links().links
+    links["docker0"] = replace(links["docker0"], routes=(ip_network("fdcc::/64"),))
+    assert "blocks docker0 (not in network.bridges)" in str(diagnosis(world))
+    assert result(world, "bridges") == "unknown"
+
+
 def test_bridges_are_not_ok_behind_a_firewall_that_keel_cannot_test(guests):
     machine(guests).legacy_firewall = True
     assert result(guests, "bridges") == "unknown"

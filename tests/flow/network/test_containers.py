@@ -16,7 +16,7 @@ def test_a_member_that_may_not_rewrite_packets_uses_a_relay_but_is_none(tmp_path
     world.settle()
     world.find_paths()
     assert paths(world, "b", "c") == "through a"
-    loaded = [call.stdin for call in c.proc.calls if call.argv[0] == "nft"][-1]
+    *_, loaded, _rejections = (call.stdin for call in c.proc.calls if call.argv[0] == "nft")
     assert b"udp dport 51820 accept" in loaded
     assert c.paths.cannot_relay.exists()
     assert sum("unprivileged container" in line for line in c.console.said) == 1

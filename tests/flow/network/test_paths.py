@@ -235,7 +235,8 @@ def test_a_kernel_without_forwarding_loses_only_the_relay(tmp_path):
     world.find_paths()
     assert hears(world, "a")
     assert paths(world, "b", "c") == "through d"
-    assert b"table inet keel" in [call for call in a.proc.calls if call.argv[0] == "nft"][-1].stdin
+    *_, loaded, _rejections = (call.stdin for call in a.proc.calls if call.argv[0] == "nft")
+    assert b"table inet keel" in loaded
     assert sum("cannot be a relay" in line for line in a.console.said) == 1
 
 
