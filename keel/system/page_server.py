@@ -5,6 +5,7 @@ connections.
 
 Invariants:
 * The server listens only on 127.0.0.1.
+* Every local user can connect there. So the page's path is a secret, which is new for each server.
 * A request changes nothing and starts no work. The response is the page that was published last.
 * The Host header must name the loopback. Otherwise any website could read the page through the
   operator's browser, by resolving its own name to 127.0.0.1 (DNS rebinding).
@@ -15,6 +16,7 @@ Invariants:
 
 import os
 import re
+import secrets
 import select
 import socket
 import threading
@@ -30,6 +32,7 @@ LOOPBACK = "127.0.0.1"
 MAX_REQUEST_BYTES = 32 * 1024  # A browser also sends the cookies of other servers on localhost.
 MAX_CONNECTIONS = 32
 CONNECTION_SECONDS = 10.0
+SECRET_BYTES = 16
 
 _END_OF_HEAD = b"\r\n\r\n"
 _REQUEST_LINE = re.compile(rb"([A-Z]+) (/[!-~]*) HTTP/1\.[01]")
@@ -45,7 +48,7 @@ _HEADERS = (
 )
 _EXPLANATIONS = {
     HTTPStatus.BAD_REQUEST: "The request is not valid HTTP.",
-    HTTPStatus.NOT_FOUND: "The only page is /.",
+    HTTPStatus.NOT_FOUND: "Open the whole URL that `keel mesh page` has printed last.",
     HTTPStatus.METHOD_NOT_ALLOWED: "The page is read-only.",
     HTTPStatus.MISDIRECTED_REQUEST: "Open the page as localhost or as 127.0.0.1.",
     HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: "The request is too large.",
@@ -79,6 +82,8 @@ class _Server:
 
     def __init__(self, listening: socket.socket, page: Page, clock: Clock) -> None:
         self.port: int = listening.getsockname()[1]
+        self._path = f"/{secrets.token_hex(SECRET_BYTES)}"
+        self.url = f"http://{LOOPBACK}:{self.port}{self._path}"
         self._listening = listening
         self._page = page
         self._clock = clock
@@ -103,7 +108,7 @@ class _Server:
             with client, suppress(OSError):  # This includes the timeout.
                 request = self._receive(client, deadline)
                 client.settimeout(deadline.timeout(self._clock))
-                client.sendall(_response(request, self._page))
+                client.sendall(_response(request, self._path, self._page))
         finally:
             self._free_connections.release()
 
@@ -119,7 +124,7 @@ class _Server:
         return request
 
 
-def _status_for(request: bytes) -> HTTPStatus:
+def _status_for(request: bytes, path: str) -> HTTPStatus:
     head, is_complete, _ = request.partition(_END_OF_HEAD)
     if not is_complete:
         return HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
@@ -135,11 +140,12 @@ def _status_for(request: bytes) -> HTTPStatus:
         return HTTPStatus.MISDIRECTED_REQUEST
     if method not in (b"GET", b"HEAD"):
         return HTTPStatus.METHOD_NOT_ALLOWED
-    return HTTPStatus.OK if target.partition(b"?")[0] == b"/" else HTTPStatus.NOT_FOUND
+    is_page = secrets.compare_digest(target.partition(b"?")[0], path.encode())
+    return HTTPStatus.OK if is_page else HTTPStatus.NOT_FOUND
 
 
-def _response(request: bytes, page: Page) -> bytes:
-    status = _status_for(request)
+def _response(request: bytes, path: str, page: Page) -> bytes:
+    status = _status_for(request, path)
     if status is HTTPStatus.OK:
         content_type = "text/html"
         body = page.html

@@ -1,5 +1,5 @@
-"""The packaged keel serves the status page on the loopback, shows a member that stops responding,
-and ends on Ctrl-C. `keel mesh status --html` writes the same page."""
+"""The packaged keel serves the status page on the loopback to whoever has its URL, shows a member
+that stops responding, and ends on Ctrl-C. `keel mesh status --html` writes the same page."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ JOINED = True
 
 A, B, C = EVERYONE = names(3)
 UNIT = "page.service"
-FETCH = "import urllib.request as web; print(web.urlopen('http://127.0.0.1:4781/').read().decode())"
+URL_FILE = "/root/page.url"
+FETCH = "import urllib.request as web; print(web.urlopen(input()).read().decode())"
 CHANGE_SECONDS = 180
 
 
 def run(lab: Lab, report: Report) -> None:
     def shows(text: str) -> bool:
-        return text in lab.exec(A, ["python3", "-c", FETCH], check=False).stdout
+        url = lab.exec(A, ["cat", URL_FILE], check=False).stdout
+        return text in lab.exec(A, ["python3", "-c", FETCH], input=url, check=False).stdout
 
     def unit_state() -> list[str]:
         argv = ["systemctl", "show", "--property=SubState,ExecMainStatus", UNIT]
@@ -28,9 +30,12 @@ def run(lab: Lab, report: Report) -> None:
 
     etcdcluster.wait_for_voters(lab, EVERYONE)
     start = ["systemd-run", f"--unit={UNIT}", "--remain-after-exit"]
-    lab.exec(A, [*start, "keel", "mesh", "page"])
+    output = (f"--property=StandardOutput=file:{URL_FILE}", "--property=StandardError=journal")
+    lab.exec(A, [*start, *output, "keel", "mesh", "page"])
     lab.wait(lambda: shows("3 of 3 members up. etcd serves"), CHANGE_SECONDS, "the page")
     report.expect(shows(" ms</text>"), "the drawing has a round trip")
+    guessed = lab.exec(A, ["python3", "-c", FETCH], input="http://127.0.0.1:4781/", check=False)
+    report.expect("HTTP Error 404" in guessed.stderr, "the page needs the printed URL")
     sockets = lab.exec(A, ["ss", "-Hltn", "sport = :4781"]).stdout.splitlines()
     addresses = [line.split()[3] for line in sockets]
     report.expect(addresses == ["127.0.0.1:4781"], f"keel listens only on {addresses}")

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from keel.ports.page_server import Page, PageServer
 
 FREE_PORT = 49152
+SECRET = "5ec2e7" * 5 + "00"
 
 
 @dataclass
@@ -16,6 +17,10 @@ class FakePageServer:
     port: int = 0
     pages: list[Page] = field(default_factory=list)
     events: list[Callable[[], object]] = field(default_factory=list)
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}/{SECRET}"
 
     @contextmanager
     def serve(self, port: int, first: Page) -> Iterator[PageServer]:

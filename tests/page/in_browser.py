@@ -38,10 +38,9 @@ def show(tab):
     with page_server.serve(0, Page(html=b"", policy=""), SystemClock()) as server:
 
         def publish_and_open(page, **screen):
-            url = f"http://127.0.0.1:{server.port}/"
             server.publish(page)
-            tab.open(url, **screen)
-            return url
+            tab.open(server.url, **screen)
+            return server.url
 
         publish_and_open.server = server
         yield publish_and_open

@@ -10,6 +10,7 @@ import pytest
 from keel.cli.status import collect_status
 from keel.errors import Exit
 from keel.record_types import replace
+from tests.fakes.page_server import SECRET
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
@@ -78,7 +79,7 @@ def test_the_page_follows_the_mesh_until_ctrl_c(world):
     server = world.net.nodes["a"].page_server
     server.events.append(lambda: lose(world, "c"))
     status, out, notes = typed(world, "a", "mesh page")
-    assert (status, out) == (Exit.DONE, "http://127.0.0.1:4781/")
+    assert (status, out) == (Exit.DONE, f"http://127.0.0.1:4781/{SECRET}")
     assert "`ssh -L 4781:127.0.0.1:4781 SERVER`" in notes[-1]
     assert ["c is down" in text_of(page.html) for page in server.pages] == [False, False, True]
     assert b'<meta http-equiv="refresh" content="10">' in server.pages[0].html
@@ -103,7 +104,7 @@ def test_the_page_is_not_served_outside_a_mesh(world):
 
 
 def test_the_url_has_the_port_that_was_selected(world):
-    url = "http://127.0.0.1:49152/"
+    url = f"http://127.0.0.1:49152/{SECRET}"
     assert document(world, "a", "mesh page --port 0") == (0, {"schema": "keel.page/1", "url": url})
 
 

@@ -3,6 +3,7 @@
 import socket
 import time
 from contextlib import ExitStack, suppress
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -12,7 +13,7 @@ from keel.system.clock import SystemClock
 from keel.system.page_server import CONNECTION_SECONDS, MAX_CONNECTIONS, MAX_REQUEST_BYTES, serve
 
 PAGE = Page(html=b"<p>the page", policy="default-src 'none'")
-GET = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
+GET = "GET /PAGE HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
 class HastyClock(SystemClock):
@@ -35,10 +36,18 @@ def connect(server):
     return socket.create_connection(("127.0.0.1", server.port), timeout=30)
 
 
+def path_of(server):
+    return urlsplit(server.url).path
+
+
+def encoded(server, request):
+    return request.replace("/PAGE", path_of(server)).encode()
+
+
 def ask(server, request):
     """Return the response, which is empty if the server closes the connection without one."""
     with connect(server) as client, suppress(ConnectionError):
-        client.sendall(request.encode())
+        client.sendall(encoded(server, request))
         return client.makefile("rb").read().decode()
     return ""
 
@@ -68,10 +77,12 @@ REJECTED = {
     "longer-host": (GET.replace("localhost", "localhost.example"), 421),
     "two-hosts": (GET.replace("Host:", "Host: rebound.example\r\nHost:"), 421),
     "no-host": ("GET / HTTP/1.0\r\n\r\n", 421),
-    "proxy-request": (GET.replace(" / ", " http://rebound.example/ "), 400),
+    "proxy-request": (GET.replace("/PAGE", "http://rebound.example/PAGE"), 400),
     "not-http": ("example\r\n\r\n", 400),
     "post": (GET.replace("GET", "POST"), 405),
-    "other-path": (GET.replace(" / ", " /../example "), 404),
+    "other-path": (GET.replace("/PAGE", "/../example"), 404),
+    "no-secret": (GET.replace("/PAGE", "/"), 404),
+    "longer-secret": (GET.replace("/PAGE", "/PAGE0"), 404),
     "too-large": ("GET /".ljust(MAX_REQUEST_BYTES, "x"), 431),
 }
 
@@ -82,6 +93,15 @@ def test_any_other_request_is_rejected_and_not_repeated(server, sent, status):
     assert response.startswith(f"HTTP/1.1 {status} ")
     assert "<p>" not in response
     assert "example" not in response
+    assert path_of(server) not in response
+
+
+def test_only_the_url_of_this_server_opens_the_page(server):
+    assert server.url.startswith(f"http://127.0.0.1:{server.port}/")
+    assert len(path_of(server)) > 32
+    with serve(0, PAGE, SystemClock()) as other:
+        for path in (path_of(other), path_of(server)[:-1]):
+            assert ask(server, GET.replace("/PAGE", path)).startswith("HTTP/1.1 404 ")
 
 
 def test_the_server_listens_on_no_other_address(server):
@@ -103,7 +123,7 @@ def test_silent_clients_block_nobody_below_the_limit_and_after_they_have_left(se
             clients.enter_context(connect(server))
         last = clients.enter_context(connect(server))
         assert ask(server, GET) == ""
-        last.sendall(GET.encode())
+        last.sendall(encoded(server, GET))
         assert last.makefile("rb").read().endswith(b"the page")
     deadline = time.monotonic() + CONNECTION_SECONDS / 2
     while not ask(server, GET):

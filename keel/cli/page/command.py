@@ -33,8 +33,9 @@ def page(host: Host, *, port: str) -> Iterator[Report]:
     warnings. The page is read-only, and reloads itself every 10 seconds.
 
     Other machines cannot connect. To open the page on your own computer, forward the port with
-    `ssh -L 4781:127.0.0.1:4781 SERVER`. The page has no password, so every user of this node can
-    read the page while the command runs. The page contains no keys and no data from etcd.
+    `ssh -L 4781:127.0.0.1:4781 SERVER`. The printed URL contains a secret, which is new for each
+    run. Only whoever has that URL can read the page. The page contains no keys and no data from
+    etcd.
 
     To write the page to a file instead, run `keel mesh status --html FILE`.
     """
@@ -46,7 +47,7 @@ def page(host: Host, *, port: str) -> Iterator[Report]:
 
     gc.enable()  # keel.__main__ disables the collector, which only suits a short command.
     with host.serve_page(_read_port(port), current_page()) as server, suppress(KeyboardInterrupt):
-        yield _announcement(server.port)
+        yield _announcement(server.url, server.port)
         while True:
             host.clock.sleep(COLLECT_SECONDS)
             try:
@@ -61,14 +62,13 @@ def _read_port(text: str) -> int:
     return int(text)
 
 
-def _announcement(port: int) -> Report:
-    url = f"http://127.0.0.1:{port}/"
+def _announcement(url: str, port: int) -> Report:
     return report(
         "keel.page/1",
         url,
         url=url,
         notes=(
-            "serving the page to every user of this node. Press Ctrl-C to stop",
+            "serving the page to whoever has this URL. Press Ctrl-C to stop",
             f"hint: on your own computer, first run `ssh -L {port}:127.0.0.1:{port} SERVER`",
         ),
     )
