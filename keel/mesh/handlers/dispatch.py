@@ -6,6 +6,8 @@ Invariants:
 * (D2) A node whose join is not confirmed may send only a hello, besides the join's own request.
 * A node that knows that it was removed serves no request about etcd. A node that is catching up
   serves only `reach`, `health` and `log-end` (keel.mesh.node.catch_up).
+* (D3) An inviter exchanges rosters before it answers a join. So an invite that a restore has
+  reopened admits nobody while a member with the proof responds (keel.mesh.reconcile.received).
 """
 
 from collections.abc import Callable, Mapping
@@ -20,7 +22,7 @@ from keel.mesh.channel.limits import JOINS, QUICK, ConcurrencyLimits
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import Claim, claimed_members
 from keel.mesh.invite.messages import EtcdPart
-from keel.mesh.lifecycle import inviter, join_confirmation
+from keel.mesh.lifecycle import invite_cancellation, inviter, join_confirmation
 from keel.mesh.membership import roster
 from keel.mesh.membership.records import HEALTH, LOG_END, REACH
 from keel.mesh.node import catch_up, last_pass, self_record, store, units
@@ -66,6 +68,10 @@ def receive(
 ) -> tuple[int, bytes]:
     """Return the answer's HTTP status and body. The body is signed for an authenticated sender."""
     serves: dict[str, type]
+    if _may_use_restored_invite(host, path, source):
+        from keel.mesh.reconcile import sync  # Slow to import, and only needed for a join.
+
+        sync.ask_for_proof(host, spec)
     match path:
         case exchange.JOIN_PATH:
             return 200, inviter.redeem_request(host, spec, source, body, handlers)
@@ -96,6 +102,17 @@ def receive(
         answer = refusals.refusal_of(error)
     pair = node.identity.signing
     return status, messages.answer(message, body, answer, pair=pair, now=host.clock.now())
+
+
+def _may_use_restored_invite(host: Host, path: str, source: IPv6Address) -> bool:
+    """A restore needs no boot, so every join counts. A claim counts only after a boot, because the
+    members have the removal of a cancelled claim, which also undoes a confirmed join."""
+    if path == exchange.JOIN_PATH:
+        return any(state.address == source for state in invite_cancellation.open_invites(host))
+    if path != exchange.HELLO_PATH or not catch_up.is_behind(host):
+        return False
+    claim = claimed_members(load_invites(host), host.clock.now()).get(source)
+    return claim is not None and inviter.is_before_boot(host, claim.time)
 
 
 def _key_of(host: Host, node: Node, source: IPv6Address, path: str) -> SigningKey | None:

@@ -6,16 +6,21 @@ Invariants:
      that the inviter knows as a member.
 (X2) A claim reserves its name only on the inviter. If another machine joins elsewhere with that
      name first, the claim is cancelled, so that the mesh does not get two members with one name.
+(X3) A node that finds its state restored cancels its open invites, because it may have cancelled or
+     used them since. It removes no claimant, whose join may have finished. If the operator has
+     cancelled such a claim, the other members have the removal (X1).
+(X4) The operator's cancellation is followed by a new self record. So the other members can prove
+     that an earlier state is outdated, however recent that state is, and also without etcd.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from keel.errors import Refused
 from keel.mesh.invite import files, invite_state
-from keel.mesh.invite.invite_state import InvitePhase, InviteState
+from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState
 from keel.mesh.membership import members, record_builder, succession
 from keel.mesh.membership.members import join_names, list_names
-from keel.mesh.node import removed, store, units
+from keel.mesh.node import clone_watch, removed, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.outcome import Done
@@ -49,6 +54,7 @@ def cancel(host: Host, spec: Spec, wanted: str) -> Done[InviteState]:
             (removes, "sign-removal", claimant, remove),
             (removes and bool(others), "tell-members", list_names(others), notify),
         )
+        clone_watch.demand_record(host, node)  # The sync signs and sends the record (X4).
         node = close(host, node, state)
         tunnel.bring_up(host, spec, node)
     units.trigger_sync(host)
@@ -76,6 +82,24 @@ def cancel_needless(host: Host, node: Node, responding: Collection[members.Membe
             if files.load_invite(host, state.invite) == state:  # else a join has just gone on
                 close(host, current, state)
                 host.console.say(f"Cancelled invite {state.invite}, because {reason}.")
+
+
+def open_invites(host: Host) -> list[InviteState]:
+    """Return the invites that are stored as open. The clock may be wrong, so it is not asked."""
+    return [state for state in files.load_invites(host) if state.phase in OPEN]
+
+
+def cancel_restored(host: Host, invites: Iterable[InviteState]) -> None:
+    """Cancel those of the invites that are still open (X3). The caller updates the peers."""
+    wanted = {state.invite for state in invites}
+    with store.locked(host):
+        for state in open_invites(host):
+            if state.invite in wanted:
+                files.save_invite(host, _cancelled(host, state))
+                host.console.say(
+                    f"Cancelled invite {state.invite}, because this node's state was restored or"
+                    " copied."
+                )
 
 
 def as_if_cancelled(host: Host, node: Node) -> tuple[InviteState, ...]:

@@ -199,6 +199,7 @@ def redeem_request(
         state, frame = proven
         pair = node.identity.signing
         try:
+            _refuse_used(node, state)
             request = checks.validate(state, frame, invites, mesh=mesh, view=node.view, now=now)
             _check_own_state(host, node, state)
         except Refused as refused:
@@ -262,9 +263,18 @@ def _clock_is_trustworthy(host: Host, node: Node) -> bool:
 
 def may_be_used(host: Host, invite: InviteState) -> bool:
     """Whether an invite that looks unused may have been used, because this disk may be restored."""
-    booted = host.clock.now() - timedelta(seconds=host.clock.monotonic())
-    is_unconfirmed = catch_up.is_behind(host) and invite.made < booted
-    return invite.claim is None and is_unconfirmed
+    return invite.claim is None and catch_up.is_behind(host) and is_before_boot(host, invite.made)
+
+
+def is_before_boot(host: Host, time: datetime) -> bool:
+    return time < host.clock.now() - timedelta(seconds=host.clock.monotonic())
+
+
+def _refuse_used(node: Node, invite: InviteState) -> None:
+    """The roster proves that an invite was used, even after a restore of this disk."""
+    used = {a.nonce: a.name for a in node.roster.bodies(Admission) if a.admitted_by == node.key}
+    if invite.claim is None and Nonce(invite.invite) in used:
+        raise checks.spent(f"node {used[Nonce(invite.invite)]}")
 
 
 def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
@@ -277,10 +287,6 @@ def _check_own_state(host: Host, node: Node, invite: InviteState) -> None:
         )
     if invite.claim is not None:
         return
-    used = {a.nonce: a.name for a in node.roster.bodies(Admission) if a.admitted_by == node.key}
-    # The roster proves that the invite was used, even after a restore of this disk.
-    if Nonce(invite.invite) in used:
-        raise checks.spent(f"node {used[Nonce(invite.invite)]}")
     if may_be_used(host, invite):
         units.trigger_sync(host)
         command = "`keel mesh replace` again" if invite.successor else "`keel mesh invite`"

@@ -4,7 +4,7 @@ Only the admitter that is nearest to the founder may remove a key. A second admi
 cancel a removal that it has not heard of yet.
 
 A token that only reconnects an existing member leaves no record in the roster. So an inviter whose
-disk is restored within a day accepts such a token again.
+disk is restored within a day may accept such a token again, but only from that member.
 
 Invariants:
 * The new admission enters the roster only if the key is neither a member nor removed.

@@ -23,7 +23,7 @@ from keel.mesh.membership.records import SelfRecord
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.record_types import StateRecord
+from keel.record_types import StateRecord, replace
 from keel.types import RecordHash, SigningKey
 
 QUIET_SECONDS = 300.0
@@ -74,6 +74,29 @@ def needs_record(host: Host, node: Node, signed: Signed | None, last: SelfRecord
     if signed is None or signed.counter > last.counter or has_foreign_record(signed, node):
         return True
     return len(signed.records) > 1 and not is_cloned(host, node)
+
+
+def lacks_noted_record(host: Host) -> bool:
+    """Whether the roster lacks the record that this boot has noted last.
+
+    Either that record is still due, or the state was restored without a boot.
+    """
+    node = store.require(host)
+    signed = load(host, node)
+    last = node.me.self_record if node.me else None
+    return signed is not None and last is not None and signed.counter > last.counter
+
+
+def demand_record(host: Host, node: Node) -> None:
+    """Make a self record due, as a crash after `note` does. The caller holds the lock.
+
+    The demand outlasts an outage, in which the node may not sign. A new boot signs a record anyway.
+    """
+    signed = load(host, node)
+    if signed is not None and not has_foreign_record(signed, node):
+        store.save_optional(
+            host, host.paths.self_signed, replace(signed, counter=signed.counter + 1)
+        )
 
 
 def note(host: Host, node: Node, body: SelfRecord, records: Sequence[bytes]) -> None:

@@ -4,6 +4,7 @@ A pass runs every minute, and at once after a join. It may be killed at any poin
 repeats the work.
 """
 
+import contextlib
 import errno
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
@@ -49,6 +50,7 @@ from keel.unit_names import CHANNEL_SOCKET
 
 ROUNDS = 8  # The most exchanges with one member in one pass. Each carries 120 KiB of records.
 ROUNDS_SECONDS = 60.0  # No round begins later, so a slow member cannot use up the unit's time.
+PROOF_SECONDS = 5.0  # A dead member delays a join by this time.
 INVITE_IDLE = timedelta(seconds=60)
 LONG_SILENCE = timedelta(seconds=180)
 """Four times the silence after which a member is down, or about 30 attempts at a handshake."""
@@ -87,12 +89,7 @@ def describe_received(records: int) -> str:
 def _sync(
     host: Host, spec: Spec, manual: Mapping[Member, Endpoint]
 ) -> Done[Synced] | Incomplete[Synced]:
-    if undone := commit_confirm.undo_abandoned(host, spec):
-        host.console.say(f"Undid {undone}, which was never confirmed.")
-    if commit_confirm.stage_of(host) == "confirmed":
-        from keel.mesh.lifecycle import network_change  # Seldom needed, and slow to import.
-
-        network_change.confirm(host, spec)
+    _finish_network_change(host, spec)
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(*map(_manual_step, manual.items()), _plan(host, spec))
@@ -100,6 +97,7 @@ def _sync(
     alert_watch.allow_tend(host, spec)
     interface = spec.network.wireguard.interface
     _resume_key_rotation(host, spec)
+    _cancel_restored_invites(host, spec)
     node = before = _reconcile_local(host, spec)
     address_updates.set_manual(host, interface, manual)
     if self_record.is_capable(host, spec):
@@ -144,6 +142,43 @@ def _sync(
     if synced.learned and _has_news(before, node):
         return Done(value=synced, changed=(describe_received(synced.learned),))
     return Done(value=synced)
+
+
+def _finish_network_change(host: Host, spec: Spec) -> None:
+    if undone := commit_confirm.undo_abandoned(host, spec):
+        host.console.say(f"Undid {undone}, which was never confirmed.")
+    if commit_confirm.stage_of(host) == "confirmed":
+        from keel.mesh.lifecycle import network_change  # Seldom needed, and slow to import.
+
+        network_change.confirm(host, spec)
+
+
+def ask_for_proof(host: Host, spec: Spec) -> None:
+    """Exchange rosters briefly, which cancels the invites if this node's state was restored.
+
+    A silent member prevents nothing, because a join may be the repair of the mesh.
+    """
+    node = store.require(host)
+    if members := others(node):
+        exchange_rosters(host, spec, node, only=members, first_seconds=PROOF_SECONDS)
+
+
+def _cancel_restored_invites(host: Host, spec: Spec) -> None:
+    """Find the restores whose proof this pass's exchange would not bring.
+
+    A new self record would displace the members' proof, so the members are asked before it is
+    signed. The start guard may also have stored the proof already. The disk then counts as restored
+    until its recovery, so an invite of this boot stays open.
+    """
+    invites = invite_cancellation.open_invites(host)
+    if invites and clone_watch.lacks_noted_record(host):
+        ask_for_proof(host, spec)
+    if earlier := [state for state in invites if inviter.is_before_boot(host, state.made)]:
+        from keel.mesh.etcd.local import disk_age  # an idle sync must stay cheap
+
+        with contextlib.suppress(KeelError):  # The sync must work while etcd's files do not.
+            if disk_age.is_restored(host, store.require(host)):
+                invite_cancellation.cancel_restored(host, earlier)
 
 
 def _take_samples(host: Host, node: Node) -> bool:
