@@ -15,6 +15,8 @@ class Paths:
         """A cache of the parsed spec, so that a pass loads no YAML (keel.mesh.node.spec_file)."""
         self.checks = root / "etc/keel/checks.d"
         """The checks of the operator's services (keel.mesh.monitoring.observing.checks)."""
+        self.first_recovery_key = root / "root/recovery.key"
+        """`keel mesh create` writes the recovery key here, unless an option names another key."""
         self.capability_marker = root / "usr/share/keel/overlays/etcd"
         """Exists if the package keel-overlay-etcd is installed."""
         self.packaged = root / "usr/lib/systemd/system/keel-mesh.service"

@@ -60,8 +60,7 @@ def _prepare(host: Host, interface: str) -> Report:
         )
     notes += [
         f"hint: if this host has a firewall, allow UDP port {prepared.port} on {interface}",
-        "hint: run `keel mesh create --recovery-key FILE` on the first server, and `keel mesh join`"
-        " on each other one",
+        "hint: run `keel mesh create` on the first server, and `keel mesh join` on each other one",
     ]
     return report(
         "keel.adopt/1",

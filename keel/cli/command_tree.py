@@ -127,7 +127,7 @@ MESH = GroupWithHeadings(
     summary="manage the mesh, its members and its etcd cluster",
     description="Manage the mesh: a private WireGuard network of servers, which are its members."
     "\n\n"
-    "To start a mesh, run `keel mesh create --recovery-key FILE` on the first server. To add a "
+    "To start a mesh, run `keel mesh create` on the first server. To add a "
     "server, run `keel mesh invite` on a member, and then `keel mesh join` on the new server.",
     headings={
         "create": "membership",
@@ -208,7 +208,7 @@ TREE = GroupWithHeadings(
     "a server on which keel is installed, and a member is a node in the mesh. When at least three "
     "members have the package keel-overlay-etcd, keel also runs a highly available etcd cluster."
     "\n\n"
-    "To start a mesh, run `keel mesh create --recovery-key FILE`. To check a mesh, run "
+    "To start a mesh, run `keel mesh create`. To check a mesh, run "
     "`keel mesh status`. The guide is /usr/share/doc/keel/docs/mesh.md.",
     headings={},
     common={

@@ -42,12 +42,12 @@ _INVITE_NOT_USED = "this command did not use the invite"
 
 
 @changes(
-    "keel mesh create --recovery-key /root/recovery.key",
+    "keel mesh create",
     either(
         argument(
             "--recovery-key",
             "FILE",
-            "also create the mesh's recovery key, and write it to the new file FILE",
+            "write the recovery key to the new file FILE, instead of /root/recovery.key",
             dest="file",
             type=absolute,
         ),
@@ -62,10 +62,10 @@ _INVITE_NOT_USED = "this command did not use the invite"
 def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
     """Create a new mesh with this node as its first member.
 
-    Give --recovery-key, and then move FILE to a safe place outside the mesh, such as a password
-    manager. With that key, `keel mesh replace` can replace any dead member. Copies of snapshots are
-    encrypted to the key, too. If you leave the option out, `keel mesh recovery-key` can create the
-    key later.
+    The command writes the mesh's recovery key to /root/recovery.key, and refuses if that file
+    exists. Move the file to a safe place outside the mesh, such as a password manager. With that
+    key, `keel mesh replace` can replace any dead member. Copies of snapshots are encrypted to the
+    key, too.
 
     The command creates this node's keys and brings up the WireGuard interface. If this node can run
     etcd, it also becomes the signer, the member that issues etcd's certificates. etcd starts when
@@ -77,6 +77,8 @@ def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
     """
     recipient = recovery_key.read_key_options(file, recipient, "--recovery-recipient")
     spec = spec_file.load(host)
+    if not (file or recipient):
+        file = first_key.default_file(host)
     key_steps = first_key.plan(host, file, recipient) if file or recipient else Plan()
     done = create_flow.create(host, spec, key_steps)
     node = done.value

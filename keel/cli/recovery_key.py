@@ -38,9 +38,9 @@ def recovery_key(
 ) -> Report:
     """Create the recovery key, with which `keel mesh replace` can replace any dead member.
 
-    A mesh that was created with `keel mesh create --recovery-key FILE` already has its key. For any
-    other mesh, run this command once, on the member that created the mesh. Then move FILE to a safe
-    place outside the mesh, such as a password manager. The key never becomes outdated.
+    `keel mesh create` makes the key of a new mesh. If an earlier release has created the mesh
+    without a key, run this command once, on the member that created the mesh. Then move FILE to a
+    safe place outside the mesh, such as a password manager. The key never becomes outdated.
 
     Once the mesh has a recovery key, every member keeps a current copy of the keys that sign etcd's
     certificates, encrypted to the recovery key. Copies of snapshots are also encrypted to that key,

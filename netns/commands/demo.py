@@ -71,7 +71,7 @@ def form(lab: Lab, everyone: tuple[Name, ...]) -> None:
     first, *others = everyone
     last = everyone[-1]
     title(f"Creating a mesh on {first}, and joining {' and '.join(others)}")
-    show(lab, first, "keel mesh create --recovery-key /root/recovery.key")
+    show(lab, first, "keel mesh create")
     for name in others:
         sys.stdout.write(f"{first}# keel mesh invite\n")
         token = mesh.invite(lab, first)

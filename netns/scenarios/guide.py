@@ -39,7 +39,7 @@ TYPING = 'echo "$(cat /root/token)"; while sleep 2; do echo y; done'
 
 def run(lab: Lab, report: Report) -> None:
     prepare(lab)
-    lab.exec(A, ["keel", "mesh", "create", "--recovery-key", replacing.KEY_FILE])
+    lab.exec(A, mesh.CREATE)
     for name in (B, C):
         mesh.join(lab, name, mesh.invite(lab, A))
     mesh.wait_for_cluster(lab, (A, B, C))

@@ -24,9 +24,9 @@ A, B, C, D = names(4)
 
 
 def run(lab: Lab, report: Report) -> None:
-    mesh.join_all(lab, (A, B, C))
+    mesh.join_all(lab, (A, B, C), with_key=True)
     replacing.provide(lab, B, replacing.SURVIVING_PROGRAM)
-    key = replacing.create_key(lab, A, report.note)
+    key = replacing.take_key(lab, A)
     certificates = replacing.certificates_that_die(lab, report, A, (A, B, C), signer=A)
     replacing.bring_key(lab, B, key)
     writer = Writer(lab, B)

@@ -38,7 +38,7 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         alerts.add_channel(lab, name)
     with slowed(lab):
-        keel_mesh(lab, report, A, "create")
+        lab.exec(A, mesh.CREATE_WITHOUT_KEY, timeout=COMMAND_SECONDS)
         for name in (B, C):
             token = keel_mesh(lab, report, A, "invite")
             keel_mesh(lab, report, name, "join", "--token-file", "-", input=token)

@@ -10,9 +10,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import Any
 
-from netns import clock as shift
+from netns import clock as shift, inside
 from netns.images.image import say
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
@@ -20,6 +21,12 @@ from netns.network.topology import Mode, Name
 
 JOIN_SECONDS = WHOLE_SECONDS = BOOTSTRAP_SECONDS = PATIENCE_SECONDS
 JOIN = ["keel", "mesh", "join", "--token-file", "-"]
+CREATE = ["keel", "mesh", "create"]
+CREATE_WITHOUT_KEY = [
+    *("sh", "-c", 'exec "$(dirname "$(realpath "$(command -v keel)")")/python3" -c "$0"'),
+    (Path(inside.__file__).parent / "create_without_key.py").read_text(),
+]
+"""Runs in the Python beside the command `keel`, which may be in a virtual environment."""
 STATE = "var/lib/keel/mesh"
 
 Status = dict[str, Any]
@@ -29,9 +36,9 @@ def version(lab: Lab, name: Name) -> str:
     return lab.exec(name, ["keel", "--version"]).stdout.strip()
 
 
-def create(lab: Lab, name: Name) -> None:
-    """Create the mesh."""
-    lab.exec(name, ["keel", "mesh", "create"], timeout=JOIN_SECONDS)
+def create(lab: Lab, name: Name, *, with_key: bool = False) -> None:
+    """Create the mesh. Most stories add the recovery key later, or are about a mesh without one."""
+    lab.exec(name, CREATE if with_key else CREATE_WITHOUT_KEY, timeout=JOIN_SECONDS)
 
 
 def invite(lab: Lab, name: Name) -> str:
@@ -121,14 +128,14 @@ def has_cluster(found: Status) -> bool:
     return found["etcd"]["phase"] == "voter" and bool(found["etcd"]["leader"])
 
 
-def join_all(lab: Lab, names: Sequence[Name]) -> None:
+def join_all(lab: Lab, names: Sequence[Name], *, with_key: bool = False) -> None:
     """Create a mesh on the first appliance, join the others, and wait until all are up.
 
     If the mesh qualifies for an etcd cluster, also wait until every member is a voter.
     """
     first, *others = names
     say(f"{first}: keel mesh create")
-    create(lab, first)
+    create(lab, first, with_key=with_key)
     for name in others:
         say(f"{first}: keel mesh invite; {name}: keel mesh join")
         join(lab, name, invite(lab, first))

@@ -42,6 +42,10 @@ def create_key(lab: Lab, founder: Name, say: Say) -> str:
     if not_reached := json.loads(done.stdout)["not_reached"]:
         raise Failed(f"the recovery files have not reached {not_reached}")
     say(f"`keel mesh recovery-key` took {time.monotonic() - begun:.1f} s")
+    return take_key(lab, founder)
+
+
+def take_key(lab: Lab, founder: Name) -> str:
     key = lab.exec(founder, ["cat", KEY_FILE]).stdout
     lab.exec(founder, ["rm", KEY_FILE])
     return key

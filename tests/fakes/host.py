@@ -45,7 +45,7 @@ nothing, because the node has a global IPv6 address."""
 
 NAT_PORT = 40000
 VOLATILE = "run"
-PACKAGED = ("etc/keel", "run/keel", "var/lib/keel")
+PACKAGED = ("etc/keel", "root", "run/keel", "var/lib/keel")
 """Directories that the packages bring, or tmpfiles.d makes at every boot."""
 
 

@@ -145,6 +145,7 @@ class World:
     # the operator's commands
 
     def create(self, name: str) -> Node:
+        """Create a mesh without a recovery key, as earlier releases did."""
         host = self.host(name)
         node = create.create(host, self.spec(name)).value
         etcd.after_create(host, self.spec(name), node)

@@ -78,7 +78,7 @@ def show(scratch):
     say(INTRODUCTION)
 
     chapter("1. Create a mesh")
-    tour.type("berlin", "keel mesh create --recovery-key /root/recovery.key")
+    tour.type("berlin", "keel mesh create")
     say("You move the recovery key to your laptop.")
     recovery_key = (tour.home("berlin") / "recovery.key").read_text()
     (tour.home("berlin") / "recovery.key").unlink()

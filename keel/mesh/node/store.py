@@ -123,8 +123,7 @@ def require(host: Host) -> Node:
             "run `keel mesh join` again, with a new token if the last one was refused. To give up"
             " joining that mesh, run `keel mesh join --discard-pending`"
             if host.files.names(host.paths.pending_joins)
-            else "run `keel mesh create --recovery-key FILE` to create a mesh, or `keel mesh join`"
-            " to join one",
+            else "run `keel mesh create` to create a mesh, or `keel mesh join` to join one",
         )
     return node
 
@@ -352,10 +351,12 @@ def is_denied(node: Node, key: SigningKey) -> bool:
     return key in node.view.removed or key in node.blocked
 
 
-def refuse_missing_directory(file: Path) -> None:
+def refuse_missing_directory(
+    file: Path, remedy: str = "create the directory, or name another file"
+) -> None:
     if not file.parent.is_dir():
         problem = f"the directory {file.parent} does not exist"
-        raise Refused("directory-missing", problem, "create the directory, or name another file")
+        raise Refused("directory-missing", problem, remedy)
 
 
 def refuse_existing(host: Host, path: Path, remedy: str = "choose another file name") -> None:

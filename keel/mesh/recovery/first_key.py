@@ -4,19 +4,35 @@ Invariants:
 * (F1) A key file or a recipient that cannot be used is refused before the mesh is created.
 * `create` never replaces a recovery key. It only makes the key of a mesh that has none, so running
   it again completes a `create` that was interrupted between the mesh and the key.
+* (F2) Without an option, `create` makes a key only for a mesh that has never had a second member.
+  A key ends the members' votes, and operators also run `create` to install keel's units again.
 """
 
 from pathlib import Path
 
 from keel.errors import DiskTrouble, Refused
 from keel.mesh.etcd.backup import encryption
-from keel.mesh.membership.records import RecoveryKey
+from keel.mesh.membership.records import Admission, RecoveryKey
 from keel.mesh.node import removed, store
 from keel.mesh.recovery import key as recovery_key
 from keel.outcome import Plan, Planned
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import Secret
+
+_OTHER_FILE = "run `keel mesh create --recovery-key FILE` with the name of a new file"
+
+
+def default_file(host: Host) -> Path | None:
+    """Return the key's file for a `create` without an option, or None if it has no key to make or
+    to hand out (F2)."""
+    file, node = host.paths.first_recovery_key, store.load(host)
+    if node is None:
+        return file
+    if any(node.roster.bodies(Admission)):
+        return None
+    current = node.view.recovery_key
+    return file if current is None or _recipient_in(host, file) == current.recipient else None
 
 
 def plan(host: Host, file: Path | None, recipient: str | None) -> Plan:
@@ -31,6 +47,8 @@ def plan(host: Host, file: Path | None, recipient: str | None) -> Plan:
     if node.view.recovery_key is not None:
         _refuse_other_key(host, node.view.recovery_key, file, recipient)
         return Plan()
+    if file is not None and not recovery_key.has_header(host, node, file):
+        _refuse_unusable(host, file)
     steps = Plan()
     try:
         dry_run = replace(host, dry_run=True)
@@ -43,13 +61,7 @@ def plan(host: Host, file: Path | None, recipient: str | None) -> Plan:
 def _for_new_mesh(host: Host, file: Path | None, recipient: str | None) -> Plan:
     # The results of age's programs are discarded. The calls only show that the programs work (F1).
     if file is not None:
-        store.refuse_missing_directory(file)
-        remedy = (
-            "choose another file name. To use a key that you already have, give its public key"
-            " with --recovery-recipient instead"
-        )
-        store.refuse_existing(host, file, remedy)
-        _refuse_unwritable(host, file)
+        _refuse_unusable(host, file)
         encryption.new_age_identity(host)
     if recipient is not None:
         encryption.encrypt_secret(host, Secret(b"test"), recipient)
@@ -60,15 +72,26 @@ def _for_new_mesh(host: Host, file: Path | None, recipient: str | None) -> Plan:
     )
 
 
-def _refuse_unwritable(host: Host, file: Path) -> None:
+def _refuse_unusable(host: Host, file: Path) -> None:
+    elsewhere = f"{_OTHER_FILE} in another directory"
+    store.refuse_missing_directory(file, f"create the directory, or {elsewhere}")
+    remedy = (
+        f"{_OTHER_FILE}. To use a key that you already have, give its public key with"
+        " --recovery-recipient instead"
+    )
+    store.refuse_existing(host, file, remedy)
     try:
         host.files.require_writable(file)
     except DiskTrouble as error:
         raise Refused(
             "directory-unwritable",
             f"cannot write {error.summary()}",
-            f"name a file in another directory, or {error.remedy()}",
+            f"{elsewhere}, or {error.remedy()}",
         ) from error
+
+
+def _recipient_in(host: Host, file: Path) -> str | None:
+    return encryption.age_public_key(host, file) if file.is_file() else None
 
 
 def _refuse_other_key(
@@ -78,7 +101,7 @@ def _refuse_other_key(
     if file is not None:
         if not host.files.exists(file):
             return
-        recipient = encryption.age_public_key(host, file) if file.is_file() else None
+        recipient = _recipient_in(host, file)
     if recipient != current.recipient:
         raise Refused(
             "recovery-key-exists",

@@ -134,15 +134,19 @@ def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:
     if not host.files.exists(file):
         store.refuse_missing_directory(file)
         return None
-    header = _HEADER.format(mesh=node.mesh).encode()
-    is_own = file.is_file() and host.snapshots.head(file, len(header)) == header
-    recipient = encryption.age_public_key(host, file) if is_own else None
+    recipient = encryption.age_public_key(host, file) if has_header(host, node, file) else None
     current = node.view.recovery_key
     is_current = current is not None and current.recipient == recipient
     was_used = any(record.recipient == recipient for record in node.roster.bodies(RecoveryKey))
     if recipient is None or (was_used and not is_current):
         store.refuse_existing(host, file)
     return recipient
+
+
+def has_header(host: Host, node: Node, file: Path) -> bool:
+    """Whether keel has written the file as a key for this mesh."""
+    header = _HEADER.format(mesh=node.mesh).encode()
+    return file.is_file() and host.snapshots.head(file, len(header)) == header
 
 
 def _authorize(host: Host, node: Node, *, replace: bool, old_key: Path | None) -> Unlocked | None:
@@ -196,7 +200,9 @@ def _write_key(host: Host, node: Node, file: Path) -> str:
     public = _PUBLIC_KEY.search(identity.decode())
     if public is None:
         raise Internal("age-keygen printed no public key")
-    host.files.write(file, _HEADER.format(mesh=node.mesh).encode() + identity)
+    with store.locked(host):  # A second command may have written its key since the checks.
+        store.refuse_existing(host, file)
+        host.files.write(file, _HEADER.format(mesh=node.mesh).encode() + identity)
     return public[1]
 
 
