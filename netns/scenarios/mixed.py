@@ -1,11 +1,13 @@
 """A mesh of the previous release is upgraded member by member while a client writes. During the
 upgrade, members of both releases exchange rosters and maintain the cluster. A new node of each
 release joins through a member of the other release and copies its settings, and the two meet
-through a relay. No acknowledged write is lost. Afterwards the old recovery key is still valid, and
-opens a copy that the previous release encrypted."""
+through a relay. The first upgraded voter starts etcd beside two voters of the previous release,
+after a reboot and after a power cut of all three. No acknowledged write is lost. Afterwards the old
+recovery key is still valid, and opens a copy that the previous release encrypted."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -16,7 +18,7 @@ from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, Nat, names
 from netns.scenario import Report
 from netns.steps import bridges, etcdcluster, keptstate, mesh
-from netns.steps.releases import upgrade
+from netns.steps.releases import runs_previous, upgrade
 from netns.steps.tunnels import Tunnels
 from netns.steps.writer import Writer
 
@@ -42,6 +44,10 @@ def run(lab: Lab, report: Report) -> None:
     lab.exec(D, [*mesh.JOIN, "--no-etcd"], input=f"{token}\n", timeout=mesh.JOIN_SECONDS)
     writer = Writer(lab, B)
     upgrade(lab, report, C, E)
+    reboot_beside_previous(lab, report)
+    writer.judge(report, (A, B, C))
+    power_cut_beside_previous(lab, report)
+    writer = Writer(lab, B)
     join_through(lab, report, E, A)
     join_through(lab, report, F, C)
     Tunnels(lab, EVERYONE).expect_all_pairs(report, (E, F))
@@ -54,6 +60,37 @@ def run(lab: Lab, report: Report) -> None:
         keptstate.PREVIOUS.expect_keys(lab, report, name)
     writer.judge(report, VOTERS)
     keptstate.PREVIOUS.restore_copy(lab, report, C)
+
+
+def reboot_beside_previous(lab: Lab, report: Report) -> None:
+    """The client goes on writing, so c returns with a shorter log than the others."""
+    previous = [name for name in (A, B, C) if runs_previous(lab, name)]
+    report.expect(previous == [A, B], "a and b run the previous release, and c runs this release")
+    lab.exec(C, ["systemctl", "poweroff"], check=False)
+    lab.wait(lambda: not lab.running(C), PATIENCE_SECONDS, "c to shut down")
+    etcdcluster.wait_for_write(lab, A, "missed", "by c", PATIENCE_SECONDS)
+    boot(lab, report, "a reboot beside a and b", C)
+
+
+def power_cut_beside_previous(lab: Lab, report: Report) -> None:
+    before = etcdcluster.get_all(lab, A)
+    lab.kill(A, B, C)
+    boot(lab, report, "a power cut of a, b and c", A, B, C)
+    report.expect(etcdcluster.get_all(lab, C) == before, f"c still has all {len(before)} keys")
+
+
+def boot(lab: Lab, report: Report, event: str, *which: Name) -> None:
+    """Note the seconds from power-on until each member's etcd answers a linearizable read."""
+
+    def wait_for_read(name: Name) -> None:
+        etcdcluster.get(lab, name, "greeting")
+        took = time.monotonic() - begun
+        report.note(f"after {event}, etcd on {name} serves {took:.1f} s after power-on")
+
+    begun = time.monotonic()
+    lab.start(*which)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(wait_for_read, which))
 
 
 def apply_settings(lab: Lab) -> None:
