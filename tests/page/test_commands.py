@@ -42,16 +42,16 @@ def test_html_writes_the_page_and_still_prints_the_status(world, file):
     assert out.startswith("All is well.")
     assert "All is well.3 of 3 members up." in text_of(file.read_bytes())
     assert b'http-equiv="refresh"' not in file.read_bytes()
-    assert stat.S_IMODE(file.stat().st_mode) == 0o644
+    assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
 def test_html_replaces_an_earlier_page_and_keeps_its_mode(world, file):
-    file.touch(mode=0o600)
+    file.touch(mode=0o640)
     assert "All is well." in saved(world)
     lose(world, "c")
     assert typed(world, "a", f"mesh status --check --html {file}")[0] == Exit.DIFFERS
     assert "c is down" in text_of(file.read_bytes())
-    assert stat.S_IMODE(file.stat().st_mode) == 0o600
+    assert stat.S_IMODE(file.stat().st_mode) == 0o640
 
 
 def test_html_cannot_be_combined_with_watch(world, file):

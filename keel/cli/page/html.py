@@ -30,7 +30,7 @@ from keel.ports.page_server import Page
 SIGNATURE = b"<!doctype html>\n<!-- keel status page -->\n"
 """The beginning of every page. `write` replaces no other file."""
 MAX_FILE_BYTES = 16 << 20
-FILE_MODE = 0o644
+FILE_MODE = 0o600  # The page has the output of the checks.
 
 
 def status_page(
