@@ -74,6 +74,9 @@ class Vault:
                 self.reconnections.append((member, token))
             else:
                 self.tokens.append(token)
+        first_key = self._site.nodes[machine].host.paths.first_recovery_key
+        if line.startswith("mesh create") and first_key.exists() and first_key not in self.keys:
+            self.keys.append(first_key)
         root = self._site.nodes[machine].root
         files = {"recovery-key": self.keys, "export": self.exports, "--out": self.credentials}
         for option, kept in files.items():
