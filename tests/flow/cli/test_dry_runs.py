@@ -201,12 +201,13 @@ def test_cancelling_an_invite_on_the_only_member_notifies_no_member(fresh):
 
 
 def test_create_shows_its_steps(fresh):
+    """The dry run tries age-keygen, which is its only effect."""
     fresh.node("a", mode="cloud")
-    assert shown(fresh, "a", "mesh create") == [
-        ("make-keys", "this node"),
-        ("found-mesh", "genesis"),
-        ("raise", "interface"),
-    ]
+    before = disks(fresh)
+    steps = json.loads(typed(fresh, "a", "mesh create --dry-run --json")[1])["steps"]
+    actions = [step["action"] for step in steps]
+    assert actions == ["make-keys", "found-mesh", "raise", "write", "sign-recovery-key"]
+    assert (disks(fresh), done(fresh)) == (before, (0, 0, [["run age-keygen"]]))
 
 
 REDEEMS = ["first-contact", "redeem"]
