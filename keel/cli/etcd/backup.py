@@ -9,6 +9,7 @@ from keel.cli.command_types import Report, absolute, argument, changes, flag, re
 from keel.errors import Exit, LockHeld, taking_back
 from keel.mesh.etcd.backup import copies, daily, encryption, snapshots
 from keel.mesh.etcd.cluster import non_member
+from keel.mesh.etcd.ids import id_text
 from keel.mesh.node import sandbox, spec_file, store, tend_steps
 from keel.mesh.reconcile import tend
 from keel.ports import Host
@@ -18,6 +19,7 @@ _WITHOUT_LEADER = "etcd has no leader, so the snapshot may lack the cluster's ne
 _COPIED_BEFORE = "Nothing to do: the newest snapshot was already copied to every destination."
 _NEW_COPY_HINT = "hint: run `keel mesh etcd backup now` to take and copy a new snapshot"
 _ONLY_HERE = "no copy left this machine, because backup.copies in the spec has no destination"
+_BEFORE_JOIN = "is from before this node joined, and may have the data of another mesh"
 _NO_DESTINATION = "Nothing to do: backup.copies in the spec has no destination."
 
 
@@ -73,19 +75,27 @@ def now(host: Host, *, if_due: bool) -> Report:
 def list_snapshots(host: Host) -> Report:
     """List the snapshots of etcd's data on this node, newest first.
 
-    Each row shows the snapshot's path, time and size, etcd's revision at that time, and the number
-    of keys. A note follows for each snapshot that keel could not read when it was taken. Copies at
-    other destinations are not listed.
+    Each row shows the snapshot's path, time and size, the ID of its cluster, etcd's revision at
+    that time, and the number of keys. A note follows for each snapshot that keel could not read
+    when it was taken. Copies at other destinations are not listed.
+
+    A snapshot from before this node joined the mesh gets no row, because it may have the data of
+    another mesh. A note names its path.
     """
     rows = []
     problems = []
-    for snapshot in snapshots.stored(host):
+    stored = snapshots.stored(host)
+    earlier = [
+        str(snapshots.path(host, one.taken)) for one in snapshots.on_disk(host) if one not in stored
+    ]
+    for snapshot in stored:
         note = snapshots.load_note(host, snapshot.taken)
         rows.append(
             {
                 "path": str(snapshots.path(host, snapshot.taken)),
                 "time": codec.format_time(snapshot.taken),
                 "size_bytes": snapshot.size_bytes,
+                "cluster_id": id_text(note.cluster_id) if note else None,
                 "revision": note.revision if note else None,
                 "keys": note.keys if note else None,
             }
@@ -93,11 +103,15 @@ def list_snapshots(host: Host) -> Report:
         problems.append(note.problem if note else "")
     return report(
         "keel.snapshots/1",
-        render.table(("PATH", "TIME", "BYTES", "REVISION", "KEYS"), rows),
+        render.table(("PATH", "TIME", "BYTES", "CLUSTER", "REVISION", "KEYS"), rows),
         snapshots=[
             row | {"problem": problem or None} for row, problem in zip(rows, problems, strict=True)
         ],
-        notes=[f"keel cannot read a snapshot: {problem}" for problem in problems if problem],
+        before_join=earlier,
+        notes=[
+            *(f"keel cannot read a snapshot: {problem}" for problem in problems if problem),
+            *(f"{path} {_BEFORE_JOIN}" for path in earlier),
+        ],
     )
 
 

@@ -10,6 +10,8 @@ Invariants:
 * (S4) Nothing is pruned while etcd has a corruption alarm, because a new snapshot may be corrupt.
 * (S5) A file that the operator stores in the directory is never deleted, unless it has the name of
   a snapshot, of a snapshot's note or of one of keel's temporary files.
+* (S7) A snapshot from before this node joined is never offered or copied as one of this mesh. It
+  may be of another mesh, whose revisions and times say nothing about this mesh's data.
 * Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
 * (S6) Every new snapshot is read as a restore would read it, before it gets its final name. If only
   etcdutl can read the snapshot, it is kept with the problem in its note, and the cluster's last
@@ -42,7 +44,7 @@ from keel.ports import Deadline, Host, Pace
 from keel.ports.etcd import EtcdStatus
 from keel.record_types import StateRecord
 from keel.spec.model import Backup
-from keel.types import LOCALHOST, EtcdClusterId
+from keel.types import LOCALHOST, EtcdClusterId, SigningKey
 
 SAVE_SECONDS = 3600.0  # enough to copy etcd's largest database (8 GB) on a slow disk
 TAKE_BACK_SECONDS = 5.0
@@ -58,7 +60,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
     `keys` is the number of keys at the snapshot's revision, or None if they could not be counted.
     `without_leader` means that the snapshot may lack the newest writes. `problem` says why a
-    restore could not read the snapshot (S6).
+    restore could not read the snapshot (S6). `member` is the key that this node had (S7).
     """
 
     cluster_id: EtcdClusterId
@@ -67,10 +69,30 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
     etcd_version: str
     without_leader: bool = False
     problem: str = ""
+    member: SigningKey | None = None
 
 
 def stored(host: Host) -> tuple[Snapshot, ...]:
-    """The snapshots on this disk, newest first."""
+    """The snapshots that this node has taken as the member that it is now, newest first."""
+    return tuple(one for one in on_disk(host) if not _is_from_before_join(host, one.taken))
+
+
+def _is_from_before_join(host: Host, taken: datetime) -> bool:
+    """A node gets a new key with each join (S7). Without that key, the note's time decides."""
+    if not host.files.exists(host.paths.genesis):
+        return False
+    note = load_note(host, taken)
+    if note is not None and note.member is not None:
+        return note.member != store.own_key(host)
+    if note is not None and note.cluster_id == files.load_cluster(host).cluster_id:
+        return False
+    node = store.require(host)
+    admission = node.me.admission if node.me else node.view.former.get(node.key)
+    return taken < (admission or node.roster.founding.genesis).time
+
+
+def on_disk(host: Host) -> tuple[Snapshot, ...]:
+    """All snapshots on this disk, newest first."""
     host.files.require_mounted(host.paths.snapshots.parent)
     matches = map(NAME.fullmatch, sorted(host.files.names(host.paths.snapshots), reverse=True))
     times = []
@@ -84,7 +106,8 @@ def stored(host: Host) -> tuple[Snapshot, ...]:
 def newest(host: Host) -> datetime | None:
     """The time of the newest snapshot. Ignores snapshots that a wrong clock dated in the future."""
     limit = host.clock.now() + timedelta(minutes=1)  # _unused_time may add some seconds
-    return next((snapshot.taken for snapshot in stored(host) if snapshot.taken <= limit), None)
+    times = (snapshot.taken for snapshot in on_disk(host) if snapshot.taken <= limit)
+    return next((taken for taken in times if not _is_from_before_join(host, taken)), None)
 
 
 def path(host: Host, taken: datetime, kind: str = DATA) -> Path:
@@ -180,6 +203,7 @@ def _save(host: Host, status: EtcdStatus, deadline: Deadline) -> datetime:
         keys=etcd.count_keys(revision=revision, local=local).count,
         etcd_version=status.version,
         without_leader=local,
+        member=store.own_key(host),
         problem=_read_through(host, taken, deadline),
     )
     _commit(host, taken, note)
@@ -260,6 +284,7 @@ def adopt(
         revision=revision,
         keys=keys,
         etcd_version=host.machine.etcd_version() or "",
+        member=store.own_key(host) if host.files.exists(host.paths.genesis) else None,
         problem=_read_through(host, taken, Deadline.after(host.clock, SAVE_SECONDS)),
     )
     old = [one for one in stored(host) if path(host, one.taken).name not in protected(host)]
@@ -278,13 +303,13 @@ def _deletable(host: Host, status: EtcdStatus) -> tuple[Snapshot, ...]:
     """The snapshots that may be pruned (S2, S3, S4, S6), newest first."""
     if corrupt_members(status):
         return ()
-    notes = {old.taken: load_note(host, old.taken) for old in reversed(stored(host))}
+    notes = {old.taken: load_note(host, old.taken) for old in reversed(on_disk(host))}
     newest_of = {note.cluster_id: taken for taken, note in notes.items() if note}
     earlier = (taken for cluster, taken in newest_of.items() if cluster != status.cluster_id)
     readable = {note.cluster_id: t for t, note in notes.items() if note and not note.problem}
     last_readable = (taken for cluster, taken in readable.items() if taken != newest_of[cluster])
     kept = protected(host) | {path(host, taken).name for taken in (*earlier, *last_readable)}
-    return tuple(old for old in stored(host) if path(host, old.taken).name not in kept)
+    return tuple(old for old in on_disk(host) if path(host, old.taken).name not in kept)
 
 
 def protected(host: Host) -> frozenset[str]:
