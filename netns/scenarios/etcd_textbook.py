@@ -1,23 +1,29 @@
 """Restores a snapshot as etcd's manual describes, first on one member and then on all.
 
 `etcdutl snapshot restore` replaces the data directory. The guard must not start a second cluster.
-The scenario follows each remedy that the hint names.
+The scenario follows each remedy that the hint names. At last every member of the cluster is lost,
+and the commands of docs/recovery.md bring the data into a new cluster.
 """
 
 import base64
+import json
+import re
 from functools import partial
+from pathlib import Path
 
 from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster, mesh
+from netns.steps import etcdcluster, manual, mesh, replacing
 
 NAME = "etcd_textbook"
 LINK = "5ms,0ms,0%"
-JOINED = True
+MEMBERS = 6
 
-A, B, C = EVERYONE = names(3)
+A, B, C, D, E, F = names(6)
+EVERYONE = (A, B, C)
+MANUAL = Path(__file__).parents[2] / "docs/recovery.md"
 DATA, SNAPSHOT = "/var/lib/keel-etcd/data", "/root/snapshot.db"
 RESTORE = f"""\
 export $(grep -E '^ETCD_(NAME|INITIAL_)' /etc/etcd/keel/etcd.env)
@@ -33,6 +39,8 @@ DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
 
 
 def run(lab: Lab, report: Report) -> None:
+    mesh.join_all(lab, EVERYONE)
+    key = replacing.create_key(lab, A, report.note)
     etcdcluster.wait_for_write(lab, A, "key", "in the snapshot", PATIENCE_SECONDS)
     for name in EVERYONE:
         lab.exec(name, etcdcluster.TEND)
@@ -44,6 +52,7 @@ def run(lab: Lab, report: Report) -> None:
     member_is_replaced(lab, report)
     cluster_is_reset(lab, report)
     last_data_is_carried_over(lab, report)
+    new_cluster_is_formed(lab, report, key)
 
 
 def harmful_setting(lab: Lab, report: Report) -> None:
@@ -107,6 +116,37 @@ def last_data_is_carried_over(lab: Lab, report: Report) -> None:
     lab.exec(A, reset)
     etcdcluster.wait_for_voters(lab, (A, B))
     report.expect(etcdcluster.get(lab, B, "key") == "in no snapshot", "b has the last write of c")
+
+
+def new_cluster_is_formed(lab: Lab, report: Report, key: str) -> None:
+    """d joins after the signer's death, so it never runs etcd. e becomes a, and f becomes b."""
+    lab.exec(B, ["keel", "mesh", "etcd", "backup", "now"])
+    etcdcluster.wait_for_write(lab, B, "key", "the last write", PATIENCE_SECONDS)
+    lab.kill(A)
+    mesh.join(lab, D, mesh.invite(lab, B))
+    replacing.wait_for_copies(lab, (B, D))
+    lab.exec(B, ["keel", "mesh", "etcd", "reset", "--only-snapshot"])
+    listed = json.loads(lab.exec(B, ["keel", "mesh", "etcd", "backup", "list", "--json"]).stdout)
+    report.note(lab.exec(B, ["keel", "mesh", "etcd", "backup", "list"]).stdout)
+    chosen = max(listed["snapshots"], key=lambda row: row["revision"])
+    lab.put(E, SNAPSHOT, base64.b64decode(lab.exec(B, ["base64", chosen["path"]]).stdout))
+    lab.kill(B)
+
+    section = manual.read(MANUAL).partition("### No remaining member was in the cluster")[2]
+    text = section.partition("\n#")[0].replace("recovery.key", replacing.KEY_FILE)
+    lines = re.findall(r"`(keel [^`]+)`", text.replace("restore FILE", f"restore {SNAPSHOT}"))
+    replace, join, trust, form, restore = (line.split() for line in lines)
+    replacing.bring_key(lab, D, key)
+    printed = lab.exec(D, [*replace, "--yes"]).stdout
+    tokens = dict(line.split(": ") for line in printed.splitlines())
+    for name, machine in ((A, E), (B, F)):
+        lab.exec(machine, [*join, "--token-file", "-"], input=f"{tokens[name]}\n")
+    for name in (D, F):
+        lab.exec(name, trust)
+    lab.exec(E, form)
+    etcdcluster.wait_for_voters(lab, (D, E, F))
+    lab.exec(E, restore)
+    report.expect(etcdcluster.get(lab, D, "key") == "the last write", "d has the last write of b")
 
 
 def expect_refusal(lab: Lab, report: Report, name: Name, cause: str) -> None:
