@@ -143,11 +143,11 @@ def credentials(
 
 
 def _forgotten(state: State, name: str) -> list[str]:
-    if all(loss.signer != state.node.key for loss in lost_records.current(state)):
+    if state.authority is None or not lost_records.is_doubtful(state):
         return []
     return [
-        f"warning: {name} may have further valid certificates, which keel cannot revoke, because"
-        " this node has lost records of what it signed",
+        f"warning: {name} may have had further certificates, because the signer's list of"
+        " certificates may be incomplete",
         "hint: run `keel mesh etcd rotate-ca start --follow` to replace the root",
     ]
 

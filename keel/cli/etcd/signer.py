@@ -18,6 +18,7 @@ from keel.mesh.membership.records import Direction
 from keel.mesh.monitoring.observing import signer_view
 from keel.mesh.node import store
 from keel.mesh.recovery import signer_copy
+from keel.mesh.replace import own_key
 from keel.ports import Host
 from keel.record_types import fields_of
 from keel.remedy import Case, run, when
@@ -78,6 +79,9 @@ def signer(
     To take over the role of a dead signer without replacing its machine, run `keel mesh etcd signer
     replace --from PATH` on another member that runs etcd. The root certificate stays the same, and
     nothing restarts.
+
+    A signer that has lost the root's key gets the key back with the same command. On that signer,
+    PATH may also be the mesh's recovery key.
 
     Without --from, `replace` creates a new root certificate, and etcd restarts on one member at a
     time. The old signer must be removed first, and the other members must trust this node. The
@@ -171,8 +175,13 @@ def _move(host: Host, name: str) -> Report:
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
     ask = partial(prompt.read_passphrase, passphrase, twice=False)
     node = store.require(host)
+    ask_for_file = None if os.path.isdir(source) else ask
+    if own_key.is_lost(host, node):
+        own_key.regain(host, node, source, ask_for_file)
+        hint = f"keep {source} outside the mesh, and not on this node" if ask_for_file else ""
+        return _report_signer("this node", "This node has the root's key again.", hint)
     member = signer_member(State(host, node))
-    previous = signer_export.replace(host, node, source, None if os.path.isdir(source) else ask)
+    previous = signer_export.replace(host, node, source, ask_for_file)
     text = f"Made this node the signer instead of {previous}."
     if member is None:
         return _report_signer("this node", text)

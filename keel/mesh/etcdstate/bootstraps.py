@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from keel.errors import Internal
 from keel.record_types import StateRecord, public_record, replace
-from keel.types import EtcdClusterId, FormationId, Nonce, SigningKey
+from keel.types import EtcdClusterId, Fingerprint, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)
 BOOTSTRAP_SIZE = 3
@@ -56,7 +56,7 @@ class BootstrapAttempt:
 
 
 class LostRecords(Struct, frozen=True, kw_only=True):
-    """See keel.mesh.etcdstate.lost_records."""
+    """How keel 0.11 and earlier noted that the ledger may lack certificates of older roots."""
 
     signer: SigningKey  # the member that signed what the ledger lacks
     noticed: datetime
@@ -66,7 +66,8 @@ class BootstrapLog(StateRecord, frozen=True, kw_only=True):
     epoch: int = 0  # the epoch of the last cluster record that was signed
     formations: tuple[BootstrapAttempt, ...] = ()
     formed: FormationId | None = None  # the attempt that elected a leader
-    lost: tuple[LostRecords, ...] | None = None
+    doubted_roots: tuple[Fingerprint, ...] | None = None  # see keel.mesh.etcdstate.lost_records
+    lost: tuple[LostRecords, ...] | None = None  # only read
 
 
 def current_attempt(log: BootstrapLog, now: datetime) -> BootstrapAttempt | None:

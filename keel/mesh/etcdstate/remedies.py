@@ -2,8 +2,9 @@
 
 from collections.abc import Collection
 
+from keel.mesh.membership import commands
 from keel.mesh.node.snapshot import Node
-from keel.remedy import Case, Remedy, run, when
+from keel.remedy import Case, Place, Remedy, run, when
 from keel.types import SigningKey
 
 
@@ -22,6 +23,31 @@ def unblock_others(node: Node, *, but: Collection[SigningKey]) -> Remedy:
 def switch_off(name: str) -> str:
     """For a working member that must be replaced."""
     return f"switch {name} off, and keep its disk, which may have the newest writes"
+
+
+def regain_root_key(node: Node) -> str:
+    """For a signer that has lost the root's key. Another member may receive this text."""
+    key = "" if node.view.recovery_key is None else "the recovery key, "
+    return (
+        f"run `keel mesh etcd signer replace --from PATH` on {node.name}, where PATH is {key}an"
+        " export of the signer's keys, or a backup of /var/lib/keel/etcd"
+    )
+
+
+def without_root_key(node: Node) -> Remedy:
+    """Like `regain_root_key`, and the way out if no copy has the key."""
+    is_alone = len(node.view.members) == 1
+    return Remedy.of(
+        regain_root_key(node),
+        "the following steps are only for the case that no such copy has the root's key",
+        when(
+            Case.OLD_KEY,
+            [node.name],
+            run("keel mesh invite", "to add another member") if is_alone else "",
+            switch_off(node.name),
+            run(commands.replace(node.view, [node.key]), on=Place.ANOTHER),
+        ),
+    )
 
 
 def replace_root(signer_name: str, why: str) -> Remedy:

@@ -36,6 +36,15 @@ def lost(state: State) -> SigningKey | None:
     return next((key for key in keys if key in node.view.removed), None)
 
 
+def has_lost_key(state: State) -> bool:
+    """Whether this node is the signer, and needs the root's key from a copy."""
+    if verified_signer(state) != state.node.key or state.authority is not None:
+        return False
+    # The tend installs staged files, but only if there is a signing record.
+    is_staged = state.host.files.exists(state.host.paths.signer_state)
+    return state.signing_record is None or not is_staged
+
+
 def why_no_signer(state: State) -> str:
     """Return the reason why no member can be asked for a certificate."""
     removed = lost(state)

@@ -44,4 +44,4 @@ def _note_lost_records(host: Host, node: Node) -> None:
 
     with store.locked(host):
         if State(host, node).authority is not None:
-            lost_records.note(host, node.key)
+            lost_records.note(host)

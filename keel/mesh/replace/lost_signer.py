@@ -5,8 +5,6 @@ Invariants:
      machines need their certificates.
 (J2) A command that has nothing else to do succeeds only if the signer responds, or if the mesh
      never had a signer.
-(J3) A signer that has lost the root's key takes over from itself, like any other survivor. So it
-     accepts only the key of a root that the newest signing record trusts.
 """
 
 from collections.abc import Collection, Sequence
@@ -41,16 +39,6 @@ def is_taking_over(state: State) -> bool:
     if last_signer(state) != state.node.key:
         return False
     return state.authority is None or files.load_restored(state.host) is not None
-
-
-def has_lost_key(state: State) -> bool:
-    """Whether this node is the signer, and may get the root's key back from a copy (J3)."""
-    if verified_signer(state) != state.node.key or state.authority is not None:
-        return False
-    # The tend installs staged files, but only if there is a signing record.
-    return state.signing_record is None or not state.host.files.exists(
-        state.host.paths.signer_state
-    )
 
 
 def refuse_silent(state: State) -> None:

@@ -24,7 +24,7 @@ from keel.mesh.etcd.signer import (
 from keel.mesh.etcd.signer.state import SignerState
 from keel.mesh.etcdpki.ledger import valid_credentials
 from keel.mesh.etcdstate import Stage
-from keel.mesh.etcdstate.signer import signer_member, signer_of, verified_signer
+from keel.mesh.etcdstate.signer import has_lost_key, signer_member, signer_of, verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import invite_cancellation, inviter
 from keel.mesh.membership import record_builder
@@ -277,7 +277,9 @@ def _lost_credentials(host: Host, found: Survey) -> tuple[tuple[str, str], ...]:
     signer = signer_member(_state(host, found.node))
     issued: list[tuple[SigningKey, str | None]] = []
     if found.signer_files is not None:
-        ledger = signer_state.ledger_of(host, found.signer_files)
+        copied = found.signer_files
+        merged = signer_state.with_own_ledger(host, copied) if found.regains_key else copied
+        ledger = signer_state.ledger_of(host, merged)
         issued += (
             (line.ed25519, line.name) for line in valid_credentials(ledger, host.clock.now())
         )
@@ -345,7 +347,7 @@ def _signer_name(state: State) -> str:
 def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
     """If the signer is dead, get its files, and check that this node can sign with them."""
     state = _state(host, found.node)
-    if lost_signer.has_lost_key(state):
+    if has_lost_key(state):
         return _find_own_files(state, found, order)
     if not _signer_is_dead(state, found):
         return found
@@ -394,7 +396,11 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
 
 
 def _find_own_files(state: State, found: Survey, order: Order) -> Survey:
-    """This signer has lost the root's key, for example in a restore. Open a copy of its files."""
+    """This signer has lost the root's key, for example in a restore. Open a copy of its files.
+
+    The signer takes over from itself, like any other survivor. So it accepts only the key of a root
+    that the newest signing record trusts.
+    """
     host, node = state.host, found.node
     if order.read_export is not None:
         copied = order.read_export()
@@ -408,8 +414,7 @@ def _find_own_files(state: State, found: Survey, order: Order) -> Survey:
         return found
     takeover.check_behind(state, found.retry.command(), may_make_root=False)
     _refuse_too_few(found)
-    signer_files = signer_state.with_own_ledger(host, copied)
-    return replace(found, signer_files=signer_files, regains_key=True)
+    return replace(found, signer_files=copied, regains_key=True)
 
 
 def _refuse_too_few(found: Survey) -> None:

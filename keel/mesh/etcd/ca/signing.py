@@ -38,6 +38,7 @@ from keel.mesh.etcdpki.ledger import (
     owner_of,
 )
 from keel.mesh.etcdstate import files, signer
+from keel.mesh.etcdstate.remedies import regain_root_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import claimed_members
@@ -81,9 +82,14 @@ def key_missing(node: Node, number: int) -> Refused:
     return Refused(
         rule_names.SIGNER_KEY_MISSING,
         f"{node.name} is the signer, but does not have the key of root g{number}",
+        _get_key(node),
+    )
+
+
+def _get_key(node: Node) -> str:
+    return (
         f"if the signer was just moved, run `keel mesh etcd signer move {node.name}` again on the"
-        f" previous signer. Otherwise restore /var/lib/keel/etcd/roots on {node.name} from a"
-        " backup",
+        f" previous signer. Otherwise {regain_root_key(node)}"
     )
 
 
@@ -123,7 +129,10 @@ def not_signing(state: State) -> Refused:
         return Refused(rule_names.NOT_THE_SIGNER, f"{name} is not the signer", remedy)
     if member.key == state.node.key:
         text = f"{name} is the signer, but the root's key is not installed there"
-        return Refused(rule_names.NOT_THE_SIGNER, text, f"run `keel mesh etcd tend` on {name}")
+        remedy = f"run `keel mesh etcd tend` on {name}"
+        if signer.has_lost_key(state):
+            remedy = _get_key(state.node)
+        return Refused(rule_names.NOT_THE_SIGNER, text, remedy)
     text = f"{member.display} is the signer, not {name}"
     return Refused(rule_names.NOT_THE_SIGNER, text, f"run this command on {member.display}")
 

@@ -54,7 +54,7 @@ def _has_old_state(host: Host, node: Node | None, remembered: int = 0) -> bool:
 def _note_lost_records(host: Host, node: Node) -> None:
     """Record that a restored signer's ledger may lack certificates. The caller holds the lock."""
     if _has_old_state(host, node) and State(host, node).authority is not None:
-        lost_records.note(host, node.key)
+        lost_records.note(host)
 
 
 def _has_old_data(host: Host) -> bool:

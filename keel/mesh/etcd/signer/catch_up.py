@@ -77,7 +77,6 @@ def catch_up(state: State, *, unless_copy: bool = False) -> StepResult:
     may be a copy of a running signer waits instead.
     """
     host, node = state.host, state.node
-    lost_records.correct_dates(state)
     if not _is_behind(state):
         _report_unproven(host, node)
         return nothing("the signer's records are up to date")
@@ -164,7 +163,7 @@ def _is_behind(state: State) -> bool:
     granted = {line.serial for line in state.ledger.lines}
     if own is not None and certs.serial_of(own[1].certificate) not in granted:
         with store.locked(host):
-            lost_records.note(host, state.node.key)
+            lost_records.note(host)
             stale_signer.suspend_signing(host)
         return True
     if host.files.exists(host.paths.signer_compared):
@@ -229,7 +228,7 @@ def _report_unproven(host: Host, node: Node) -> None:
 
 def _rejoin_after_restore(host: Host, node: Node, claimants: Iterable[Member]) -> list[Remedy]:
     """A restored signer may have lost the root that signed what these members report."""
-    if not any(lost_records.current(State(host, node))):
+    if not lost_records.is_doubtful(State(host, node)):
         return []
     return [
         when(

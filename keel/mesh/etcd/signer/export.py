@@ -40,7 +40,7 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
-from keel.mesh.etcdstate.remedies import trust_signer, unblock_others
+from keel.mesh.etcdstate.remedies import trust_signer, unblock_others, without_root_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
@@ -138,7 +138,9 @@ def take_over(host: Host, state: signer_state.SignerState) -> None:
         skip = signer_record.SKIPPED_EPOCHS
         raw = signer_record.draft_takeover(host, current.node, state, skip=skip)
         now = host.clock.now()
-        previous = signer.verified_signer(current) or state.signer
+        previous = signer.verified_signer(succession.up_to_date(current))
+        state = signer_state.for_takeover(current, state, is_own=previous == current.node.key)
+        previous = previous or state.signer
         restored = Restored(since=now, heard=(previous,))  # Do not wait for the old signer.
         host.save(host.paths.signer_restored, restored)
         host.save(host.paths.signer_state, structs.replace(state, time=now))
@@ -164,6 +166,9 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
             "this node cannot become the signer, because it does not run etcd",
             "run this command on a member that runs etcd",
         )
+    if signer.has_lost_key(state):
+        problem = "this node is already the signer, but does not have the root's key"
+        raise Refused(rule_names.SIGNER_KEY_MISSING, problem, without_root_key(node))
     if key == node.key:
         raise Refused("signer-here", "this node is already the signer", "no action is needed")
     member = node.view.by_key(key)
@@ -179,7 +184,7 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
 def _refuse_responding(state: State, member: Member) -> NoReturn:
     """Suggest a move only if the member is still the signer. It may have handed over its keys."""
     answers = health_probe.probe(state, (member,))
-    _refuse_outdated(state, answers)
+    refuse_outdated(state, answers, signer.signer_epoch(State(state.host)))
     name = member.display
     move = run(f"keel mesh etcd signer move {state.node.name}", on=name)
     sync = Remedy.of(run("keel mesh sync", on=name), run("keel mesh sync"), "then try again")
@@ -187,9 +192,8 @@ def _refuse_responding(state: State, member: Member) -> NoReturn:
     raise Refused("signer-answers", text, move if answers else sync)
 
 
-def _refuse_outdated(state: State, answers: health_probe.Answers) -> None:
-    """Refuse if a member follows a newer signing record than this node."""
-    epoch = signer.signer_epoch(State(state.host))
+def refuse_outdated(state: State, answers: health_probe.Answers, epoch: int) -> None:
+    """Refuse if a member follows a newer signing record than this node, which is at `epoch`."""
     if newer := [member.display for member in answers if answers[member].holder_epoch > epoch]:
         claimant = succession.claimant(state)
         fetch = Remedy.of(run("keel mesh sync"), run("keel mesh etcd tend", "to apply that change"))
@@ -291,7 +295,7 @@ def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> health_pro
     name = node.name_of(previous)
     others = [member for member in health_probe.capable_others(node) if member.key != previous]
     answers = health_probe.probe(state, others)
-    _refuse_outdated(state, answers)
+    refuse_outdated(state, answers, signer.signer_epoch(State(state.host)))
     offline = [member for member in others if member not in answers]
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:
@@ -349,6 +353,14 @@ def _way_to_new_root(
         when(Case.LOST, [name], *steps, run("keel mesh etcd signer replace", "again")),
         "with a copy of the keys, use `--from PATH` instead",
     )
+
+
+def is_export(file: Path) -> bool:
+    """A pipe is not opened, because it can be read only once. It counts as an export."""
+    with suppress(UnreadableFile):
+        if file.is_file():
+            return MAGIC in read_file(file, max_bytes=signer_state.MAX_BYTES).replace(b"\0", b"")
+    return True
 
 
 def read_export(file: Path) -> Encrypted:

@@ -227,7 +227,7 @@ def _outrank_rivals(host: Host) -> StepResult:
     with store.locked_node(host) as node:
         authority, record = signing.require_signer(host), files.load_signing_record(host)
         if record and (epochs := _rival_epochs(node, record)):
-            lost_records.note(host, node.key)  # The ledger lacks what was signed under a rival.
+            lost_records.note(host)  # The ledger lacks what was signed under a rival.
             raw = draft(
                 host,
                 node,

@@ -8,23 +8,28 @@ Invariants:
   next pass repeats an interrupted installation.
 * A staged file can only have one of the signer's file names, so it cannot overwrite other state.
 * (K3) Staged keys are removed after an hour if no signing record names this node.
+* (K4) After a takeover the ledger is doubtful (keel.mesh.etcdstate.lost_records), unless the files
+  match the newest copy for the recovery key. A signer that gets its own key back keeps the lines
+  of its ledger, and its doubt.
 """
 
 import hashlib
 import re
+from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
 
 from msgspec import Struct, structs
 
 from keel import codec, rule_names
-from keel.errors import PkiRejected, Refused
+from keel.errors import PkiRejected, Refused, StateCorrupt
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Ledger, read_ledger, readable_lines
 from keel.mesh.etcdstate import files, lost_records
+from keel.mesh.etcdstate.bootstraps import BootstrapLog
+from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SignerCopy
-from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.types import MeshId, RecordHash, Secret, SigningKey
@@ -91,8 +96,7 @@ def authority_of(state: SignerState, generation: int) -> certs.Authority | None:
 
 
 def ledger_of(host: Host, state: SignerState) -> Ledger:
-    data = {file.name: file.data for file in state.files}
-    return read_ledger(host.paths.ledger, data.get(host.paths.ledger.name))
+    return read_ledger(host.paths.ledger, _content(state, host.paths.ledger))
 
 
 def with_own_ledger(host: Host, state: SignerState) -> SignerState:
@@ -100,12 +104,43 @@ def with_own_ledger(host: Host, state: SignerState) -> SignerState:
 
     Those certificates could otherwise never be revoked.
     """
-    name = host.paths.ledger.name
-    others = tuple(file for file in state.files if file.name != name)
-    copied = b"".join(file.data for file in state.files if file.name == name)
-    own = host.files.read(host.paths.ledger, max_bytes=files.MAX_LEDGER_BYTES) or b""
-    lines = dict.fromkeys((readable_lines(copied) + readable_lines(own)).splitlines(keepends=True))
-    return structs.replace(state, files=(SignerFile(name=name, data=b"".join(lines)), *others))
+    ledger = host.paths.ledger
+    both = readable_lines(_content(state, ledger) or b"") + readable_lines(_own_ledger(host))
+    return _with_file(state, ledger, b"".join(dict.fromkeys(both.splitlines(keepends=True))))
+
+
+def for_takeover(current: State, state: SignerState, *, is_own: bool) -> SignerState:
+    """Return the files to stage, if no signer has handed them over (K4).
+
+    `is_own` says that this node is already the signer, and has only lost the root's key.
+    """
+    host, path = current.host, current.host.paths.bootstrap_log
+    copies = current.node.roster.bodies(SignerCopy)
+    newest = max(copies, key=lambda copy: (copy.time, copy.counter), default=None)
+    is_doubtful = newest is None or newest.content != digest(state)
+    if is_own:
+        own = _own_ledger(host)
+        is_doubtful |= lost_records.is_doubtful(current) or readable_lines(own) != own
+        state = with_own_ledger(host, state)
+    if not is_doubtful:
+        return state
+    log = BootstrapLog()
+    with suppress(StateCorrupt):  # The catch-up rebuilds the log.
+        log = codec.read_state(BootstrapLog, path, _content(state, path)) or log
+    return _with_file(state, path, codec.dumps(lost_records.with_doubt(current, log)))
+
+
+def _own_ledger(host: Host) -> bytes:
+    return host.files.read(host.paths.ledger, max_bytes=files.MAX_LEDGER_BYTES) or b""
+
+
+def _content(state: SignerState, log: Path) -> bytes | None:
+    return next((file.data for file in state.files if file.name == log.name), None)
+
+
+def _with_file(state: SignerState, log: Path, data: bytes) -> SignerState:
+    others = (file for file in state.files if file.name != log.name)
+    return structs.replace(state, files=(SignerFile(name=log.name, data=data), *others))
 
 
 def authorities(state: SignerState) -> tuple[certs.Authority, ...]:
@@ -126,16 +161,7 @@ def install(host: Host) -> None:
         target = host.paths.etcd / file.name
         host.files.make_dir(target.parent)
         host.files.write(target, file.data)
-    _note_outdated(host, state)
     host.files.remove(host.paths.signer_state)
-
-
-def _note_outdated(host: Host, state: SignerState) -> None:
-    """Files that no signer handed over must match the newest copy for the recovery key, if any."""
-    restored, copies = files.load_restored(host), store.require(host).roster.bodies(SignerCopy)
-    newest = max(copies, key=lambda copy: (copy.time, copy.counter), default=None)
-    if restored and restored.giver is None and newest and newest.content != digest(state):
-        lost_records.note(host, newest.ed25519)
 
 
 def discard_expired(host: Host) -> None:

@@ -87,7 +87,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     """A member that acts as the signer, while this node cannot verify that it was replaced."""
     root_unexported: bool = False
     removed_root_holders: tuple[str, ...] = ()
-    signers_with_lost_ledger: tuple[str, ...] = ()
+    is_ledger_doubtful: bool = False
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()

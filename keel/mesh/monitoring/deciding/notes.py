@@ -10,7 +10,7 @@ from itertools import combinations
 from keel.mesh.etcdstate import remedies
 from keel.mesh.membership.members import call_old, join_names
 from keel.mesh.monitoring.deciding import etcd_space, missing_settings, site_status
-from keel.mesh.monitoring.deciding.etcd_report import EtcdReport
+from keel.mesh.monitoring.deciding.etcd_report import EtcdReport, Role
 from keel.mesh.monitoring.deciding.liveness import Liveness
 from keel.mesh.monitoring.deciding.mesh_report import THEFT_REMEMBERED, MeshReport, fault_tolerance
 from keel.mesh.monitoring.deciding.verdict import EtcdState, overview
@@ -61,10 +61,12 @@ def _exposed_root(etcd: EtcdReport) -> Iterator[Problem]:
 
 
 def _incomplete_revocation(etcd: EtcdReport) -> Iterator[Problem]:
-    names = join_names(set(etcd.signers_with_lost_ledger))
-    if not names or etcd.signer is None or etcd.rotation is not None:
+    if not etcd.is_ledger_doubtful or etcd.signer is None or etcd.rotation is not None:
         return
-    yield with_remedy(note(Code.REVOCATION_INCOMPLETE, detail=names), _rotate(etcd, etcd.signer))
+    remedy = _rotate(etcd, etcd.signer)
+    if etcd.signer_key and etcd.roles.get(etcd.signer_key) is Role.NONE:  # It cannot rotate.
+        remedy = remedies.replace_root(etcd.signer, "to replace the root")
+    yield with_remedy(note(Code.REVOCATION_INCOMPLETE), remedy)
 
 
 def _rotate(etcd: EtcdReport, signer: str) -> Remedy:

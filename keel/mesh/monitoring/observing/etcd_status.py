@@ -185,7 +185,7 @@ def _collect(
         unverified_successor=_unverified_successor(state),
         root_unexported=stage is Stage.FORMED and signer_export.is_overdue(state),
         removed_root_holders=recovery_status.removed_root_holders(state),
-        signers_with_lost_ledger=recovery_status.signers_with_lost_ledger(state),
+        is_ledger_doubtful=recovery_status.is_ledger_doubtful(state),
         rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,

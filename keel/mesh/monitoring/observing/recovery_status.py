@@ -1,6 +1,6 @@
 """Finds out whether the recovery key would work on this node.
 
-It also finds the removed members that may still have a root's key or a valid certificate.
+It also finds the reasons for a new root: a removed member with a root's key, or a doubtful ledger.
 """
 
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from keel.errors import ProcFailed
 from keel.mesh.etcd.rotation import root_copy
 from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
-from keel.mesh.etcdpki import INTERMEDIATE_LIFE, bundle, certs
+from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import exposed_root, lost_records
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
@@ -132,43 +132,21 @@ def removed_root_holders(state: State) -> tuple[str, ...]:
     return exposed_root.holders(state, recent)
 
 
-def signers_with_lost_ledger(state: State) -> tuple[str, ...]:
-    """Return the members that may have signed certificates which a revocation has missed."""
-    node = state.node
-    noted = (
-        node.name_of(loss.signer)
-        for loss in lost_records.current(state)
-        if lost_records.affects_revocation(state, loss)
-        # The signer's files were restored from a backup. A member that joined after that backup
-        # is not in the ledger, so only the roster shows its removal.
-        or any(was_removed_after(node, key, loss.noticed) for key in node.view.removed)
-    )
-    return (*noted, *_replaced_signers(state))
+def is_ledger_doubtful(state: State) -> bool:
+    """Whether the signer's ledger may lack certificates of a root that is still trusted.
 
-
-def _replaced_signers(state: State) -> tuple[str, ...]:
-    """Return the former signers whose last certificates for removed members may still be valid.
-
-    The file from `keel mesh etcd signer export` lacks the certificates that were signed later, and
-    a dead member cannot report its own. Nobody knows the serials of those certificates, so they
-    stay valid until they expire or the root is replaced.
-
-    The copy that a signer encrypts to the recovery key is at most seconds out of date. A signer
-    that made such copies is therefore returned only if the ledger has a gap.
+    The signer has a note of that. A takeover also shows in the roster, where every member sees it:
+    an export lacks the certificates that were signed later. The copy for the recovery key is at
+    most seconds out of date, so a signer that made such copies counts only if the ledger has a gap.
     """
-    node, now = state.node, state.host.clock.now()
-    copied = {copy.ed25519 for copy in node.roster.bodies(SignerCopy)}
-    return tuple(
-        node.name_of(former)
-        for former, takeover in _takeovers(state)
-        if (former not in copied or _has_gap(state, former, takeover))
-        and now - takeover.time < INTERMEDIATE_LIFE
+    if state.authority is not None and lost_records.is_doubtful(state):
+        return True
+    copied = {copy.ed25519 for copy in state.node.roster.bodies(SignerCopy)}
+    return any(
+        (former not in copied or _has_gap(state, former, takeover))
         and any(certs.der(root) in takeover.roots for root in state.roots)
         and exposed_root.had_key(state, former)
-        and any(
-            key == former or was_removed_after(node, key, takeover.time)
-            for key in node.view.removed
-        )
+        for former, takeover in _takeovers(state)
     )
 
 

@@ -21,8 +21,8 @@ ENTRIES: Mapping[Code, Entry] = {
         "{subject} was removed, and had the key of etcd's root certificate"
     ),
     Code.REVOCATION_INCOMPLETE: advice(
-        "removed members or revoked programs may have valid certificates that {detail} signed after"
-        " the signer's keys were copied, and keel cannot revoke those"
+        "the signer's list of certificates may be incomplete since a restore, a copy or a takeover."
+        " A certificate that is not in that list stays valid after a removal"
     ),
     Code.PATH_RELAYED: advice(
         "the paths limit the fault tolerance: {detail}",

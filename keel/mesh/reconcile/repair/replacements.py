@@ -68,7 +68,7 @@ def _pause_signing(host: Host, _damage: StateCorrupt) -> None:
 
 def _whole_lines(host: Host, damage: StateCorrupt) -> bytes:
     _pause_signing(host, damage)
-    lost_records.note(host, store.require(host).key)
+    lost_records.note(host)
     return ledger.readable_lines(set_aside.readable(host, damage.path) or b"")
 
 

@@ -107,7 +107,7 @@ def test_revoke_covers_the_certificates_that_the_signer_has_forgotten(with_key, 
     status, out, _ = typed(with_key, "c", "mesh etcd credentials app --revoke")
     assert (status, out) == (0, "Revoked the certificates of app.")
     assert still_valid(with_key, "c", signer) == 0
-    assert (ADVICE in advised(with_key, signer)) == (come_back is replace)  # It has removed a.
+    assert ADVICE in advised(with_key, signer)
 
 
 def test_revoke_covers_every_export_of_a_name(world):
@@ -131,7 +131,6 @@ def test_a_member_forgets_a_certificate_that_has_expired(world):
 def test_revoke_on_the_restored_machine_advises_a_new_root(world):
     """This machine has forgotten the certificates as the signer, and as the program's member."""
     restore_disk(world)
-    assert ADVICE not in advised(world, "a")
     status, _, notes = typed(world, "a", "mesh etcd credentials app --revoke")
     assert status == 0
     assert still_valid(world, "a", "a") > 0

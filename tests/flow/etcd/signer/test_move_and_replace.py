@@ -602,17 +602,17 @@ def advised(world, name):
 
 
 @pytest.mark.lives
-def test_a_removal_after_a_takeover_calls_for_a_new_root_until_the_certificates_expire(world):
+def test_a_takeover_with_an_export_calls_for_a_new_root_on_every_member(world):
     file = export(world)
     gone(world)
     replace(world, "b", file)
     rounds(world, "bc", 3)
-    assert "revocation-incomplete" not in advised(world, "b")
     for name in "bc":
-        assert typed(world, name, "mesh remove a --lost --confirm a")[0] == 0
-    assert "revocation-incomplete" in advised(world, "c")
-    world.net.clock.leap(366 * 86400)
-    assert "revocation-incomplete" not in advised(world, "c")
+        assert "revocation-incomplete" in advised(world, name)
+    assert typed(world, "b", "mesh etcd replace-ca-now --confirm b")[0] == 0
+    rounds(world, "bc", 3)
+    for name in "bc":
+        assert "revocation-incomplete" not in advised(world, name)
 
 
 @pytest.mark.lives
