@@ -238,7 +238,7 @@ def _order(host: Host, node: Node, request: Request, in_snapshot: Declared) -> O
 
 def _problem(host: Host, *files: Path) -> str:
     """Why keel cannot read one of these snapshots of its own, or "" if it can read all of them."""
-    times = (one.taken for one in snapshots.stored(host))
+    times = (one.taken for one in snapshots.on_disk(host))
     problems = (snapshots.problem_of(host, t) for t in times if snapshots.path(host, t) in files)
     return next(filter(None, problems), "")
 

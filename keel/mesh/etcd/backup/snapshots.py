@@ -10,12 +10,12 @@ Invariants:
 * (S4) Nothing is pruned while etcd has a corruption alarm, because a new snapshot may be corrupt.
 * (S5) A file that the operator stores in the directory is never deleted, unless it has the name of
   a snapshot, of a snapshot's note or of one of keel's temporary files.
-* (S7) A snapshot from before this node joined is never offered or copied as one of this mesh. It
-  may be of another mesh, whose revisions and times say nothing about this mesh's data.
 * Snapshots have a separate lock, so a slow snapshot does not block keel's other work.
 * (S6) Every new snapshot is read as a restore would read it, before it gets its final name. If only
   etcdutl can read the snapshot, it is kept with the problem in its note, and the cluster's last
   readable snapshot is not deleted.
+* (S7) A snapshot from before this node joined is never offered or copied as one of this mesh. It
+  may be of another mesh, whose revisions and times say nothing about this mesh's data.
 
 Before it takes the new snapshot, `take` deletes only as many old snapshots as the disk space
 requires. It applies backup.keep and backup.limit_mb after the new snapshot has its final name.
@@ -32,7 +32,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from keel import rule_names
-from keel.errors import DiskTrouble, EtcdError, ProcFailed, Refused
+from keel.errors import DiskTrouble, EtcdError, ProcFailed, Refused, StateCorrupt
 from keel.mesh.etcd.backup import retention
 from keel.mesh.etcd.backup.retention import Snapshot
 from keel.mesh.etcd.errors import DISABLE_USERS, Cause, cause_of, corrupt_members
@@ -73,22 +73,28 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
 
 def stored(host: Host) -> tuple[Snapshot, ...]:
-    """The snapshots that this node has taken as the member that it is now, newest first."""
+    """The snapshots of this mesh (S7), newest first."""
     return tuple(one for one in on_disk(host) if not _is_from_before_join(host, one.taken))
 
 
 def _is_from_before_join(host: Host, taken: datetime) -> bool:
-    """A node gets a new key with each join (S7). Without that key, the note's time decides."""
+    """A node gets a new key with each join (S7). If the note has no key, the time decides.
+
+    A snapshot of the present cluster is of this mesh in any case. Damaged state hides no snapshot.
+    """
     if not host.files.exists(host.paths.genesis):
         return False
     note = load_note(host, taken)
-    if note is not None and note.member is not None:
-        return note.member != store.own_key(host)
-    if note is not None and note.cluster_id == files.load_cluster(host).cluster_id:
-        return False
-    node = store.require(host)
-    admission = node.me.admission if node.me else node.view.former.get(node.key)
-    return taken < (admission or node.roster.founding.genesis).time
+    with contextlib.suppress(StateCorrupt):
+        if note is not None and note.cluster_id == files.load_cluster(host).cluster_id:
+            return False
+    with contextlib.suppress(StateCorrupt):
+        if note is not None and note.member is not None:
+            return note.member != store.own_key(host)
+        node = store.require(host)
+        admission = node.me.admission if node.me else node.view.former.get(node.key)
+        return taken < (admission or node.roster.founding.genesis).time
+    return False
 
 
 def on_disk(host: Host) -> tuple[Snapshot, ...]:

@@ -5,6 +5,9 @@ import json
 import pytest
 
 from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.ids import id_text
+from keel.mesh.etcdstate.files import load_cluster
+from keel.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import far_from
@@ -58,12 +61,33 @@ def test_a_clock_that_was_ahead_does_not_hide_the_origin(world):
 
 
 def test_a_row_names_its_cluster(world):
-    cluster = document(world, "a", "mesh etcd status")[1]["cluster_id"]
+    cluster = id_text(load_cluster(world.host("a")).cluster_id)
     assert {row["cluster_id"] for row in document(world, "a", LIST)[1]["snapshots"]} == {cluster}
     assert cluster in run(world, "a", LIST)
 
 
 def test_the_old_data_is_not_copied_under_the_name_of_the_new_mesh(world, tmp_path_factory):
-    far_from(world, "c", tmp_path_factory.mktemp("far"))
+    far = far_from(world, "c", tmp_path_factory.mktemp("far"))
+    spec = world.host("c").paths.spec
+    spec.write_text(f"{spec.read_text()}\nbackup: {{copies: [{far.spec}]}}\n")
     status, error = document(world, "c", "mesh etcd backup copy")
     assert (status, error["rule"]) == (3, "snapshot-none")
+    assert far.files() == {}
+
+
+def test_a_snapshot_of_the_present_cluster_counts_whichever_member_took_it(world):
+    """A server that has joined the same mesh again has a new key."""
+    host = world.host("a")
+    for one in snapshots.on_disk(host):
+        note = replace(snapshots.load_note(host, one.taken), member=world.loaded("b").key)
+        host.save(snapshots.path(host, one.taken, snapshots.NOTE), note)
+    assert [row["path"] for row in document(world, "a", LIST)[1]["snapshots"]] == files(world, "a")
+
+
+@pytest.mark.parametrize("is_earlier_release", [False, True])
+@pytest.mark.parametrize("name", ["etcd_cluster", "signing_key", "genesis"])
+def test_damaged_state_hides_no_snapshot(world, name, is_earlier_release):
+    if is_earlier_release:
+        as_earlier_release(world, "a")
+    getattr(world.host("a").paths, name).write_text("{")
+    assert [row["path"] for row in document(world, "a", LIST)[1]["snapshots"]] == files(world, "a")
