@@ -27,6 +27,7 @@ PLACEHOLDERS = {
     "--out DIR": "--out {new}",
     "--acknowledge FINGERPRINT": "--acknowledge {fingerprint}",
     "--from PATH": "--from {export} --passphrase-file {passphrase}",
+    "--from FILE": "--from {key}",
     " --follow": "",
 }
 ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")

@@ -92,10 +92,13 @@ def test_each_refusal_names_the_command_that_brings_the_key_back(world, line):
     assert State(world.host("a")).authority is not None
 
 
-def test_the_tend_names_that_command_too(world):
+def test_the_status_names_only_that_command(world):
     lose_root_key(world)
-    error = document(world, "a", "mesh etcd tend")[1]
-    assert f"{REGAIN} PATH" in str(error)
+    world.tend("a")
+    warnings = status_json(world.host("a"))["warnings"]
+    (hinted,) = {step["command"] for one in warnings for step in one["next"]}
+    run(world, "a", hinted.removeprefix("keel ").replace("FILE", str(key(world))))
+    assert State(world.host("a")).authority is not None
 
 
 def test_a_revocation_from_the_signers_own_ledger_needs_no_new_root(world):

@@ -31,6 +31,7 @@ from keel.types import SigningKey
 
 RECOVER = "keel mesh etcd recover"
 RESET = "keel mesh etcd reset"
+REGAIN_KEY = "keel mesh etcd signer replace --from FILE"
 NEED_SETTLED_NETWORK = (RECOVER, RESET, "keel mesh replace", "keel mesh remove", "keel mesh join")
 """These commands are refused while a network change is pending."""
 START_VOTERS = (
@@ -176,11 +177,14 @@ def replace_signer(seen: Situation) -> Remedy:
 
 
 def restore_root_key(seen: Situation) -> Remedy:
-    """Every repair of etcd needs the signer, and only a replacement opens a copy of its files."""
+    """Every repair of etcd needs the signer, so the signer gets its key back first."""
+    on_last_survivor = _replace_on_last_survivor(seen)
+    if seen.node.view.recovery_key and not seen.down() and not on_last_survivor:
+        return run(REGAIN_KEY, "with the mesh's recovery key as FILE")
     return Remedy.of(
         "if the signer was just moved, repeat that command on the previous signer",
-        "otherwise restore /var/lib/keel/etcd/roots from the newest backup",
-        _replace_on_last_survivor(seen) or replace_if_keys_are_old(seen),
+        f"otherwise {remedies.regain_root_key(seen.node)}",
+        on_last_survivor or replace_if_keys_are_old(seen),
     )
 
 

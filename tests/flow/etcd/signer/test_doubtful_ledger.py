@@ -3,6 +3,8 @@
 import json
 import shutil
 
+import pytest
+
 from keel import codec
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.signer.move_and_replace_kit import gone, move, rounds
@@ -32,9 +34,13 @@ def doubtful(scratch):
     return world
 
 
-def test_the_advice_needs_no_removal_and_ends_with_the_root(doubtful):
+def test_the_advice_needs_no_removal(doubtful):
     assert "cannot revoke" not in advice(doubtful, "a")["text"]
     run(doubtful, "a", command(advice(doubtful, "a")["remedy"], "mesh etcd rotate") + " --dry-run")
+
+
+@pytest.mark.lives
+def test_the_advice_ends_with_the_root(doubtful):
     replace_root(doubtful, "a")
     assert advice(doubtful, "a") is None
 
@@ -60,6 +66,7 @@ def test_a_takeover_with_older_files_is_doubtful(world):
     assert advice(world, "b")
 
 
+@pytest.mark.lives
 def test_the_note_of_an_earlier_release_counts_until_the_root_has_changed(world):
     path, now = world.host("a").paths.bootstrap_log, world.host("a").clock.now()
     note = {"signer": world.loaded("a").key, "noticed": codec.to_json(now)}
