@@ -124,7 +124,7 @@ def new_cluster_is_formed(lab: Lab, report: Report, key: str) -> None:
     etcdcluster.wait_for_write(lab, B, "key", "the last write", PATIENCE_SECONDS)
     lab.kill(A)
     mesh.join(lab, D, mesh.invite(lab, B))
-    replacing.wait_for_copies(lab, (B, D))
+    lab.exec(D, etcdcluster.TEND, check=False)  # fetches the files of the recovery key
     lab.exec(B, ["keel", "mesh", "etcd", "reset", "--only-snapshot"])
     listed = json.loads(lab.exec(B, ["keel", "mesh", "etcd", "backup", "list", "--json"]).stdout)
     report.note(lab.exec(B, ["keel", "mesh", "etcd", "backup", "list"]).stdout)
