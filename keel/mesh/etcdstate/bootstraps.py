@@ -56,7 +56,7 @@ class BootstrapAttempt:
 
 
 class LostRecords(Struct, frozen=True, kw_only=True):
-    """How keel 0.11 and earlier noted that the ledger may lack certificates of older roots."""
+    """The earlier form of `doubted_roots` (keel.old_formats)."""
 
     signer: SigningKey  # the member that signed what the ledger lacks
     noticed: datetime

@@ -36,17 +36,22 @@ def regain_root_key(node: Node) -> str:
 
 def without_root_key(node: Node) -> Remedy:
     """Like `regain_root_key`, and the way out if no copy has the key."""
-    is_alone = len(node.view.members) == 1
     return Remedy.of(
         regain_root_key(node),
         "the following steps are only for the case that no such copy has the root's key",
-        when(
-            Case.OLD_KEY,
-            [node.name],
-            run("keel mesh invite", "to add another member") if is_alone else "",
-            switch_off(node.name),
-            run(commands.replace(node.view, [node.key]), on=Place.ANOTHER),
-        ),
+        replace_this_node(node),
+    )
+
+
+def replace_this_node(node: Node) -> Remedy:
+    """For a node that cannot get its newest keys back."""
+    is_alone = len(node.view.members) == 1
+    return when(
+        Case.OLD_KEY,
+        [node.name],
+        run("keel mesh invite", "to add another member") if is_alone else "",
+        switch_off(node.name),
+        run(commands.replace(node.view, [node.key]), on=Place.ANOTHER),
     )
 
 

@@ -40,7 +40,12 @@ from keel.mesh.etcd.signer import (
 )
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdstate import Restored, Stage, files, signer
-from keel.mesh.etcdstate.remedies import trust_signer, unblock_others, without_root_key
+from keel.mesh.etcdstate.remedies import (
+    replace_this_node,
+    trust_signer,
+    unblock_others,
+    without_root_key,
+)
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.key_pairs import SALT_BYTES, WgPair, passphrase_pair, seal, unseal
@@ -160,6 +165,9 @@ def _require_signer_gone(host: Host, node: Node) -> SigningKey:
     """Refuse unless another member is the signer and does not respond (X2). Return its key."""
     state = State(host, node)
     key = signer.verified_signer(state)
+    if not state.roots and succession.forgotten_own_record(state):
+        problem = "this node is the signer, but its disk is from before its first certificate"
+        raise Refused(rule_names.SIGNER_KEY_MISSING, problem, replace_this_node(node))
     if key is None or not state.roots or not self_record.is_capable(host, state.spec):
         raise Refused(
             rule_names.NO_CERTIFICATE,

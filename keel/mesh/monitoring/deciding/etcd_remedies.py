@@ -178,6 +178,8 @@ def replace_signer(seen: Situation) -> Remedy:
 
 def restore_root_key(seen: Situation) -> Remedy:
     """Every repair of etcd needs the signer, so the signer gets its key back first."""
+    if not seen.etcd.certificates:  # Without a root, this node cannot verify a copy.
+        return replace_if_keys_are_old(seen)
     on_last_survivor = _replace_on_last_survivor(seen)
     if seen.node.view.recovery_key and not seen.down() and not on_last_survivor:
         return run(REGAIN_KEY, "with the mesh's recovery key as FILE")
