@@ -41,6 +41,7 @@ class Case(StrEnum):
     MOST_DATA_LOST = "most-data-lost"
     NO_NEWER_DISK = "no-newer-disk"
     OLD_KEY = "old-key"
+    KEYS_NEEDED = "keys-needed"
 
 
 _CLAUSES = {
@@ -65,6 +66,7 @@ _CLAUSES = {
     Case.MOST_DATA_LOST: "the data of too many voters is lost, or was restored from a backup",
     Case.NO_NEWER_DISK: "there is no newer copy",
     Case.OLD_KEY: "{names} was restored from a backup or copied, and lacks its newest keys",
+    Case.KEYS_NEEDED: "your programs need the lost keys",
 }
 
 

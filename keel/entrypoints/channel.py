@@ -1,7 +1,8 @@
 """keel-channel.service: answers the other members on the sockets that systemd passes to it.
 
 The service parses untrusted input, so it has few privileges. The worker does the privileged work.
-The same process searches paths to the members (keel.mesh.reach.path_finder).
+The same process searches paths to the members (keel.mesh.reach.path_finder), and watches
+etcd's leader (keel.mesh.etcd.local.leader_watch).
 """
 
 import contextlib
@@ -19,6 +20,7 @@ from keel.errors import KeelError
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import worker_api
 from keel.mesh.etcd import ids as etcd_ids
+from keel.mesh.etcd.local import leader_watch
 from keel.mesh.handlers import dispatch, worker
 from keel.mesh.node import spec_file, store
 from keel.mesh.reach.path_finder import PathFinder
@@ -53,7 +55,12 @@ def run() -> int:
     serving = threading.Thread(target=server.run, name="channel")
     signal.signal(signal.SIGTERM, lambda *_: server.stop())
     serving.start()
-    threading.Thread(target=find_paths, args=(serving, finder.check), name="paths").start()
+    jobs = (
+        ("search for paths to the members", finder.check, CHECK_SECONDS),
+        ("watch etcd's leader", leader_watch.LeaderWatch(host).check, leader_watch.CHECK_SECONDS),
+    )
+    for job in jobs:
+        threading.Thread(target=repeat, args=(serving, *job), name=job[0]).start()
     host.worker(worker_api.WorkerRequest.READY)
     close_dead_connections = partial(
         dead_tcp.close_dead_connections, host.proc, node.prefix, etcd_ids.PEER_PORT
@@ -62,21 +69,19 @@ def run() -> int:
     return 0
 
 
-def find_paths(
-    serving: threading.Thread, check: Callable[[], None], *, every: float = CHECK_SECONDS
-) -> None:
-    """Check the paths for as long as the server runs. A series of failures is logged once."""
+def repeat(serving: threading.Thread, job: str, check: Callable[[], None], every: float) -> None:
+    """Repeat a check for as long as the server runs. A series of failures is logged once."""
     warned = False
     while serving.is_alive():
         try:
             check()
         except KeelError as error:
             if not warned:
-                log.warning("Cannot search for paths to the members: %s", error.summary())
+                log.warning("Cannot %s: %s", job, error.summary())
             warned = True
         except Exception:  # A bug must not end this thread, which nothing would restart.
             if not warned:
-                log.exception("Cannot search for paths to the members, because keel has a bug.")
+                log.exception("Cannot %s, because keel has a bug.", job)
             warned = True
         else:
             warned = False

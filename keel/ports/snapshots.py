@@ -35,6 +35,11 @@ class SnapshotFiles(Protocol):
     def applied_index(self, path: Path) -> int:
         """The index of the last log entry in a database. Raises Refused for a bad file."""
 
+    def link(self, source: Path, target: Path) -> None:
+        """Create a hard link. The target must not exist."""
+
+    def is_same_file(self, one: Path, other: Path) -> bool: ...
+
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""
 

@@ -50,6 +50,14 @@ class SnapshotDisk:
 
         return snapshot_file.applied_index(path)
 
+    def link(self, source: Path, target: Path) -> None:
+        with files.disk_errors(target):
+            os.link(source, target, follow_symlinks=False)
+
+    def is_same_file(self, one: Path, other: Path) -> bool:
+        with files.disk_errors(one):
+            return os.path.samestat(one.lstat(), other.lstat())
+
     def finish(self, path: Path) -> None:
         """Append the SHA-256 to a closed database, which makes the file a snapshot."""
         with files.disk_errors(path), path.open("r+b") as file:

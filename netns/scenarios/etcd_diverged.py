@@ -2,6 +2,9 @@
 
 A good member then fails the check that etcd makes when it starts. That member must not be replaced
 with a copy of the wrong data. The steps in the manual lead back to a healthy cluster.
+
+Then two members go back to older disks, and elect a leader without the third member. That member
+is first cut off, and then switched off. Each time the hints bring its keys back.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from netns.machines.lab import Lab
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
-from netns.steps import etcdcluster
+from netns.steps import data_copy, etcdcluster, gone_back, hints
 
 NAME = "etcd_diverged"
 LINK = "5ms,0ms,0%"
@@ -41,6 +44,29 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     for name in EVERYONE:
         report.expect(etcdcluster.get(lab, name, "value") == RIGHT, f"{name} has the right value")
+
+    while_cut_off(lab, report)
+    while_switched_off(lab, report)
+
+
+def while_cut_off(lab: Lab, report: Report) -> None:
+    keys = gone_back.outvote(lab, A, (B, C), "cut-off", away=lab.cut)
+    lab.wait(partial(gone_back.holds_copy, lab, A), PATIENCE_SECONDS, "a to save its data")
+    lab.heal(A)
+    seconds = lab.wait(partial(gone_back.is_stopped, lab, A), PATIENCE_SECONDS, "a's etcd to stop")
+    report.note(f"keel stopped etcd on a {seconds:.0f} s after the link had returned")
+    hints.expect_raised(lab, report, A, "etcd-diverged").type("keel mesh etcd recover")
+    gone_back.restore_keys(lab, report, A, keys)
+
+
+def while_switched_off(lab: Lab, report: Report) -> None:
+    """The leader has dropped the entries that a lacks, and so replaces a's whole database."""
+    keys = gone_back.outvote(lab, A, (B, C), "switched-off", away=lab.kill)
+    data_copy.outrun_log(lab, report, B)
+    lab.start(A)
+    hints.expect_raised(lab, report, A, "etcd-diverged")
+    report.expect(not gone_back.is_stopped(lab, A), "a has the leader's data, and keeps serving")
+    gone_back.restore_keys(lab, report, A, keys)
 
 
 def diverge(lab: Lab, report: Report) -> None:

@@ -3,7 +3,7 @@
 import logging
 import threading
 
-from keel.entrypoints.channel import find_paths, watch
+from keel.entrypoints.channel import repeat, watch
 from keel.errors import DeadlinePassed
 from keel.system.dead_tcp import Connection
 
@@ -48,7 +48,7 @@ def test_paths_are_checked_while_the_channel_serves(caplog):
             raise DeadlinePassed("wg", "the kernel")
 
     serving.start()
-    find_paths(serving, check, every=0.0)
+    repeat(serving, "search for paths to the members", check, every=0.0)
     assert failures == []
     assert len(caplog.messages) == 2
     assert caplog.messages[0].startswith("Cannot search for paths to the members: wg timed out")
@@ -66,7 +66,7 @@ def test_the_search_for_paths_continues_after_a_bug(caplog):
         serving.join()
 
     serving.start()
-    find_paths(serving, check, every=0.0)
+    repeat(serving, "search for paths to the members", check, every=0.0)
     assert done.is_set()
     (record,) = caplog.records
     assert record.exc_info[0] is KeyError

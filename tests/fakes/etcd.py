@@ -797,7 +797,7 @@ class FakeGateway:
     def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
         process = self._serving(timeout_seconds)
         wrong = process.node.name in {*self._world.corrupt, *self._world.wrong}
-        return revision or len(process.cluster.data), 0, int(wrong)
+        return revision or process.cluster.revision, 0, int(wrong)
 
     def put(self, key: bytes, value: bytes) -> None:
         with self._change("put", key.decode("utf-8", "replace")) as process:

@@ -32,12 +32,16 @@ def file_of(records: Iterable[tuple[int, bytes]], seed: int = 0) -> tuple[bytes,
 
 
 def written(*, member: int, cluster: int, voters: Sequence[int], term: int, index: int) -> bytes:
-    """The one file of a member whose last entry is not known to be committed."""
+    """The one file of a member whose last entry is not known to be committed.
+
+    The committed entry is of term 1, because the members must agree on the term of such an entry.
+    """
     listed = message([(1, one) for one in voters])
     records = [
         (METADATA, message([(1, member), (2, cluster)])),
         (SNAPSHOT, message([(1, 1), (2, 1), (3, listed)])),
-        *((ENTRY, message([(2, term), (3, at)])) for at in (index - 1, index)),
+        (ENTRY, message([(2, 1), (3, index - 1)])),
+        (ENTRY, message([(2, term), (3, index)])),
         (STATE, message([(1, term), (2, member), (3, index - 1)])),
     ]
     return file_of(records)[0]

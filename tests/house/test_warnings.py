@@ -32,6 +32,7 @@ CAUSES = {
     "etcd-auth": ("warnings_etcd", "etcdctl auth enable"),
     "etcd-corrupt": ("etcd_quorum", "a member's database is changed"),
     "etcd-disk-slow": ("monitoring/test_slow_disk", "most syncs of the leader are slow"),
+    "etcd-diverged": ("etcd_diverged", "two voters boot from older disks without the third"),
     "etcd-down": ("disk_full", "etcd's file system is full"),
     "etcd-failed": ("etcd_alerts", "etcd's data is moved away"),
     "etcd-fills": ("monitoring/test_space", "the data takes 91 % of the quota"),

@@ -220,6 +220,8 @@ class Follower:
     def _by_hand(self, machine, line):
         if line.startswith("rm "):
             Path(line.removeprefix("rm ")).unlink(missing_ok=True)
+        elif line.startswith("mv "):  # Nothing reads the file at its new place.
+            Path(line.split()[1]).unlink(missing_ok=True)
         elif line.startswith("df -h"):
             self._freed_disks += self._site.nodes[machine].machine.free < space.ROOMY_BYTES
             space.make_room(self._site, machine)

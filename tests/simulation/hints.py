@@ -30,7 +30,7 @@ ROLES = {
     "a member that can run etcd": Place.ETCD_MEMBER,
     "a member that runs etcd": Place.ETCD_MEMBER,
 }
-SHELL = ("rm ", "systemctl stop etcd", "df -h")
+SHELL = ("rm ", "mv ", "systemctl stop etcd", "df -h")
 SET_QUOTA, DELETE_KEYS = "set etcd.quota_mb to", "delete keys"
 BY_HAND = (*SHELL, SET_QUOTA, DELETE_KEYS)
 QUOTA = re.compile(rf"(?P<line>{SET_QUOTA} \d+) in /etc/keel/spec.yaml on (?:{PLACES})")

@@ -84,6 +84,7 @@ class Knowledge:
             Case.CLOCK_RIGHT: lambda machine: machine not in site.clocks.wrong(),
             Case.DATA_DAMAGED: lambda machine: machine in site.votes.panicking,
             Case.OLD_KEY: self._has_old_key,
+            Case.KEYS_NEEDED: lambda _: True,
             # No step moves the data, or keeps the disk that a restore has overwritten.
             Case.DATA_MISPLACED: lambda _: False,
             Case.NO_NEWER_DISK: lambda _: True,

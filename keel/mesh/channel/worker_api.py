@@ -34,6 +34,7 @@ class WorkerRequest(StrEnum):
     TYPED = "typed"  # Return the log of the operator's commands.
     REFUSED_CLIENTS = "refused-clients"  # Return the clients that etcd has refused.
     DATA_COPY = "data-copy"  # Return the progress of the copy that etcd is receiving.
+    TERMS = "terms"  # Return the terms of the committed entries in etcd's raft log.
 
 
 ANSWERED = frozenset(WorkerRequest) - {

@@ -291,6 +291,20 @@ class LogAnswer(Struct, frozen=True, kw_only=True):
     written: datetime
 
 
+class Term(Struct, frozen=True, kw_only=True):
+    number: int
+    first: int  # the index of its first known entry
+
+
+class TermsAnswer(Struct, frozen=True, kw_only=True):
+    """The terms of the entries `first` to `commit` in a member's raft log, which are committed."""
+
+    cluster: int
+    first: int
+    commit: int
+    terms: tuple[Term, ...]  # the oldest first
+
+
 class AskReset(Struct, frozen=True, kw_only=True):
     """Asks the signer for a new cluster, made from the sender's data."""
 

@@ -12,6 +12,7 @@ from keel.mesh.etcd.ca import enrol, revocation, signing, stale_signer
 from keel.mesh.etcd.cluster import (
     add_learners,
     bootstrap,
+    divergence,
     election_timeout,
     etcd_package,
     member_place,
@@ -60,6 +61,7 @@ from keel.mesh.membership.records import (
     ROTATION_PHASE,
     SETTINGS,
     SOCKETS,
+    TERMS,
     TYPED,
 )
 from keel.mesh.membership.trust_store import may_ask
@@ -115,6 +117,7 @@ def kinds() -> Mapping[str, Handler]:
         ELECTION: Handler(Ask, election_timeout.answer),
         QUOTA: Handler(Ask, newcomer.answer_quota),
         DATA_COPY: Handler(Ask, data_copy.answer),
+        TERMS: Handler(Ask, divergence.answer_terms, SLOW),
         RESET: Handler(AskReset, _reset, SLOW),
         RECOVERY_FILE: Handler(recovery_files.AskPiece, recovery_files.answer),
         RECOVERY_SEED: Handler(seed_offer.Offer, seed_offer.answer),

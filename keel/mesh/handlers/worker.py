@@ -5,6 +5,7 @@ A request has no arguments. The worker decides from this node's own state alone.
 
 from keel import codec
 from keel.mesh.channel.worker_api import WorkerRequest
+from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.cluster import reset
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import data_copy, log_reports
@@ -44,6 +45,8 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(refused_clients.read(host))
         case WorkerRequest.DATA_COPY:
             return codec.dumps(CopyAnswer(copy=data_copy.incoming(host, store.require(host))))
+        case WorkerRequest.TERMS:
+            return codec.dumps(salvage.read_terms(host))
         case WorkerRequest.READY:
             pass  # The request has started the worker, which is all that it asks for.
         case trigger:

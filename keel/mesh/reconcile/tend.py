@@ -29,6 +29,7 @@ from keel.mesh.etcd.cluster import (
     add_learners,
     bootstrap,
     defragmentation,
+    divergence,
     etcd_package,
     member_place,
     member_removal,
@@ -329,6 +330,7 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
         current.state, lambda: current.run(tend_steps.ETCD)
     ),
     tend_steps.ETCD: _reconcile_etcd,
+    tend_steps.COMPARISON: lambda current: divergence.check(current.state, current.local_status),
     tend_steps.ROOTS: lambda current: member.follow(current.state),
     tend_steps.ROTATION: lambda current: signer.advance(current.state),
     tend_steps.SERVED: lambda current: renew.check_served(current.state),

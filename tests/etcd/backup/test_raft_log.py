@@ -206,3 +206,14 @@ def test_logs_are_ordered_by_term_and_then_by_index():
         for term, index in ((2, 90), (3, 5), (2, 91))
     ]
     assert max(logs, key=lambda one: one.last).last == Position(3, 5)
+
+
+@pytest.mark.parametrize("index", [4, 9], ids=["inside the uncommitted tail", "after the log"])
+def test_the_entries_before_the_leaders_database_are_no_part_of_the_log(index):
+    records = [entry(2, at) for at in range(1, 6)]
+    records += [(STATE, message([(1, 2), (3, 2)])), snapshot(2, 2, {1}), snapshot(3, index, {1})]
+    raw = file_of(records)[0]
+    log = read((), raw)
+    assert (log.first, log.last) == (index, Position(3, index))
+    before = raft_log.read((), io.BytesIO(raw), before_copy=2)
+    assert (before.first, before.commit, before.last) == (1, 2, Position(2, 5))

@@ -27,6 +27,7 @@ from keel.record_types import replace
 from keel.remedy import Case, Place
 from keel.unit_names import ETCD_UNIT
 from tests.flow.commands import document, typed
+from tests.flow.etcd.cluster import divergence_kit
 from tests.flow.etcd.signer import missed_kit, move_and_replace_kit as signer_kit
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import warned
@@ -312,6 +313,19 @@ def recover_corrupt(scratch):
     world = three(scratch)
     world.etcd.corrupt.add("c")
     return world, "c"
+
+
+@scene
+def recover_diverged(scratch):
+    return divergence_kit.stopped_as_diverged(scratch), "a"
+
+
+@scene
+def restore_lost_keys(scratch):
+    world, name = recover_diverged(scratch)
+    typed(world, name, "mesh etcd recover")
+    world.timers(*"abc", seconds=7.0, rounds=4)
+    return world, name
 
 
 @scene

@@ -55,11 +55,13 @@ class RaftLog(Struct, kw_only=True):
 
     `state` is the last term and vote. `changes` has the configuration changes, by index, that are
     not yet applied to `voters`. `end` is the offset after the last record. `seed` is the checksum
-    of that record, from which the next record's checksum continues.
+    of that record, from which the next record's checksum continues. From the index `first` on, the
+    log has no gap.
     """
 
     member: int = 0
     cluster: int = 0
+    first: int = 0
     last: Position = Position()
     commit: int = 0
     terms: tuple[Position, ...] = ()  # the first entry of each term
@@ -70,8 +72,8 @@ class RaftLog(Struct, kw_only=True):
     seed: int = 0
 
     def position_of(self, index: int) -> Position:
-        term = max((first.term for first in self.terms if first.index <= index), default=0)
-        return Position(term, index)
+        terms = (first.term for first in reversed(self.terms) if first.index <= index)
+        return Position(next(terms, 0), index)
 
 
 class _Record(Struct, frozen=True):
@@ -82,14 +84,23 @@ class _Record(Struct, frozen=True):
     end: int
 
 
-def read(earlier: Iterable[BinaryIO], last: BinaryIO) -> RaftLog:
+def read(earlier: Iterable[BinaryIO], last: BinaryIO, *, before_copy: int | None = None) -> RaftLog:
     """Read a log's files in the order of their names. Only the last file may be incomplete.
-    Raises ValueError for a record that etcd cannot have written."""
+    Raises ValueError for a record that etcd cannot have written.
+
+    With `before_copy`, the log ends before the first database that a leader sent after that index.
+    """
     log = RaftLog()
-    for file in earlier:
-        for record in _records(file):
-            _apply(log, record)
-    for record in _until_torn(last, log.seed):
+
+    def records() -> Iterator[_Record]:
+        for file in earlier:
+            yield from _records(file)
+        yield from _until_torn(last, log.seed)
+
+    for record in records():
+        copy = _copy_in(log, record)
+        if copy is not None and before_copy is not None and copy.index > before_copy:
+            break
         _apply(log, record)
     for change, member in log.changes.values():
         if change == _ADD_VOTER:
@@ -160,6 +171,8 @@ def _apply(log: RaftLog, record: _Record) -> None:
             if ints.get(1, 0) == _CONF_CHANGE:
                 conf = dict(protobuf.fields(blobs.get(4, b"")))
                 log.changes[index] = (int(conf.get(2, 0)), int(conf.get(3, 0)))
+            if not log.first <= index <= log.last.index + 1 or not log.first:
+                log.first = index
             _end_at(log, Position(ints.get(2, 0), index))
         case _Kind.SNAPSHOT:  # 1 index, 2 term, 3 conf state (1 voters)
             at = Position(ints.get(2, 0), ints.get(1, 0))
@@ -168,10 +181,21 @@ def _apply(log: RaftLog, record: _Record) -> None:
                     int(id) for number, id in protobuf.fields(blobs[3]) if number == 1
                 )
                 log.changes = {i: change for i, change in log.changes.items() if i > at.index}
-            if at.index > log.last.index:  # the leader sent this snapshot
+            if _copy_in(log, record):
+                log.first = at.index
                 _end_at(log, at)
         case _:
             pass
+
+
+def _copy_in(log: RaftLog, record: _Record) -> Position | None:
+    """Return the position of a snapshot that the leader sent. It continues no entry of the log."""
+    if record.kind != _Kind.SNAPSHOT:
+        return None
+    ints = {number: value for number, value in record.fields if isinstance(value, int)}
+    at = Position(ints.get(2, 0), ints.get(1, 0))
+    conflicts = at.index > log.commit and at.index >= log.first and log.position_of(at.index) != at
+    return at if at.index > log.last.index or conflicts else None
 
 
 def _end_at(log: RaftLog, last: Position) -> None:

@@ -22,7 +22,7 @@ from keel import rule_names
 from keel.errors import EtcdError, Refused, StateCorrupt
 from keel.mesh.etcd.backup import raft_log, snapshots
 from keel.mesh.etcd.ids import member_name, peer_url
-from keel.mesh.etcdmsg.clustermessages import LogAnswer
+from keel.mesh.etcdmsg.clustermessages import LogAnswer, Term, TermsAnswer
 from keel.mesh.etcdstate import files
 from keel.ports import Host
 from keel.remedy import Remedy, run
@@ -35,6 +35,7 @@ REVISION_BUMP = 1_000_000_000
 COPY_SECONDS = 1800.0
 LOCK_SECONDS = 60.0
 SPARE_BYTES = 128 << 20
+MAX_TERMS = 500  # These fit into one message.
 
 
 def inspect_data(host: Host) -> LogAnswer:
@@ -61,6 +62,19 @@ def inspect_data(host: Host) -> LogAnswer:
         revision=revision,
         records=records,
         written=datetime.fromtimestamp(int(stat.stdout), tz=UTC),
+    )
+
+
+def read_terms(host: Host, *, before_copy: int | None = None) -> TermsAnswer:
+    """Describe the committed part of this member's log. etcd may be running."""
+    log, _ = _read_log(host, host.paths.etcd_log, before_copy)
+    commit = min(log.commit, log.last.index)
+    terms = [first for first in log.terms if first.index <= commit][-MAX_TERMS:]
+    return TermsAnswer(
+        cluster=log.cluster,
+        first=max(log.first, terms[0].index) if terms else commit + 1,
+        commit=commit,
+        terms=tuple(Term(number=first.term, first=first.index) for first in terms),
     )
 
 
@@ -112,7 +126,9 @@ def make_data(host: Host, snapshot: Path, address: IPv6Address, token: str) -> N
     host.proc.run(("sync", "--file-system", "--", str(target)), timeout_seconds=COPY_SECONDS)
 
 
-def _read_log(host: Host, directory: Path) -> tuple[raft_log.RaftLog, str]:
+def _read_log(
+    host: Host, directory: Path, before_copy: int | None = None
+) -> tuple[raft_log.RaftLog, str]:
     """Return the log and the name of its last file."""
     names = [name for name in host.files.names(directory) if name.endswith(".wal")]
     if not names:
@@ -131,7 +147,7 @@ def _read_log(host: Host, directory: Path) -> tuple[raft_log.RaftLog, str]:
 
     try:
         with host.files.reading(directory / names[-1]) as last:
-            return raft_log.read(earlier(), last), names[-1]
+            return raft_log.read(earlier(), last, before_copy=before_copy), names[-1]
     except ValueError as error:
         raise StateCorrupt(directory, "etcd's write-ahead log has a damaged record") from error
 

@@ -13,6 +13,8 @@ The order is: raise the alarm, stop etcd, move the data. If a pass is killed bef
 moved, the next pass starts etcd, and the check is repeated.
 """
 
+from pathlib import Path
+
 from keel.mesh.etcd.errors import corrupt_members
 from keel.mesh.etcd.local import data_hash
 from keel.mesh.etcdstate import Cluster, files
@@ -20,6 +22,9 @@ from keel.ports import Host
 from keel.ports.etcd import EtcdStatus
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
+
+CORRUPT = "corrupt"
+DIVERGED = "diverged"  # See keel.mesh.etcd.cluster.divergence.
 
 
 def stop_if_corrupt(host: Host, local: EtcdStatus) -> bool:
@@ -30,18 +35,23 @@ def stop_if_corrupt(host: Host, local: EtcdStatus) -> bool:
         return False
     host.etcd_at(LOCALHOST).raise_corruption_alarm(local.member_id)
     host.units.stop(ETCD_UNIT)
-    time = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
-    aside = host.overlay.set_data_aside(time + _suffix(files.load_cluster(host)))
+    aside = set_aside(host, CORRUPT)
     host.console.say(f"etcd: stopped etcd because its data is corrupt. Moved the data to {aside}")
     return True
 
 
-def was_stopped(host: Host, cluster: Cluster) -> bool:
-    """Whether the data of this member's current attempt was moved aside as corrupt."""
+def set_aside(host: Host, reason: str) -> Path | None:
+    """Move the data of a stopped etcd aside, under a name that has the reason."""
+    time = host.clock.now().strftime("%Y%m%dT%H%M%SZ")
+    return host.overlay.set_data_aside(time + _suffix(files.load_cluster(host), reason))
+
+
+def was_stopped(host: Host, cluster: Cluster, reason: str) -> bool:
+    """Whether the data of this member's current attempt was moved aside for this reason."""
     names = host.files.names(host.paths.etcd_data.parent)
-    return any(name.endswith(_suffix(cluster)) for name in names)
+    return any(name.endswith(_suffix(cluster, reason)) for name in names)
 
 
-def _suffix(cluster: Cluster) -> str:
+def _suffix(cluster: Cluster, reason: str) -> str:
     """The suffix names the attempt, so that a replaced member ignores its older directories."""
-    return f".corrupt-{cluster.attempt}"
+    return f".{reason}-{cluster.attempt}"

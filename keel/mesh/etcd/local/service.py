@@ -105,7 +105,8 @@ def plan(state: State, own: LocalStatus | None = None, unit: UnitState | None = 
         requires_auth=own.requires_auth,
         stalled=own.stalled,
         copy=copy.describe(node.view) if copy else None,
-        stopped_as_corrupt=own.status is None and corruption.was_stopped(host, cluster),
+        stopped_as_corrupt=is_down and corruption.was_stopped(host, cluster, corruption.CORRUPT),
+        stopped_as_diverged=is_down and corruption.was_stopped(host, cluster, corruption.DIVERGED),
         first_version=host.machine.etcd_version() if is_first_start else None,
         names={member.address: member.display for member in node.view.members},
     )

@@ -36,6 +36,7 @@ from keel.errors import DeadlinePassed, DiskTrouble, EtcdError, PkiRejected, Ref
 from keel.mesh import etcdconf
 from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import (
+    database_link,
     disk_age,
     log_reports,
     machine_check,
@@ -135,6 +136,7 @@ def guard(
     _install(host, wanted, has_data=not is_empty)  # systemd reads etcd.env after the guard's exit
     if invocation and not is_running:  # Otherwise the guard runs by hand, and no etcd starts.
         _record_start(host, invocation, has_data=not is_empty)
+        database_link.create(host)
     return allowed
 
 

@@ -121,6 +121,8 @@ TABLE = (
     Row(NEED_DATA, Situation.has_lost_data, etcd.restore_or_recover),
     Row({Code.ETCD_DOWN}, Situation.is_crashing, etcd.recover_if_damaged),
     Row({Code.ETCD_CORRUPT}, Situation.is_about_member, etcd.recover_corrupt),
+    Row({Code.ETCD_DIVERGED}, Situation.is_stopped_as_diverged, etcd.recover_diverged),
+    Row({Code.ETCD_DIVERGED}, always, etcd.restore_lost_keys),
     Row({Code.RESTORED}, Situation.has_lost_quorum, etcd.restore_disk_or_reset),
     Row({Code.RESTORED}, always, etcd.restore_newest_disk),
     Row({Code.ETCD_FAILED}, Situation.has_old_state, etcd.restore_cluster_file),

@@ -10,6 +10,7 @@ from keel.mesh.etcdstate import remedies
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import find, join_names
 from keel.mesh.monitoring.deciding import silent_members
+from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.monitoring.deciding.etcd_warnings import CHECK_FIREWALL
 from keel.mesh.monitoring.deciding.member_remedies import (
     FINISH,
@@ -260,6 +261,32 @@ def recover_if_damaged(seen: Situation) -> Remedy:
 def recover_corrupt(seen: Situation) -> Remedy:
     """etcd itself has judged this data, so discarding it needs no person's judgment."""
     return Remedy.of(run(RECOVER, on=seen.warning.subject), "the signer then clears the alarm")
+
+
+def recover_diverged(seen: Situation) -> Remedy:
+    """The data is saved, so leaving it needs no person's judgment."""
+    if seen.has_lost_quorum():
+        return Remedy.of(START_VOTERS.removeprefix("otherwise "), _if_quorum_is_gone(seen))
+    later = "`keel mesh status` then shows how to restore the lost keys"
+    recover = run(RECOVER, "to copy the data from the other members")
+    return Remedy.of(recover, later if seen.etcd.diverged_copy else "")
+
+
+def restore_lost_keys(seen: Situation) -> Remedy:
+    """Both sides may have acknowledged writes, so the advised restore changes no existing key."""
+    file = seen.etcd.diverged_copy
+    if seen.etcd.roles.get(seen.node.key) is not Role.VOTER:
+        return Remedy.of("wait until this node is a voter, then run `keel mesh status` again")
+    restore = f"keel mesh etcd restore {file} --only-missing"
+    return Remedy.of(
+        when(
+            Case.KEYS_NEEDED,
+            (),
+            run(restore, "to recreate the keys that the cluster lacks"),
+            "for keys with other values, see etcd-diverged in docs/trouble.md",
+        ),
+        run(f"mv {file} /root", "to end this warning"),
+    )
 
 
 def restore_disk_or_reset(seen: Situation) -> Remedy:

@@ -102,6 +102,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     sends_to: tuple[str, ...] = ()  # Who copies this node's database. Read only if that fills.
     obstacle: str = ""  # The rule of the refusal that keeps this node's etcd from starting.
     disk_restored: bool = False  # keel's state or etcd's data is an old copy.
+    diverged_copy: str | None = None  # The file with writes that the other voters have lost.
     corrupt_ids: frozenset[int] = frozenset()
     ignored_settings: tuple[str, ...] = ()
     ignored_defaults: tuple[str, ...] = ()  # The variables in /etc/default/etcd.

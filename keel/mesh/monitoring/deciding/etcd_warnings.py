@@ -86,6 +86,8 @@ def add_to(
 def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterator[Problem]:
     causes = [*_availability(mesh, etcd), *_membership(mesh, etcd), *_signer(mesh, etcd)]
     yield from causes
+    if etcd.diverged_copy and not any(one.code == Code.ETCD_DIVERGED for one in causes):
+        yield _diverged(etcd)
     has_failed = any(failure.code == etcd.obstacle for failure in etcd.failures)
     if not (causes or has_failed or (etcd.in_cluster and etcd.silent_voters)):
         yield from (_waiting(wait, etcd) for wait in etcd.waiting)
@@ -205,7 +207,18 @@ def has_lost_data(etcd: EtcdReport) -> bool:
     return etcd.obstacle == rule_names.ETCD_DATA_MISSING
 
 
+def _diverged(etcd: EtcdReport) -> Problem:
+    """The warning outlasts the recovery, until the operator has moved the saved data away."""
+    place = etcd.diverged_copy or "/var/lib/keel-etcd/data.*.diverged-*"
+    if etcd.obstacle != rule_names.ETCD_DATA_DIVERGED:
+        return warn(Code.ETCD_DIVERGED, detail=f"keel has saved this member's data in {place}")
+    detail = f"keel has stopped etcd on this node, and has saved its data in {place}"
+    return warn(Code.ETCD_DIVERGED, detail=detail, reason=etcd.obstacle)
+
+
 def _why_down(mesh: MeshReport, etcd: EtcdReport) -> Problem:
+    if etcd.obstacle == rule_names.ETCD_DATA_DIVERGED:
+        return _diverged(etcd)
     if mesh.node.key in etcd.data_copies:
         return replace(warn(Code.ETCD_STARTING, remedy=FOLLOW), text=f"etcd on this node {COPYING}")
     if etcd.stalled:

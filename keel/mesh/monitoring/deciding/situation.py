@@ -238,6 +238,9 @@ class Situation(Struct, frozen=True, kw_only=True):
     def has_lost_data(self) -> bool:
         return self.warning.reason == rule_names.ETCD_DATA_MISSING
 
+    def is_stopped_as_diverged(self) -> bool:
+        return self.warning.reason == rule_names.ETCD_DATA_DIVERGED
+
     def has_lost_quorum(self) -> bool:
         etcd = self.etcd
         return etcd.in_cluster and not etcd.known.leader and etcd.spare_voters < 0

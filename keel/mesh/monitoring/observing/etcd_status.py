@@ -7,7 +7,8 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 
-from keel.errors import KeelError, Refused, StateCorrupt
+from keel.errors import DiskTrouble, KeelError, Refused, StateCorrupt
+from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import etcd_package, member_list
 from keel.mesh.etcd.cluster.member_list import MemberList, Source
@@ -200,6 +201,7 @@ def _collect(
         sends_to=_receivers(state, local.status, quotas.get(node.name)),
         obstacle=obstacle,
         disk_restored=_is_restored(state, voters),
+        diverged_copy=_diverged_copy(host),
         corrupt_ids=local_status.corrupt_ids(host, local.status) if local.status else frozenset(),
         ignored_settings=unit_settings.without_effect(host, unit.runs) if capable else (),
         ignored_defaults=unit_settings.ignored_defaults(host, unit.runs) if capable else (),
@@ -211,6 +213,13 @@ def _collect(
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
+
+
+def _diverged_copy(host: Host) -> str | None:
+    with suppress(DiskTrouble):  # Another warning reports that disk.
+        if file := held_copy.oldest_diverged(host):
+            return str(file)
+    return None
 
 
 def _is_restored(state: State, voters: Sequence[IPv6Address]) -> bool:

@@ -54,6 +54,7 @@ class Code(StrEnum):
     CRL_OLD = "crl-old"
     ETCD_AUTH = "etcd-auth"
     ETCD_CORRUPT = "etcd-corrupt"
+    ETCD_DIVERGED = "etcd-diverged"
     ETCD_DISK_SLOW = "etcd-disk-slow"
     ETCD_DOWN = "etcd-down"
     ETCD_FAILED = "etcd-failed"

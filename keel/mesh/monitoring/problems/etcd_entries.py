@@ -103,6 +103,11 @@ ENTRIES: Mapping[Code, Entry] = {
         delay=AT_ONCE,
         scope=Scope.MESH,
     ),
+    Code.ETCD_DIVERGED: critical(
+        "etcd's members had different data: the other voters went back to an older state, and lack"
+        " writes that this member had committed. {detail}",
+        delay=AT_ONCE,
+    ),
     Code.ETCD_REMOVED: critical("this node was removed from the etcd cluster"),
     Code.ETCD_VOTER_SILENT: warning(
         "etcd on {subject} {detail}",

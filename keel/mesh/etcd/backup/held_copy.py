@@ -1,0 +1,99 @@
+"""Holds a copy of etcd's data while the cluster may overwrite writes that only this member has.
+
+A leader changes a returning member's data within one round trip, which no check can outrun. So the
+copy is made beforehand: a snapshot while the member has no leader, or a hard link to the database
+before a start (keel.mesh.etcd.local.database_link). keel.mesh.etcd.cluster.divergence then decides
+what becomes of the copy.
+
+Invariants:
+* No name of these files is that of an ordinary snapshot, so no pruning deletes one of them.
+* keel never deletes the copy of a member that has diverged.
+"""
+
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+
+from keel.errors import KeelError
+from keel.mesh.etcd.backup import retention, salvage, snapshots
+from keel.mesh.etcd.local import database_link, status as local_status
+from keel.ports import Host
+from keel.ports.etcd import EtcdStatus
+from keel.types import EtcdClusterId
+
+SAVE_SECONDS = 120.0  # The alerts of the same pass wait for the snapshot.
+DIVERGED = "diverged-"
+
+
+def take(host: Host, status: EtcdStatus) -> None:
+    """Save the data of an etcd that has no leader. No other snapshot is deleted to make room."""
+    target = host.paths.held_snapshot
+    partial = target.with_suffix(snapshots.PARTIAL)
+    with snapshots.locked(host, snapshots.TAKE_BACK_SECONDS):
+        host.files.make_dir(target.parent)
+        retention.make_room((), status.db_size_bytes, host.machine.free_bytes(target.parent))
+        environment = local_status.etcdctl_environment(host)
+        names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
+        options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]
+        try:
+            argv = ("etcdctl", *options, "snapshot", "save", str(partial))
+            snapshots.run_writer(host, argv, partial, timeout_seconds=SAVE_SECONDS)
+            if host.snapshots.sync_and_verify(partial):
+                host.files.remove(target)
+                host.files.rename(partial, target)
+        finally:
+            host.files.remove(partial)
+            host.files.remove(Path(f"{partial}.part"))  # etcdctl's name while it writes
+
+
+def keep_as_diverged(host: Host, taken: datetime, *, is_stopped: bool) -> Path | None:
+    """Give the copy its final name. Without a copy, one is made from a stopped etcd's data."""
+    target = host.paths.snapshots / f"{DIVERGED}{snapshots.path(host, taken).name}"
+    if host.files.exists(target):  # A pass was interrupted.
+        return target
+    if _materialize(host):
+        host.files.rename(host.paths.held_snapshot, target)
+    elif is_stopped:
+        host.files.rename(salvage.salvage(host)[0], target)
+    else:
+        return None
+    return target
+
+
+def keep_as_snapshot(host: Host, taken: datetime, cluster: EtcdClusterId) -> None:
+    """Make the copy an ordinary snapshot, because no comparison can show that it is needless."""
+    with suppress(KeelError):
+        if not _materialize(host) or host.files.exists(snapshots.path(host, taken)):
+            return
+        note = snapshots.SnapshotNote(
+            cluster_id=cluster,
+            revision=snapshots.inspect(host, host.paths.held_snapshot)[0],
+            keys=None,
+            etcd_version=host.machine.etcd_version() or "",
+            without_leader=True,
+        )
+        with snapshots.locked(host, salvage.LOCK_SECONDS):
+            host.save(snapshots.path(host, taken, snapshots.NOTE), note)
+            host.files.rename(host.paths.held_snapshot, snapshots.path(host, taken))
+
+
+def _materialize(host: Host) -> bool:
+    """Turn a database that etcd has replaced into the held snapshot. Return whether that exists."""
+    target = host.paths.held_snapshot
+    if not host.files.exists(target) and (replaced := database_link.replaced(host)):
+        partial = target.with_suffix(snapshots.PARTIAL)
+        host.files.make_dir(target.parent)
+        try:
+            argv = ("cp", "--reflink=auto", "--", str(replaced), str(partial))
+            snapshots.run_writer(host, argv, partial, timeout_seconds=salvage.COPY_SECONDS)
+            host.snapshots.finish(partial)
+            host.files.rename(partial, target)
+        finally:
+            host.files.remove(partial)
+    return host.files.exists(target)
+
+
+def oldest_diverged(host: Host) -> Path | None:
+    """Return a copy that the operator has not dealt with yet."""
+    names = (name for name in host.files.names(host.paths.snapshots) if name.startswith(DIVERGED))
+    return next((host.paths.snapshots / name for name in names), None)

@@ -1,0 +1,284 @@
+"""Notices that the other voters have gone back in time, and saves what only this member has.
+
+The start guard prevents that while it hears a member with the newer data. But that member may be
+cut off or switched off, and a machine that resumes from a snapshot with memory passes no guard.
+Raft then fails silently. The leader counts the member's longer log as a copy of its own, and the
+member answers reads from its own data. Later the member stalls, or applies the leader's writes to
+its own data, or gets the leader's whole database.
+
+keel.mesh.etcd.cluster.divergence_policy says what counts as a proof.
+
+Invariants:
+* A member without a leader holds a copy of its data, and a witness of what it has committed. The
+  copy is deleted only after a majority has confirmed the witness, or a reset has replaced the
+  cluster. If no comparison is possible any more, the copy becomes an ordinary snapshot.
+* keel stops only this node's etcd, and only if a majority of all voters differs from this member,
+  and no difference is found among that majority. Those voters are a quorum without this member.
+* The order is: stop etcd, give the copy its final name, move the data aside, delete the witness.
+  So the next pass repeats what an interrupted pass has begun. No data is deleted.
+* A member that serves, and holds no copy, sends no request.
+* The logs are read only if the hashes decide nothing, because that can take a minute.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import IPv6Address
+
+from keel import codec
+from keel.errors import EtcdError, KeelError, Refused
+from keel.mesh.channel import rpc, silence
+from keel.mesh.channel.handler_types import Request
+from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
+from keel.mesh.etcd.backup import held_copy, salvage
+from keel.mesh.etcd.ca import health_probe
+from keel.mesh.etcd.cluster import divergence_policy as policy, member_list
+from keel.mesh.etcd.cluster.divergence_policy import Hashed, Verdict, Witness
+from keel.mesh.etcd.errors import corrupt_members
+from keel.mesh.etcd.local import corruption, data_copy, data_hash, database_link, failure, in_use
+from keel.mesh.etcd.local.data_hash import PATIENT_SECONDS
+from keel.mesh.etcd.local.status import LIST_SECONDS, LocalStatus
+from keel.mesh.etcdmsg import Ask
+from keel.mesh.etcdmsg.clustermessages import TermsAnswer
+from keel.mesh.etcdstate import Stage
+from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import TERMS
+from keel.mesh.node import last_pass, store
+from keel.outcome import StepResult, done, nothing
+from keel.ports import Host
+from keel.ports.etcd import EtcdStatus
+from keel.ports.local_etcd import DataState
+from keel.record_types import replace
+from keel.remedy import join_names
+from keel.types import LOCALHOST, EtcdClusterId
+from keel.unit_names import ETCD_UNIT
+
+TERMS_SECONDS = 120.0
+REST_SECONDS = 600.0  # The pause after a comparison of the logs that has found no difference.
+START_SECONDS = 30.0  # An ordinary start is not compared.
+
+Verdicts = Mapping[IPv6Address, Verdict]
+NOT_DUE = "no comparison with the other voters is due"
+NO_DIFFERENCE = "found no difference from the other voters' data"
+
+
+def check(state: State, local: LocalStatus) -> StepResult:
+    """Hold a copy of the data, or compare the data with the other voters. A step of the tend."""
+    host, own = state.host, local.status
+    held = _load_held(state)
+    if state.cluster.stage is not Stage.FORMED or local.requires_auth:
+        return nothing(NOT_DUE)
+    if own is not None and (own.learner or corrupt_members(own)):
+        return nothing(NOT_DUE)  # etcd's alarm has a comparison of its own.
+    if own is not None and not own.leader and not local.stalled:
+        if held is None:
+            _hold(state, own)
+        return nothing("this member's data is compared when etcd has a leader again")
+    if own is None and not _is_stuck(state):
+        return nothing(NOT_DUE)
+    if held is not None:
+        return _compare_held(state, local, held)
+    if local.stalled or own is None:
+        return _compare_stuck(state, local)
+    _release(host)
+    return nothing(NOT_DUE)
+
+
+def _load_held(state: State) -> Witness | None:
+    """Return the witness of the held copy. Abandoned data is not compared."""
+    host, cluster = state.host, state.cluster
+    held = store.load_optional(host, Witness, host.paths.held_witness)
+    if held and (held.cluster_id, held.attempt) != (cluster.cluster_id, cluster.attempt):
+        if held.cluster_id == cluster.cluster_id:  # The operator has recovered this member.
+            held_copy.keep_as_snapshot(host, held.taken, held.cluster_id)
+        _release(host)
+        return None
+    if held is None and cluster.stage is Stage.FORMED and (old := database_link.replaced(host)):
+        with suppress(Refused):  # A damaged database is of no use.
+            index = host.snapshots.applied_index(old)
+            return replace(_witness(state, index), taken=host.snapshots.changed_at(old))
+    return held
+
+
+def _hold(state: State, own: EtcdStatus) -> None:
+    """Without a copy, the witness can still prove a difference. So each may fail by itself."""
+    host = state.host
+    witness = _witness(state, own.raft_index, _own_hash(host))
+    try:
+        held_copy.take(host, own)
+    except KeelError as error:
+        host.console.say(f"etcd: cannot save the data while there is no leader: {error.summary()}")
+    store.save_optional(host, host.paths.held_witness, witness)
+
+
+def _release(host: Host) -> None:
+    host.files.remove(host.paths.held_snapshot)
+    database_link.remove(host)
+    host.files.remove(host.paths.held_witness)
+
+
+def _compare_held(state: State, local: LocalStatus, held: Witness) -> StepResult:
+    host, own = state.host, local.status
+    verdict = _compare(state, local, held)
+    if verdict is Verdict.OPEN:
+        return nothing("too few voters have responded to compare this member's data")
+    present = None
+    if verdict is not Verdict.SAME and own is not None and not local.stalled:
+        present = _compare(state, local, _witness(state, own.raft_index, _own_hash(host)))
+    if Verdict.DIFFERS in (verdict, present):
+        # The leader may have replaced the whole database, so that the member is healthy again.
+        return _give_up(state, held, must_stop=present is not Verdict.SAME)
+    if verdict is Verdict.UNCLEAR:
+        held_copy.keep_as_snapshot(host, held.taken, held.cluster_id)
+    _release(host)
+    return nothing(NO_DIFFERENCE)
+
+
+def _is_stuck(state: State) -> bool:
+    """Whether an etcd that does not respond has been starting for long, or keeps failing."""
+    host = state.host
+    loaded = in_use.loaded_settings(host)
+    if loaded is None or loaded.at is None or host.overlay.data_state() is not DataState.PRESENT:
+        return False
+    unit = host.units.state(ETCD_UNIT)
+    if unit.restarts > failure.USUAL_RETRIES:
+        return True
+    is_long = unit.active == "activating" and host.clock.monotonic() - loaded.at > START_SECONDS
+    return is_long and not data_copy.incoming(host, state.node, unit)
+
+
+def _compare_stuck(state: State, local: LocalStatus) -> StepResult:
+    """A member whose log conflicts with the leader's accepts no entry, not even for its start."""
+    host, own = state.host, local.status
+    witness = _witness(state, own.raft_index, _own_hash(host)) if own else _witness(state, 0)
+    if _compare(state, local, witness) is Verdict.DIFFERS:
+        return _give_up(state, witness, must_stop=True)
+    return nothing(NO_DIFFERENCE)
+
+
+def _witness(state: State, index: int, data: Hashed | None = None) -> Witness:
+    return Witness(
+        cluster_id=state.cluster.cluster_id or EtcdClusterId(0),
+        attempt=state.cluster.attempt,
+        taken=state.host.clock.now(),
+        index=index,
+        data=data,
+    )
+
+
+def _own_hash(host: Host) -> Hashed | None:
+    try:
+        return Hashed(*host.etcd_at(LOCALHOST).data_hash(timeout_seconds=data_hash.HASH_SECONDS))
+    except EtcdError:
+        return None
+
+
+def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
+    """Compare with the other voters. Raise Refused if they differ, but are too few to decide."""
+    host, node = state.host, state.node
+    capable = (member.address for member in health_probe.capable_others(node))
+    known = member_list.best_known(
+        host, local.status, [at for at in capable if not silence.was_silent(host, at)]
+    )
+    if local.status is None and not known.leader:
+        return Verdict.OPEN  # The start waits for a quorum.
+    listed = (one.address for one in known.members if not one.learner)
+    voters = [at for at in listed if at is not None and at != node.address]
+    verdicts = {at: _ask_etcd(host, at, witness) for at in voters}
+    verdict = policy.of_cluster(verdicts.values())
+    serves = local.status is not None and not local.stalled
+    if verdict is not Verdict.DIFFERS and not (serves and verdict in (Verdict.SAME, Verdict.OPEN)):
+        verdicts |= _ask_for_logs(state, witness, verdicts)
+        verdict = policy.of_cluster(verdicts.values())
+    differing = [at for at in voters if verdicts[at] is Verdict.DIFFERS]
+    if verdict is Verdict.DISPUTED or (
+        verdict is Verdict.DIFFERS and data_hash.find_disagreement(host, differing)
+    ):
+        raise _disputed(state, differing)
+    return verdict
+
+
+def _ask_etcd(host: Host, address: IPv6Address, witness: Witness) -> Verdict:
+    if silence.was_silent(host, address):
+        return Verdict.OPEN
+    etcd = host.etcd_at(address)
+    try:
+        first = etcd.look(timeout_seconds=LIST_SECONDS)
+        is_current = first.members is not None  # The voter has completed a linearizable read.
+        if first.cluster_id != witness.cluster_id:
+            return Verdict.OPEN
+        if etcd.status(timeout_seconds=LIST_SECONDS).raft_index < witness.index and is_current:
+            return Verdict.DIFFERS
+        if witness.data is None:
+            return Verdict.UNCLEAR
+        own, other = witness.data, Hashed(*etcd.data_hash(timeout_seconds=PATIENT_SECONDS))
+        if other.revision > own.revision and other.compacted == own.compacted:
+            other = Hashed(*etcd.data_hash(revision=own.revision, timeout_seconds=PATIENT_SECONDS))
+    except EtcdError:
+        return Verdict.OPEN
+    return policy.of_hashes(own, other, is_current=is_current)
+
+
+def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdicts:
+    """Equal data does not prove equal logs, because an entry need not change a key."""
+    host, node = state.host, state.node
+    addresses = (at for at, one in verdicts.items() if one in (Verdict.SAME, Verdict.UNCLEAR))
+    responding = list(filter(None, map(node.view.by_address, addresses)))
+    if not responding:
+        return {}
+    if last_pass.age(host, host.paths.logs_compared) < REST_SECONDS:
+        return {member.address: Verdict.OPEN for member in responding}
+    try:
+        own = salvage.read_terms(host, before_copy=witness.index or None)
+    except KeelError:
+        return {}  # Other warnings report a damaged log.
+    found = {}
+    if not witness.index:  # etcd does not respond, so only the log has its commit index.
+        from_log = replace(witness, index=own.commit)
+        found = {one.address: _ask_etcd(host, one.address, from_log) for one in responding}
+    asked = (one for one in responding if found.get(one.address) is not Verdict.DIFFERS)
+    requests = {member: Ask() for member in asked if member.speaks(TERMS)}
+    replies = rpc.call_all(host, node, requests, TERMS, TermsAnswer, timeout_seconds=TERMS_SECONDS)
+    for member, reply in replies.items():
+        verdict = Verdict.OPEN if isinstance(reply, KeelError) else policy.of_terms(own, reply.body)
+        if verdict is not Verdict.UNCLEAR:
+            found[member.address] = verdict
+    if Verdict.DIFFERS not in (*found.values(), *verdicts.values()):
+        last_pass.stamp(host, host.paths.logs_compared)
+    return found
+
+
+def answer_terms(request: Request) -> TermsAnswer:
+    """Only the worker can read etcd's log."""
+    reply = request.host.worker(WorkerRequest.TERMS)
+    return codec.loads(TermsAnswer, reply, max_bytes=MAX_ANSWER_BYTES)
+
+
+def _disputed(state: State, differing: list[IPv6Address]) -> Refused:
+    names = join_names(member_list.name_at(state.node, at) for at in differing)
+    return Refused(
+        "etcd-members-differ",
+        f"etcd's data on this node differs from that on {names}, and no majority of the voters"
+        " shows which data the cluster continues with",
+        "start the voters that are offline. If they are permanently lost, switch off the member"
+        " whose data you do not want, and follow the hints of `keel mesh status` on the other"
+        " member",
+    )
+
+
+def _give_up(state: State, witness: Witness, *, must_stop: bool) -> StepResult:
+    host = state.host
+    if must_stop:
+        host.units.stop(ETCD_UNIT)
+    said = ["the other voters lack writes that this member has committed"]
+    try:
+        if file := held_copy.keep_as_diverged(host, witness.taken, is_stopped=must_stop):
+            said.append(f"Saved this member's data in {file}")
+    except KeelError as error:
+        if not must_stop or database_link.replaced(host):
+            raise
+        said.append(f"Cannot save a snapshot: {error.summary()}")  # The data directory remains.
+    if must_stop:
+        aside = corruption.set_aside(host, corruption.DIVERGED)
+        said.append(f"Stopped etcd, and moved its data to {aside}")
+    _release(host)
+    return done(". ".join(said), is_open=True)

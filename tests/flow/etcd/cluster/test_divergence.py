@@ -1,0 +1,258 @@
+"""b and c have gone back in time and elected a leader, while a had newer writes."""
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from keel.errors import Exit
+from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.local import leader_watch, work
+from keel.types import LOCALHOST
+from keel.unit_names import ETCD_UNIT, TEND_UNIT
+from tests.fakes.etcd import FakeGateway
+from tests.flow.arranged import given
+from tests.flow.commands import typed
+from tests.flow.etcd.cluster.divergence_kit import (
+    LOST,
+    cut_off,
+    forked,
+    overtake,
+    overwrite,
+    saved,
+    stopped_as_diverged,
+    write_log,
+)
+from tests.flow.etcd.cluster.member_replacement_kit import whole_again
+from tests.flow.growing import the_cluster, three_voters
+from tests.flow.held import codes, warned
+from tests.records import replace
+
+pytestmark = pytest.mark.lives
+
+healthy = given(three_voters)
+
+
+@pytest.fixture
+def world(tmp_path):
+    return forked(tmp_path)
+
+
+def saved_keys(world):
+    file = saved(world)
+    with world.host("a").open_snapshot(file, file) as keys:
+        return {one.key: one.value for one in keys}
+
+
+def expect_stopped_and_saved(world):
+    assert sorted(world.etcd.processes) == ["b", "c"]
+    assert saved_keys(world).items() >= LOST.items()
+    assert codes(world, "a") == ["etcd-diverged"]
+
+
+def leftovers(world):
+    paths = world.host("a").paths
+    found = (*paths.snapshots.glob("held*"), *paths.etcd_data.parent.glob("before-start*"))
+    return [path.name for path in found]
+
+
+def next_commands(world):
+    (warning,) = warned(world, "a")
+    return [step["command"] for step in warning["next"]]
+
+
+class Compacted(FakeGateway):
+    """b and c have compacted their history, so their hashes cannot be compared with older ones."""
+
+    def data_hash(self, **options):
+        revision, _, value = super().data_hash(**options)
+        return revision, revision, value
+
+
+def compact(world):
+    node = world.net.nodes["a"]
+    own = node.etcd_at
+    node.etcd_at = lambda at: own(at) if at == LOCALHOST else Compacted(world.etcd, node, at)
+
+
+def test_the_hints_lead_to_one_cluster_with_the_keys_of_both_sides(tmp_path):
+    world = stopped_as_diverged(tmp_path)
+    expect_stopped_and_saved(world)
+    world.host("b").etcd_at(LOCALHOST).put(b"later", b"new")
+    assert next_commands(world) == ["keel mesh etcd recover"]
+    assert typed(world, "a", "mesh etcd recover")[0] == Exit.DONE
+    whole_again(world, "a")
+    restore, move = next_commands(world)
+    assert typed(world, "a", restore.removeprefix("keel "))[0] == Exit.DONE
+    assert the_cluster(world).data == {**LOST, b"early": b"kept", b"later": b"new"}
+    Path(move.split()[1]).rename(tmp_path / "kept.db")
+    assert codes(world, "a") == []
+    assert leftovers(world) == []
+
+
+def test_the_copy_is_from_before_the_leader_could_change_the_data(world):
+    world.tend("a")
+    overtake(world)
+    world.net.heal()
+    world.etcd.processes["a"].cluster.data[b"lost/2"] = b"overwritten"
+    world.tend("a")
+    expect_stopped_and_saved(world)
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_member_that_has_never_missed_its_leader_is_compared_once_it_stalls(world, is_overtaken):
+    if is_overtaken:
+        overtake(world)
+    world.net.heal()
+    world.net.clock.sleep(work.RECENT_SECONDS)
+    world.tend("a")
+    expect_stopped_and_saved(world)
+
+
+def test_conflicting_logs_count_although_no_key_differs(tmp_path):
+    world = forked(tmp_path, lost={})
+    overtake(world)
+    world.net.heal()
+    world.net.clock.sleep(work.RECENT_SECONDS)
+    world.tend("a")
+    assert next_commands(world) == ["keel mesh etcd recover"]
+
+
+def test_a_member_whose_start_never_ends_is_compared_by_its_log(world):
+    overtake(world)
+    world.net.heal()
+    units = world.net.nodes["a"].units
+    units.restart(ETCD_UNIT)
+    units.unit(ETCD_UNIT).restarts = 3
+    world.tend("a")
+    expect_stopped_and_saved(world)
+
+
+@pytest.mark.parametrize("away", ["cut off", "switched off"])
+def test_data_that_the_leader_has_replaced_is_saved_and_the_member_keeps_serving(world, away):
+    if away == "cut off":
+        world.tend("a")
+    overtake(world)
+    world.net.heal()
+    if away == "switched off":
+        world.net.nodes["a"].units.restart(ETCD_UNIT)
+    overwrite(world)
+    world.net.nodes["a"].etcd_at = partial(Compacted, world.etcd, world.net.nodes["a"])
+    world.tend("a")
+    assert "a" in world.etcd.processes
+    assert saved_keys(world).items() >= LOST.items()
+    assert next_commands(world)[0].endswith("--only-missing")
+    assert leftovers(world) == []
+
+
+def test_without_a_majority_the_difference_is_reported_and_nothing_is_stopped(world):
+    world.tend("a")
+    world.net.heal()
+    node = world.net.nodes["a"]
+    own, nowhere = node.etcd_at, world.loaded("a").address + 1
+    node.etcd_at = lambda at: own(nowhere if at == world.loaded("c").address else at)
+    assert "differs from that on b," in world.tend_step("a", "comparison").text
+    assert "a" in world.etcd.processes
+    assert "held.db" in leftovers(world)
+    node.etcd_at = own
+    world.tend("a")
+    expect_stopped_and_saved(world)
+
+
+def test_silent_voters_neither_stop_the_member_nor_release_its_copy(world):
+    world.tend("a")
+    world.net.heal()
+    cut_off(world, "c")
+    world.tend("a")
+    assert "a" in world.etcd.processes
+    assert (saved(world), sorted(leftovers(world))) == (None, ["held.db", "held.json"])
+
+
+def test_the_data_is_moved_aside_although_no_snapshot_has_room(world):
+    world.net.nodes["a"].machine.free = 100 << 20
+    world.tend("a")
+    world.net.heal()
+    world.tend("a")
+    (warning,) = (one for one in warned(world, "a") if one["code"] == "etcd-diverged")
+    assert "/var/lib/keel-etcd/data.*.diverged-*" in warning["text"]
+    assert list(world.host("a").paths.etcd_data.parent.glob("data.*.diverged-*/member/snap/db"))
+
+
+def away_and_back(world):
+    world.etcd.lead("b")
+    cut_off(world, "a")
+    world.tend("a")
+    assert "held.db" in leftovers(world)
+    overtake(world)
+    world.net.heal()
+
+
+def test_an_ordinary_outage_leaves_nothing_behind(healthy):
+    before = snapshots.stored(healthy.host("a"))
+    away_and_back(healthy)
+    healthy.tend("a")
+    assert (codes(healthy, "a"), leftovers(healthy)) == ([], [])
+    assert snapshots.stored(healthy.host("a")) == before
+
+
+def test_voters_that_lag_without_a_leader_prove_nothing(healthy):
+    class Lagging(FakeGateway):
+        def look(self, **options):
+            return self.status(**options)
+
+        def status(self, **options):
+            return replace(super().status(**options), raft_index=1)
+
+        def data_hash(self, **options):
+            return 1, 0, 7
+
+    away_and_back(healthy)
+    node = healthy.net.nodes["a"]
+    node.etcd_at = lambda at: (FakeGateway if at == LOCALHOST else Lagging)(healthy.etcd, node, at)
+    healthy.tend("a")
+    assert "a" in healthy.etcd.processes
+    assert "held.db" in leftovers(healthy)
+
+
+def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(healthy):
+    before = snapshots.stored(healthy.host("a"))
+    healthy.etcd.write_logs()
+    commit = the_cluster(healthy).index
+    write_log(healthy, "a", {1: 2}, commit)
+    away_and_back(healthy)
+    for name in "bc":  # Their logs begin after the end of a's log.
+        write_log(healthy, name, {1: 2}, 1, copy_at=commit + 10)
+    compact(healthy)
+    healthy.tend("a")
+    assert (codes(healthy, "a"), leftovers(healthy)) == ([], [])
+    assert len(snapshots.stored(healthy.host("a"))) == len(before) + 1
+
+
+def test_an_ordinary_start_leaves_no_link_behind(healthy):
+    healthy.etcd.write_logs()
+    healthy.net.nodes["a"].units.restart(ETCD_UNIT)
+    assert leftovers(healthy)
+    healthy.tend("a")
+    assert leftovers(healthy) == []
+
+
+def test_the_channel_starts_one_tend_after_the_loss_of_the_leader_and_one_after_its_return(healthy):
+    tends = []
+    healthy.net.nodes["a"].units.on_start[TEND_UNIT] = lambda: tends.append(1)
+    watch = leader_watch.LeaderWatch(healthy.host("a"))
+
+    def run_for(seconds):
+        for _ in range(seconds):
+            healthy.net.clock.sleep(1)
+            watch.check()
+        return len(tends)
+
+    assert run_for(9) == 0
+    cut_off(healthy, "a")
+    assert run_for(3) == 0
+    healthy.net.heal()  # An election takes that long.
+    assert run_for(20) == 0
+    cut_off(healthy, "a")
+    assert (run_for(15), run_for(60)) == (1, 1)
+    healthy.net.heal()
+    assert (run_for(1), run_for(60)) == (2, 2)
