@@ -297,7 +297,7 @@ class FakeEtcd:
         process = self.processes.get(node.name)
         if process is None or not process.published:
             return Completed(returncode=5, stdout=b"", stderr=b"Error: context deadline exceeded")
-        raw = _database(process.cluster)
+        raw = _database(self.data_of(process))
         file = Path(call.argv[-1])
         file.write_bytes(self.spoil_snapshot(raw + hashlib.sha256(raw).digest()))
         file.chmod(0o600)
@@ -556,6 +556,18 @@ class FakeEtcd:
         """The commit index that it knows. See simulation/writes.py for a member that is cut off."""
         return process.cluster.index
 
+    def history_of(self, _process: Process, _revision: int) -> int:
+        """Stands for the hash of its keys. See simulation/forks.py for members that differ."""
+        return 0
+
+    def data_of(self, process: Process) -> Cluster:
+        """The keys that a snapshot of this member has."""
+        return process.cluster
+
+    def is_stuck(self, _process: Process) -> bool:
+        """Whether it completes no write, although it hears a leader."""
+        return False
+
     def _publish(self, process: Process, member: Member) -> None:
         process.published = True
         if not process.had_leader and process.node.name not in self.undecided:
@@ -713,7 +725,7 @@ class FakeGateway:
 
     def commit_noop(self, *, timeout_seconds: float = 20.0) -> None:
         """The index stays, because this fake also uses it as the revision."""
-        seconds = self._led(timeout_seconds).write_seconds
+        seconds = self._writing(timeout_seconds).write_seconds
         if seconds > timeout_seconds:
             self._fail(GrpcCode.DEADLINE, "context deadline exceeded", timeout_seconds)
         if seconds:
@@ -797,7 +809,8 @@ class FakeGateway:
     def data_hash(self, *, revision: int = 0, timeout_seconds: float = 20.0) -> DataHash:
         process = self._serving(timeout_seconds)
         wrong = process.node.name in {*self._world.corrupt, *self._world.wrong}
-        return revision or process.cluster.revision, 0, int(wrong)
+        revision = revision or self._world.commit_of(process)
+        return revision, 0, 2 * self._world.history_of(process, revision) + wrong
 
     def put(self, key: bytes, value: bytes) -> None:
         with self._change("put", key.decode("utf-8", "replace")) as process:
@@ -903,7 +916,7 @@ class FakeGateway:
     def _change(self, kind: str, what: str, timeout_seconds: float = 20.0) -> Iterator[Process]:
         """Make a change. The request and the response are separate effects, as on the channel."""
         self._caller.effects.happen(f"etcd {kind} {what}")
-        process = self._led(timeout_seconds)
+        process = self._writing(timeout_seconds)
         self._lose(self._world.lost_requests, kind, timeout_seconds)
         if self._world.refusals.get(kind, 0) > 0:
             self._world.refusals[kind] -= 1
@@ -951,6 +964,12 @@ class FakeGateway:
             raise EtcdError(GrpcCode.UNAVAILABLE, "etcdserver: rpc not supported for learner")
         if not self._world.led(process):
             self._fail(GrpcCode.UNAVAILABLE, "etcdserver: request timed out", timeout_seconds)
+        return process
+
+    def _writing(self, timeout_seconds: float) -> Process:
+        process = self._led(timeout_seconds)
+        if self._world.is_stuck(process):
+            self._fail(GrpcCode.DEADLINE, "context deadline exceeded", timeout_seconds)
         return process
 
     def _fail(self, code: int, message: str, timeout_seconds: float) -> None:

@@ -5,6 +5,7 @@
     expect advice b LINE      a warning on b has this command in `next`, with any condition
     expect typed b LINE       the command has succeeded on b, or on `any` machine
     expect quorum             the newest cluster has a leader
+    expect key KEY            the cluster that serves has this key
     expect clusters 2         so many clusters have had a leader. Each reset adds one
     expect members abd        these machines are the members
     expect voters ab          these machines run the voters of the newest cluster
@@ -48,6 +49,9 @@ def _observe(site, words):
             return holds, [one.line for one in done]
         case ["quorum"]:
             return bool(site.serving_cluster()), f"the running voters {_fact(site, 'voters')}"
+        case ["key", key]:
+            keys = site.serving_cluster().data if site.serving_cluster() else {}
+            return key.encode() in keys, sorted(keys)
         case [fact, wanted]:
             return _fact(site, fact) == wanted, _fact(site, fact)
     raise ValueError(f"unknown expectation: {words}")

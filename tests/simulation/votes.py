@@ -87,9 +87,10 @@ class Votes:
     def _elect(self, elect, cluster, running):
         term = cluster.term
         elect(cluster, running)
+        writes = self._site.writes
+        writes.forks.keep_from_leading(cluster, running)
         if not (self.restores or self._site.clones.originals) or not cluster.leader:
             return
-        writes = self._site.writes
         led = [process for process in running if self._etcd.led(process)]
         forgetful = [one for one in led if writes.has_forgotten(one.node.name)]
         if forgetful and cluster.term != term:

@@ -15,6 +15,7 @@ from keel.errors import EtcdError, Exit
 from keel.types import LOCALHOST
 from tests.fakes import etcd as fake_etcd, raftlog
 from tests.simulation.fault import Fault
+from tests.simulation.forks import Forks
 
 LOG = "member/wal/1.wal"
 DATABASE = "member/snap/db"
@@ -45,6 +46,7 @@ class Writes:
         self._site = site
         self._etcd = site.world.etcd
         self._etcd.commit_of = self._commit_of
+        self.forks = Forks(self._etcd, self)
         self._count = 0
         self.logs = {}
         """The cluster, the member ID, the term and the index of each machine's log."""
@@ -73,7 +75,8 @@ class Writes:
         Return whether any cluster has acknowledged the write.
         """
         site = self._site
-        by_cluster = {site.served_cluster(m): m for m in site.running_members() if self.votes(m)}
+        voters = (m for m in site.running_members() if self.votes(m) and not self.forks.has(m))
+        by_cluster = {site.served_cluster(m): m for m in voters}
         by_cluster.pop(None, None)
         results = []
         for machine in by_cluster.values():
@@ -117,6 +120,7 @@ class Writes:
         for key in self._written:
             self._excuse(key, disk.data.get(key), excuse)
         cluster.data = dict(disk.data)
+        self.forks.split(cluster, disk.revision)
 
     def _excuse(self, key, value, excuse):
         self._excused.setdefault(key, {}).setdefault(value, excuse)
@@ -178,7 +182,7 @@ class Writes:
         """Whether the machine's disk is that of a voter of the newest cluster."""
         cluster, member = (self.logs.get(machine) or (None, None))[:2]
         is_intact = not (self._site.disks.is_restored(machine) or self.has_forgotten(machine))
-        is_newest = is_intact and cluster in self._etcd.births()[-1:]
+        is_newest = is_intact and cluster in self._etcd.births()[-1:] and not self.forks.has(machine)
         is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
         return is_voter and self.has_data(machine)
 
@@ -194,7 +198,8 @@ class Writes:
         """A member without a leader knows only what its own log has."""
         log = self.logs.get(process.node.name)
         is_own = log is not None and log[:2] == (process.cluster, process.member)
-        return log[3] if is_own and not self._etcd.led(process) else process.cluster.index
+        follows = self._etcd.led(process) and not self.forks.has(process.node.name)
+        return log[3] if is_own and not follows else process.cluster.index
 
     def last_term(self, process):
         return self._ends.get((process.cluster, process.member), (None,))[0]
@@ -227,7 +232,7 @@ class Writes:
         saved = self.logs.get(machine)
         # The only voter has logged the promotion of a second one, even if the leader is gone since.
         has_promoted = saved and saved[0] is cluster and saved[4] == [process.member] != voters
-        is_led = self._etcd.led(process) or has_promoted
+        is_led = (self._etcd.led(process) or has_promoted) and not self.forks.has(machine)
         if (data / LOG).exists() and (saved == progress or not is_led):
             return
         self.logs[machine] = progress

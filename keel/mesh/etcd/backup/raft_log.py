@@ -199,7 +199,7 @@ def _copy_in(log: RaftLog, record: _Record) -> Position | None:
 
 
 def _end_at(log: RaftLog, last: Position) -> None:
-    if last.term != log.last.term:
+    if last.term != log.last.term or last.index <= log.last.index:
         log.terms = (*(first for first in log.terms if first.index < last.index), last)
     log.last = last
 

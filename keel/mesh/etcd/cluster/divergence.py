@@ -14,6 +14,8 @@ Invariants:
   cluster. If no comparison is possible any more, the copy becomes an ordinary snapshot.
 * keel stops only this node's etcd, and only if a majority of all voters differs from this member,
   and no difference is found among that majority. Those voters are a quorum without this member.
+* (D1) While too few voters respond for that, a follower stops if it differs from the leader and
+  does no work. No quorum can use that follower, and its data would make a reset look unnecessary.
 * The order is: stop etcd, give the copy its final name, move the data aside, delete the witness.
   So the next pass repeats what an interrupted pass has begun. No data is deleted.
 * A member that serves, and holds no copy, sends no request.
@@ -190,11 +192,22 @@ def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
         verdicts |= _ask_for_logs(state, witness, verdicts)
         verdict = policy.of_cluster(verdicts.values())
     differing = [at for at in voters if verdicts[at] is Verdict.DIFFERS]
+    is_useless = verdict is Verdict.DISPUTED and not serves and not _leads(host, LOCALHOST)
+    if is_useless and any(_leads(host, at) for at in differing):  # D1
+        return Verdict.DIFFERS
     if verdict is Verdict.DISPUTED or (
         verdict is Verdict.DIFFERS and data_hash.find_disagreement(host, differing)
     ):
         raise _disputed(state, differing)
     return verdict
+
+
+def _leads(host: Host, address: IPv6Address) -> bool:
+    try:
+        status = host.etcd_at(address).status(timeout_seconds=LIST_SECONDS)
+    except EtcdError:
+        return False
+    return status.leader == status.member_id
 
 
 def _ask_etcd(host: Host, address: IPv6Address, witness: Witness) -> Verdict:
