@@ -4,7 +4,8 @@ A good member then fails the check that etcd makes when it starts. That member m
 with a copy of the wrong data. The steps in the manual lead back to a healthy cluster.
 
 Then two members go back to older disks, and elect a leader without the third member. That member
-is first cut off, and then switched off. Each time the hints bring its keys back.
+is cut off once, and switched off twice. Each time the hints bring its keys back. A leader that was
+only cut off raises no alarm, although it has entries that the others lack.
 """
 
 from __future__ import annotations
@@ -45,8 +46,21 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         report.expect(etcdcluster.get(lab, name, "value") == RIGHT, f"{name} has the right value")
 
-    while_cut_off(lab, report)
-    while_switched_off(lab, report)
+    steps = (deposed_leader, while_cut_off, while_switched_off, while_switched_off_for_long)
+    for step in steps:
+        step(lab, report)
+
+
+def deposed_leader(lab: Lab, report: Report) -> None:
+    gone_back.lead(lab, A)
+    lab.cut(A)
+    report.expect(not etcdcluster.put(lab, A, "uncommitted", "1"), "a cannot commit its entry")
+    lab.wait(partial(gone_back.holds_copy, lab, A), PATIENCE_SECONDS, "a to save its data")
+    etcdcluster.wait_for_write(lab, B, "committed", "1", PATIENCE_SECONDS)
+    lab.heal(A)
+    lab.wait(lambda: not gone_back.holds_copy(lab, A), PATIENCE_SECONDS, "a to drop its copy")
+    etcdcluster.wait_for_voters(lab, EVERYONE)
+    gone_back.expect_no_alarm(lab, report, EVERYONE)
 
 
 def while_cut_off(lab: Lab, report: Report) -> None:
@@ -60,8 +74,18 @@ def while_cut_off(lab: Lab, report: Report) -> None:
 
 
 def while_switched_off(lab: Lab, report: Report) -> None:
-    """The leader has dropped the entries that a lacks, and so replaces a's whole database."""
+    """a accepts no entry of the leader, so its etcd never completes the start."""
     keys = gone_back.outvote(lab, A, (B, C), "switched-off", away=lab.kill)
+    lab.start(A)
+    seconds = lab.wait(partial(gone_back.has_given_up, lab, A), 2 * PATIENCE_SECONDS, "the alarm")
+    report.note(f"keel stopped etcd on a {seconds:.0f} s after the boot")
+    hints.expect_raised(lab, report, A, "etcd-diverged").type("keel mesh etcd recover")
+    gone_back.restore_keys(lab, report, A, keys)
+
+
+def while_switched_off_for_long(lab: Lab, report: Report) -> None:
+    """The leader has dropped the entries that a lacks, and so replaces a's whole database."""
+    keys = gone_back.outvote(lab, A, (B, C), "off-for-long", away=lab.kill)
     data_copy.outrun_log(lab, report, B)
     lab.start(A)
     hints.expect_raised(lab, report, A, "etcd-diverged")

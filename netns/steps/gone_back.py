@@ -8,7 +8,7 @@ from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
 from netns.network.topology import Name
 from netns.scenario import Report
-from netns.steps import etcdcluster, hints
+from netns.steps import etcdcluster, hints, mesh
 
 KEYS = 15
 
@@ -38,6 +38,24 @@ def holds_copy(lab: Lab, name: Name) -> bool:
     return lab.exec(name, argv, check=False).returncode == 0
 
 
+def has_given_up(lab: Lab, name: Name) -> bool:
+    warnings = mesh.status(lab, name)["warnings"]
+    return any("keel has stopped etcd" in warning["text"] for warning in warnings)
+
+
+def lead(lab: Lab, name: Name) -> None:
+    own = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]
+    for member in lab.state().members:
+        status = etcdcluster.query(lab, member, "endpoint", "status")[0]["Status"]
+        if status["header"]["member_id"] == own["leader"]:
+            etcdcluster.etcdctl(lab, member, "move-leader", f"{own['header']['member_id']:x}")
+
+
+def expect_no_alarm(lab: Lab, report: Report, members: Sequence[Name]) -> None:
+    alarmed = [member for member in members if "etcd-diverged" in hints.codes(lab, member)]
+    report.expect(not alarmed, f"{', '.join(members)} report no difference")
+
+
 def is_stopped(lab: Lab, name: Name) -> bool:
     state = lab.exec(name, ["systemctl", "is-active", "etcd"], check=False).stdout
     return state.strip() == "inactive"
@@ -50,7 +68,7 @@ def restore_keys(lab: Lab, report: Report, name: Name, keys: dict[str, str]) -> 
     warning = hints.expect_raised(lab, report, name, "etcd-diverged")
     report.note(warning.type("keel mesh etcd restore").strip())
     warning.type("mv ")
-    warning.expect_cleared()
+    expect_no_alarm(lab, report, everyone)
     for member in everyone:
         lacking = keys.items() - etcdcluster.get_all(lab, member, min(keys).split("/")[0]).items()
         report.expect(not lacking, f"{member} has the keys of both sides")

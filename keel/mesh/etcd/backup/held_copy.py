@@ -31,7 +31,9 @@ def take(host: Host, status: EtcdStatus) -> None:
     partial = target.with_suffix(snapshots.PARTIAL)
     with snapshots.locked(host, snapshots.TAKE_BACK_SECONDS):
         host.files.make_dir(target.parent)
-        retention.make_room((), status.db_size_bytes, host.machine.free_bytes(target.parent))
+        # A reset may follow, and needs as much room as a snapshot.
+        left = max(0, host.machine.free_bytes(target.parent) - status.db_size_bytes)
+        retention.make_room((), status.db_size_bytes, left)
         environment = local_status.etcdctl_environment(host)
         names = ("ENDPOINTS", "CACERT", "CERT", "KEY")
         options = [f"--{name.lower()}={environment[f'ETCDCTL_{name}']}" for name in names]

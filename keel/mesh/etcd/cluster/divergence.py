@@ -102,13 +102,14 @@ def _load_held(state: State) -> Witness | None:
 
 
 def _hold(state: State, own: EtcdStatus) -> None:
-    """Without a copy, the witness can still prove a difference. So each may fail by itself."""
+    """Without room for a snapshot, a link still keeps the database if the leader replaces it."""
     host = state.host
     witness = _witness(state, own.raft_index, _own_hash(host))
     try:
         held_copy.take(host, own)
     except KeelError as error:
         host.console.say(f"etcd: cannot save the data while there is no leader: {error.summary()}")
+        database_link.create(host)
     store.save_optional(host, host.paths.held_witness, witness)
 
 

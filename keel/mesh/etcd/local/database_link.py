@@ -21,7 +21,7 @@ PREFIX = "before-start."
 
 
 def create(host: Host) -> None:
-    """Called by the start guard."""
+    """Called by the start guard, and in place of a snapshot that has failed."""
     with suppress(DiskTrouble):
         is_due = files.load_cluster(host).stage is Stage.FORMED and not replaced(host)
         if is_due and host.files.exists(host.paths.etcd_database):

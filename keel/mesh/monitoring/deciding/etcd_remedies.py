@@ -295,7 +295,11 @@ def restore_disk_or_reset(seen: Situation) -> Remedy:
     return Remedy.of(STOP_ETCD, newest, START_VOTERS, _if_quorum_is_gone(seen))
 
 
-def restore_newest_disk(_: Situation) -> Remedy:
+def restore_newest_disk(seen: Situation) -> Remedy:
+    """A restored voter that has started unaware stays until the quorum can spare it."""
+    is_needed = seen.etcd.spare_voters == 0 and seen.etcd.roles.get(seen.node.key) is Role.VOTER
+    if is_needed and seen.etcd.known.leader and seen.not_serving():
+        return Remedy.of("keep etcd running, because the quorum needs it", look_at_voters(seen))
     recover = when(Case.NO_NEWER_DISK, (), STOP_ETCD, run(RECOVER))
     return Remedy.of("restore the newest copy of the disk", recover)
 
