@@ -52,7 +52,7 @@ def run(lab: Lab, report: Report) -> None:
 
 
 def deposed_leader(lab: Lab, report: Report) -> None:
-    gone_back.lead(lab, A)
+    gone_back.make_leader(lab, A)
     lab.cut(A)
     report.expect(not etcdcluster.put(lab, A, "uncommitted", "1"), "a cannot commit its entry")
     lab.wait(partial(gone_back.holds_copy, lab, A), PATIENCE_SECONDS, "a to save its data")
@@ -84,9 +84,14 @@ def while_switched_off(lab: Lab, report: Report) -> None:
 
 
 def while_switched_off_for_long(lab: Lab, report: Report) -> None:
-    """The leader has dropped the entries that a lacks, and so replaces a's whole database."""
+    """The leader has dropped the entries that a lacks, and so replaces a's whole database.
+
+    After a compaction, which etcd makes every hour, etcd's check at the start sees no difference.
+    """
     keys = gone_back.outvote(lab, A, (B, C), "off-for-long", away=lab.kill)
     data_copy.outrun_log(lab, report, B)
+    revision = etcdcluster.query(lab, B, "get", "value")["header"]["revision"]
+    etcdcluster.etcdctl(lab, B, "compaction", str(revision))
     lab.start(A)
     hints.expect_raised(lab, report, A, "etcd-diverged")
     report.expect(not gone_back.is_stopped(lab, A), "a has the leader's data, and keeps serving")

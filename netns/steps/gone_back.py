@@ -43,12 +43,10 @@ def has_given_up(lab: Lab, name: Name) -> bool:
     return any("keel has stopped etcd" in warning["text"] for warning in warnings)
 
 
-def lead(lab: Lab, name: Name) -> None:
-    own = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]
-    for member in lab.state().members:
-        status = etcdcluster.query(lab, member, "endpoint", "status")[0]["Status"]
-        if status["header"]["member_id"] == own["leader"]:
-            etcdcluster.etcdctl(lab, member, "move-leader", f"{own['header']['member_id']:x}")
+def make_leader(lab: Lab, name: Name) -> None:
+    own = etcdcluster.query(lab, name, "endpoint", "status")[0]["Status"]["header"]["member_id"]
+    for member in lab.state().members:  # Only the leader accepts this command.
+        etcdcluster.etcdctl(lab, member, "move-leader", f"{own:x}", check=False)
 
 
 def expect_no_alarm(lab: Lab, report: Report, members: Sequence[Name]) -> None:

@@ -297,9 +297,12 @@ def restore_disk_or_reset(seen: Situation) -> Remedy:
 
 def restore_newest_disk(seen: Situation) -> Remedy:
     """A restored voter that has started unaware stays until the quorum can spare it."""
-    is_needed = seen.etcd.spare_voters == 0 and seen.etcd.roles.get(seen.node.key) is Role.VOTER
-    if is_needed and seen.etcd.known.leader and seen.not_serving():
-        return Remedy.of("keep etcd running, because the quorum needs it", look_at_voters(seen))
+    etcd, keep = seen.etcd, "keep etcd running, because the quorum needs it"
+    if etcd.known.leader and etcd.spare_voters == 0 and etcd.roles.get(seen.node.key) is Role.VOTER:
+        if seen.not_serving():
+            return Remedy.of(keep, look_at_voters(seen))
+        if Role.LEARNER in etcd.roles.values():
+            return Remedy.of(keep, "run `keel mesh status` again when the learner is a voter")
     recover = when(Case.NO_NEWER_DISK, (), STOP_ETCD, run(RECOVER))
     return Remedy.of("restore the newest copy of the disk", recover)
 
