@@ -182,7 +182,9 @@ class Writes:
         """Whether the machine's disk is that of a voter of the newest cluster."""
         cluster, member = (self.logs.get(machine) or (None, None))[:2]
         is_intact = not (self._site.disks.is_restored(machine) or self.has_forgotten(machine))
-        is_newest = is_intact and cluster in self._etcd.births()[-1:] and not self.forks.has(machine)
+        is_newest = (
+            is_intact and cluster in self._etcd.births()[-1:] and not self.forks.has(machine)
+        )
         is_voter = is_newest and member in [voter.id for voter in cluster.voters()]
         return is_voter and self.has_data(machine)
 

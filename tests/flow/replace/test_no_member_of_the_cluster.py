@@ -19,7 +19,13 @@ def manual(world):
 
 
 def test_the_manual_has_every_command(tmp_path):
-    expected = ("mesh replace", "mesh join", "mesh trust add", "mesh etcd form", "mesh etcd restore")
+    expected = (
+        "mesh replace",
+        "mesh join",
+        "mesh trust add",
+        "mesh etcd form",
+        "mesh etcd restore",
+    )
     lines = manual(three(tmp_path))
     assert all(line.startswith(start) for line, start in zip(lines, expected, strict=True))
 
