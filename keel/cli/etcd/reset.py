@@ -42,8 +42,8 @@ def reset(
     join the new cluster automatically. So does a member that you declared dead, if it does return.
     Their old data is moved aside, not deleted.
 
-    The new cluster may lack writes that reached only the lost members. If you use Patroni, first
-    follow "When etcd goes back in time" in docs/postgresql.md, because old keys can cost commits.
+    The new cluster may lack writes that reached only the lost members. If you have set up Patroni
+    by hand, first follow "Patroni" in docs/applications.md, because old keys can cost commits.
 
     If the command is interrupted, run it again.
     """

@@ -66,6 +66,6 @@ def if_stolen(holder: str, signer_name: str) -> Remedy:
 
 WITHOUT_DATA = '"No running member has any data" in docs/recovery.md'
 EMPTY_CLUSTER = f"If the mesh had a cluster before, bring its data back as in {WITHOUT_DATA}"
-PATRONI_STEPS = '"When etcd goes back in time" in docs/postgresql.md'
-BEFORE_A_RESET = f"If you use Patroni, first follow {PATRONI_STEPS}"
+PATRONI_STEPS = 'If you have set up Patroni by hand, follow "Patroni" in docs/applications.md'
+BEFORE_A_RESET = f"{PATRONI_STEPS} first"
 """A reset cannot protect a prefix, because the newer values are lost."""

@@ -23,11 +23,11 @@ from keel import rule_names
 from keel.errors import DeadlinePassed, Exit, KeelError, Refused, after_change
 from keel.mesh import etcd_hooks
 from keel.mesh.channel import broadcast, silence
-from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcd.cluster import member_removal, reset
 from keel.mesh.etcd.signer import catch_up, export, record as signer_record
 from keel.mesh.etcdstate import files as etcd_files
+from keel.mesh.etcdstate.remedies import BEFORE_A_RESET
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import InviteState, Successor
 from keel.mesh.invite.token import MAX_ENDPOINTS, encode_token, parse_token

@@ -47,13 +47,13 @@ from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_lin
 from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
 from keel.mesh.etcd.backup.restore_protection import (
     DECLARATIONS,
-    PATRONI_STEPS,
     Declared,
     Protection,
     declared,
 )
 from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
 from keel.mesh.etcd.backup.restore_writes import Batch
+from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
 from keel.outcome import Plan, Row
@@ -69,7 +69,7 @@ LOSSES = {
 }
 """The kinds of change that lose newer data, each with the action and the text of its plan step."""
 RECREATED = {"back": ("write-back", "recreate {keys} (deleted after the snapshot)")}
-OLD_STATE = f"Their program may act on the old values. For Patroni, follow {PATRONI_STEPS}"
+OLD_STATE = f"Their program may act on the old values. {PATRONI_STEPS}"
 
 
 class Request(Struct, frozen=True, kw_only=True):

@@ -20,10 +20,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from keel.mesh.etcdstate.remedies import (
-    BEFORE_A_RESET as BEFORE_A_RESET,
-    PATRONI_STEPS as PATRONI_STEPS,
-)
 from keel.ports.etcd import KeyValue
 
 if TYPE_CHECKING:  # The status imports this module, and compares no keys.
@@ -32,7 +28,6 @@ if TYPE_CHECKING:  # The status imports this module, and compares no keys.
 DECLARATIONS = b"/keel/protected/"
 PLAYBOOK = b"/service/keel/"
 MAX_PREFIX_BYTES = 4096
-DURING_A_RESET = f"If Patroni is running, stop it on every host now, and follow {PATRONI_STEPS}"
 
 
 Declared = dict[bytes, bytes]

@@ -26,7 +26,8 @@ from msgspec import Struct, field, structs
 from keel import codec, old_formats
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
-from keel.mesh.etcd.backup.restore_protection import PATRONI_STEPS, Protection
+from keel.mesh.etcd.backup.restore_protection import Protection
+from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
@@ -130,9 +131,7 @@ def announce(host: Host, order: Order) -> Path | None:
                 f" before that restore.{stays}"
             )
         if not begun.protects:
-            host.console.say(
-                f"{old_formats.UNPROTECTED_RESTORE} If you use Patroni, follow {PATRONI_STEPS}."
-            )
+            host.console.say(f"{old_formats.UNPROTECTED_RESTORE} {PATRONI_STEPS}.")
     return continued
 
 

@@ -31,7 +31,6 @@ from keel.errors import (
 from keel.mesh import etcdstate
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup import salvage
-from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET, DURING_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.backup.snapshots import SnapshotNote
 from keel.mesh.etcd.ca import health_probe
@@ -48,6 +47,7 @@ from keel.mesh.etcdmsg import Ask, ClusterRecord, savereceived, verifygrants
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
 from keel.mesh.etcdmsg.savereceived import without_cluster
 from keel.mesh.etcdstate import Reset, Stage, files
+from keel.mesh.etcdstate.remedies import BEFORE_A_RESET, PATRONI_STEPS
 from keel.mesh.etcdstate.signer import signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member, find
@@ -319,7 +319,7 @@ def _begin(
     if (refusal := survey(host, node, dead).refusal) is not None:
         raise refusal
     host.begin()
-    host.console.say(f"The new cluster may lack the newest writes. {DURING_A_RESET}.")
+    host.console.say(f"The new cluster may lack the newest writes. {PATRONI_STEPS} now.")
     if prepare_signer is not None:
         prepare_signer(host, node)
     was_active = _stop(host)

@@ -15,11 +15,10 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from keel import rule_names
 from keel.errors import PeerError, Refused
 from keel.majority import is_majority
-from keel.mesh.etcd.backup.restore_protection import BEFORE_A_RESET
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
 from keel.mesh.etcd.ca.health_probe import Answers, Replies
 from keel.mesh.etcdmsg.clustermessages import LogAnswer
-from keel.mesh.etcdstate.remedies import WITHOUT_DATA
+from keel.mesh.etcdstate.remedies import BEFORE_A_RESET, WITHOUT_DATA
 from keel.mesh.etcdstate.signer import (
     lost,
     lost_refusal,
