@@ -225,7 +225,8 @@ def _ask_etcd(host: Host, address: IPv6Address, witness: Witness) -> Verdict:
         if witness.data is None:
             return Verdict.UNCLEAR
         own, other = witness.data, Hashed(*etcd.data_hash(timeout_seconds=PATIENT_SECONDS))
-        if other.revision > own.revision and other.compacted == own.compacted:
+        # At a compaction's own revision, etcd returns the hash from before that compaction.
+        if other.revision > own.revision > own.compacted == other.compacted:
             other = Hashed(*etcd.data_hash(revision=own.revision, timeout_seconds=PATIENT_SECONDS))
     except EtcdError:
         return Verdict.OPEN

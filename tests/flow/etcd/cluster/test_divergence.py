@@ -195,6 +195,25 @@ def test_an_ordinary_outage_leaves_nothing_behind(healthy):
     assert snapshots.stored(healthy.host("a")) == before
 
 
+def test_a_member_that_left_a_compacted_idle_cluster_has_not_diverged(healthy):
+    idle = healthy.host("a").etcd_at(LOCALHOST).data_hash()[0]
+
+    class CompactedWhileIdle(FakeGateway):
+        """At a compaction's revision, etcd 3.5.16 returns the hash from before that compaction."""
+
+        def data_hash(self, **options):
+            revision, _, value = super().data_hash(**options)
+            is_stored = options.get("revision") == idle
+            return (revision, -1, value + 2) if is_stored else (revision, idle, value)
+
+    node = healthy.net.nodes["a"]
+    node.etcd_at = partial(CompactedWhileIdle, healthy.etcd, node)
+    away_and_back(healthy)
+    healthy.etcd.write_logs()
+    healthy.tend("a")
+    assert (codes(healthy, "a"), leftovers(healthy)) == ([], [])
+
+
 def test_voters_that_lag_without_a_leader_prove_nothing(healthy):
     class Lagging(FakeGateway):
         def look(self, **options):
