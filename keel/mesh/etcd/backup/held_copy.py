@@ -10,11 +10,10 @@ Invariants:
 * keel never deletes the copy of a member that has diverged.
 """
 
-from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
-from keel.errors import KeelError
+from keel.errors import ProcFailed, Refused
 from keel.mesh.etcd.backup import retention, salvage, snapshots
 from keel.mesh.etcd.local import database_link, status as local_status
 from keel.ports import Host
@@ -63,20 +62,26 @@ def keep_as_diverged(host: Host, taken: datetime, *, is_stopped: bool) -> Path |
 
 
 def keep_as_snapshot(host: Host, taken: datetime, cluster: EtcdClusterId) -> None:
-    """Make the copy an ordinary snapshot, because no comparison can show that it is needless."""
-    with suppress(KeelError):
-        if not _materialize(host) or host.files.exists(snapshots.path(host, taken)):
-            return
-        note = snapshots.SnapshotNote(
-            cluster_id=cluster,
-            revision=snapshots.inspect(host, host.paths.held_snapshot)[0],
-            keys=None,
-            etcd_version=host.machine.etcd_version() or "",
-            without_leader=True,
-        )
-        with snapshots.locked(host, salvage.LOCK_SECONDS):
-            host.save(snapshots.path(host, taken, snapshots.NOTE), note)
-            host.files.rename(host.paths.held_snapshot, snapshots.path(host, taken))
+    """Make the copy an ordinary snapshot, because no comparison can show that it is needless.
+
+    The caller deletes what is left of the copy. So only a damaged copy is skipped without an error.
+    """
+    if not _materialize(host) or host.files.exists(snapshots.path(host, taken)):
+        return
+    try:
+        revision, _ = snapshots.inspect(host, host.paths.held_snapshot)
+    except (ProcFailed, Refused):
+        return
+    note = snapshots.SnapshotNote(
+        cluster_id=cluster,
+        revision=revision,
+        keys=None,
+        etcd_version=host.machine.etcd_version() or "",
+        without_leader=True,
+    )
+    with snapshots.locked(host, salvage.LOCK_SECONDS):
+        host.save(snapshots.path(host, taken, snapshots.NOTE), note)
+        host.files.rename(host.paths.held_snapshot, snapshots.path(host, taken))
 
 
 def _materialize(host: Host) -> bool:
@@ -85,6 +90,8 @@ def _materialize(host: Host) -> bool:
     if not host.files.exists(target) and (replaced := database_link.replaced(host)):
         partial = target.with_suffix(snapshots.PARTIAL)
         host.files.make_dir(target.parent)
+        size, free = host.snapshots.size(replaced), host.machine.free_bytes(target.parent)
+        retention.make_room((), size, free, next_step="run `keel mesh etcd tend`")
         try:
             argv = ("cp", "--reflink=auto", "--", str(replaced), str(partial))
             snapshots.run_writer(host, argv, partial, timeout_seconds=salvage.COPY_SECONDS)

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import Exit
+from keel.errors import DeadlinePassed, Exit
 from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.local import leader_watch, work
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, TEND_UNIT
@@ -73,6 +74,10 @@ def compact(world):
     node = world.net.nodes["a"]
     own = node.etcd_at
     node.etcd_at = lambda at: own(at) if at == LOCALHOST else Compacted(world.etcd, node, at)
+
+
+def time_out(*_):
+    raise DeadlinePassed("keel", "etcdutl to exit")
 
 
 def test_the_hints_lead_to_one_cluster_with_the_keys_of_both_sides(tmp_path):
@@ -178,6 +183,21 @@ def test_the_data_is_moved_aside_although_no_snapshot_has_room(world):
     assert list(world.host("a").paths.etcd_data.parent.glob("data.*.diverged-*/member/snap/db"))
 
 
+def test_a_replaced_database_is_kept_until_its_copy_has_room(world):
+    overtake(world)
+    world.net.heal()
+    node = world.net.nodes["a"]
+    node.units.restart(ETCD_UNIT)
+    overwrite(world)
+    node.etcd_at = partial(Compacted, world.etcd, node)
+    free, node.machine.free = node.machine.free, 100 << 20
+    assert "MB of disk space" in world.tend_step("a", "comparison").text
+    assert saved(world) is None
+    node.machine.free = free
+    world.tend("a")
+    assert saved_keys(world).items() >= LOST.items()
+
+
 def away_and_back(world):
     world.etcd.lead("b")
     cut_off(world, "a")
@@ -233,7 +253,10 @@ def test_voters_that_lag_without_a_leader_prove_nothing(healthy):
     assert "held.db" in leftovers(healthy)
 
 
-def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(healthy):
+@pytest.mark.parametrize("fails_once", [False, True])
+def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(
+    healthy, monkeypatch, fails_once
+):
     before = snapshots.stored(healthy.host("a"))
     healthy.etcd.write_logs()
     commit = the_cluster(healthy).index
@@ -242,6 +265,12 @@ def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(healthy):
     for name in "bc":  # Their logs begin after the end of a's log.
         write_log(healthy, name, {1: 2}, 1, copy_at=commit + 10)
     compact(healthy)
+    if fails_once:
+        with monkeypatch.context() as patched:
+            patched.setattr(snapshots, "inspect", time_out)
+            healthy.tend("a")
+        assert "held.db" in leftovers(healthy)
+        healthy.net.clock.sleep(divergence.REST_SECONDS)
     healthy.tend("a")
     assert (codes(healthy, "a"), leftovers(healthy)) == ([], [])
     assert len(snapshots.stored(healthy.host("a"))) == len(before) + 1
