@@ -43,8 +43,14 @@ def take(host: Host, status: EtcdStatus) -> None:
                 host.files.remove(target)
                 host.files.rename(partial, target)
         finally:
-            host.files.remove(partial)
-            host.files.remove(Path(f"{partial}.part"))  # etcdctl's name while it writes
+            remove_partial(host)
+
+
+def remove_partial(host: Host) -> None:
+    """A pass that is killed while it copies leaves one of these files."""
+    partial = host.paths.held_snapshot.with_suffix(snapshots.PARTIAL)
+    host.files.remove(partial)
+    host.files.remove(Path(f"{partial}.part"))  # etcdctl's name while it writes
 
 
 def keep_as_diverged(host: Host, taken: datetime, *, is_stopped: bool) -> Path | None:

@@ -115,6 +115,7 @@ def _hold(state: State, own: EtcdStatus) -> None:
 
 def _release(host: Host) -> None:
     host.files.remove(host.paths.held_snapshot)
+    held_copy.remove_partial(host)
     database_link.remove(host)
     host.files.remove(host.paths.held_witness)
 

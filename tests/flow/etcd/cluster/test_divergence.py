@@ -276,6 +276,13 @@ def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(
     assert len(snapshots.stored(healthy.host("a"))) == len(before) + 1
 
 
+def test_the_part_of_an_interrupted_copy_is_deleted(healthy):
+    for name in ("held.new", "held.new.part"):
+        (healthy.host("a").paths.snapshots / name).write_bytes(b"half")
+    healthy.tend("a")
+    assert leftovers(healthy) == []
+
+
 def test_an_ordinary_start_leaves_no_link_behind(healthy):
     healthy.etcd.write_logs()
     healthy.net.nodes["a"].units.restart(ETCD_UNIT)
