@@ -111,4 +111,13 @@ def _materialize(host: Host) -> bool:
 def oldest_diverged(host: Host) -> Path | None:
     """Return a copy that the operator has not dealt with yet."""
     names = (name for name in host.files.names(host.paths.snapshots) if name.startswith(DIVERGED))
-    return next((host.paths.snapshots / name for name in names), None)
+    return next((host.paths.snapshots / name for name in names if _is_own(host, name)), None)
+
+
+def _is_own(host: Host, name: str) -> bool:
+    """A reused server may have another mesh's copy, whose keys must not reach this cluster."""
+    try:
+        taken = datetime.strptime(name, f"{DIVERGED}%Y%m%dT%H%M%S%z{snapshots.DATA}")
+    except ValueError:
+        return True
+    return not snapshots.is_from_before_join(host, taken)

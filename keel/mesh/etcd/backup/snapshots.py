@@ -74,10 +74,10 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
 def stored(host: Host) -> tuple[Snapshot, ...]:
     """The snapshots of this mesh (S7), newest first."""
-    return tuple(one for one in on_disk(host) if not _is_from_before_join(host, one.taken))
+    return tuple(one for one in on_disk(host) if not is_from_before_join(host, one.taken))
 
 
-def _is_from_before_join(host: Host, taken: datetime) -> bool:
+def is_from_before_join(host: Host, taken: datetime) -> bool:
     """A node gets a new key with each join (S7). If the note has no key, the time decides.
 
     A snapshot of the present cluster is of this mesh in any case. Damaged state hides no snapshot.
@@ -113,7 +113,7 @@ def newest(host: Host) -> datetime | None:
     """The time of the newest snapshot. Ignores snapshots that a wrong clock dated in the future."""
     limit = host.clock.now() + timedelta(minutes=1)  # _unused_time may add some seconds
     times = (snapshot.taken for snapshot in on_disk(host) if snapshot.taken <= limit)
-    return next((taken for taken in times if not _is_from_before_join(host, taken)), None)
+    return next((taken for taken in times if not is_from_before_join(host, taken)), None)
 
 
 def path(host: Host, taken: datetime, kind: str = DATA) -> Path:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from keel.errors import DeadlinePassed, Exit
-from keel.mesh.etcd.backup import snapshots
+from keel.mesh.etcd.backup import held_copy, snapshots
 from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.local import leader_watch, work
 from keel.types import LOCALHOST
@@ -281,6 +281,18 @@ def test_the_part_of_an_interrupted_copy_is_deleted(healthy):
         (healthy.host("a").paths.snapshots / name).write_bytes(b"half")
     healthy.tend("a")
     assert leftovers(healthy) == []
+
+
+def test_the_saved_data_is_not_offered_to_the_next_mesh(healthy):
+    host = healthy.host("c")
+    name = held_copy.DIVERGED + snapshots.path(host, host.clock.now()).name
+    (host.paths.snapshots / name).write_bytes(b"data")
+    assert "etcd-diverged" in codes(healthy, "c")
+    assert typed(healthy, "c", "mesh leave --yes")[0] == Exit.DONE
+    healthy.net.clock.sleep(60)
+    assert typed(healthy, "c", "mesh create")[0] == Exit.DONE
+    assert "etcd-diverged" not in codes(healthy, "c")
+    assert (host.paths.snapshots / name).exists()
 
 
 def test_an_ordinary_start_leaves_no_link_behind(healthy):
