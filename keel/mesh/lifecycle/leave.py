@@ -30,6 +30,7 @@ from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import restore_record
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
 from keel.mesh.etcd.cluster.quorum_policy import Override
+from keel.mesh.etcd.local import database_link
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
 from keel.mesh.membership import record_builder, succession
@@ -248,7 +249,8 @@ def _find_data(host: Host) -> tuple[Path, ...]:
     """Search for etcd's data, which an interrupted run or an earlier repair may have moved."""
     data = host.paths.etcd_data
     names = sorted(host.files.names(data.parent))
-    found = [data.with_name(name) for name in names if name.startswith(data.name)]
+    prefixes = (data.name, database_link.PREFIX)
+    found = [data.with_name(name) for name in names if name.startswith(prefixes)]
     if any(name.endswith(".db") for name in host.files.names(host.paths.snapshots)):
         found.append(host.paths.snapshots)
     return tuple(found)

@@ -295,6 +295,13 @@ def test_the_saved_data_is_not_offered_to_the_next_mesh(healthy):
     assert (host.paths.snapshots / name).exists()
 
 
+def test_leaving_the_mesh_names_the_link_with_the_other_data(healthy):
+    healthy.etcd.write_logs()
+    healthy.net.nodes["c"].units.restart(ETCD_UNIT)
+    (link,) = healthy.host("c").paths.etcd_data.parent.glob("before-start*")
+    assert str(link) in str(typed(healthy, "c", "mesh leave --yes")[1:])
+
+
 def test_an_ordinary_start_leaves_no_link_behind(healthy):
     healthy.etcd.write_logs()
     healthy.net.nodes["a"].units.restart(ETCD_UNIT)
