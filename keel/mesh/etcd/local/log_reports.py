@@ -197,7 +197,7 @@ def report_from_disk(host: Host) -> LogReport:
         return LogReport()
     is_running = bool(host.units.state(ETCD_UNIT).main_pid)
     is_restored = disk_age.is_restored(host, store.load(host))
-    if is_restored and is_running and local_status.status(host) is None:
+    if is_restored and is_running and _waits_for_quorum(host):
         # The voter that asks must not find this etcd running (R3).
         host.console.say("etcd: stopping etcd, because this disk was restored")
         host.units.stop(ETCD_UNIT)
@@ -210,3 +210,9 @@ def report_from_disk(host: Host) -> LogReport:
         is_running=is_running,
         is_restored=is_restored,
     )
+
+
+def _waits_for_quorum(host: Host) -> bool:
+    """One failed request proves nothing, and the quorum may need an etcd that serves."""
+    local = local_status.ask_patiently(host)
+    return local.status is None and not local.requires_auth

@@ -2,14 +2,18 @@
 
 import math
 import shutil
+from functools import partial
 
 import pytest
 
+from keel.errors import EtcdError
+from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcd.local import log_reports
 from keel.mesh.etcd.local.start_order import TURN_SECONDS
 from keel.mesh.membership.records import LOG_END, VERSIONS
 from keel.mesh.node import store
 from keel.types import LOCALHOST
-from tests.fakes.etcd import UNIT
+from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
 from tests.flow.etcd.local.test_restored_disk import remember_later_age
@@ -117,3 +121,24 @@ def test_a_restored_voter_that_waits_for_a_quorum_stops_when_the_proof_arrives(g
     remember_later_age(gone_back, "c", at="c")
     gone_back.boot("b")
     assert gone_back.etcd.processes.keys() == {"a", "b"}
+
+
+@pytest.mark.parametrize(
+    "error", [(GrpcCode.DEADLINE, "timed out"), (GrpcCode.UNKNOWN, USERS_ENABLED)]
+)
+def test_a_restored_voter_that_serves_is_not_stopped_after_a_failed_request(tmp_path, error):
+    world = three_voters(tmp_path)
+    world.etcd.write_logs()
+    remember_later_age(world, "c", at="c")
+    errors = [EtcdError(*error)]
+
+    class FailsOnce(FakeGateway):
+        def status(self, **options):
+            if errors:
+                raise errors.pop()
+            return super().status(**options)
+
+    node = world.net.nodes["c"]
+    node.etcd_at = partial(FailsOnce, world.etcd, node)
+    assert log_reports.report_from_disk(world.host("c")).is_restored
+    assert "c" in world.etcd.processes
