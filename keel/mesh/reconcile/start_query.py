@@ -12,6 +12,7 @@ Invariants:
 * The start is refused if the roster or an answer shows that a reset has replaced this node's
   cluster.
 * A member that refuses the request may still run etcd, so the guard asks that etcd for its size.
+* So may a member that accepts the connection and sends nothing, so that etcd is asked for its log.
 """
 
 import contextlib
@@ -69,6 +70,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
         may_serve=may_serve,
         responding=dict.fromkeys(unknown)
         | {one: answer.etcd for one, answer in answers.items() if one.capable},
+        hanging=tuple(one for one, reply in replies.items() if one.capable and _hangs(reply)),
         silent=() if has_replied else tuple(one.address for one in capable),
     )
 
@@ -169,6 +171,11 @@ def _timed_out(reply: object) -> bool:
     if not isinstance(reply, PeerError):
         return False
     return reply.reason in rule_names.NO_RESPONSE and not reply.error_number
+
+
+def _hangs(reply: object) -> bool:
+    """The member's kernel has accepted the connection, so the machine runs."""
+    return isinstance(reply, PeerError) and _timed_out(reply) and not reply.shut
 
 
 def _refuse_ended(state: State, answers: Iterable[ProbeAnswer]) -> None:

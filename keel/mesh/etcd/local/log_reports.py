@@ -33,6 +33,7 @@ from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import LOG_END
 from keel.mesh.node import store
+from keel.parallel import in_parallel
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdApi
 from keel.record_types import replace
@@ -54,13 +55,15 @@ class Queue(Struct, frozen=True, kw_only=True):
     turns: tuple[Turn, ...] = ()
 
 
-def refuse_out_of_turn(host: Host, responding: Responding) -> None:
+def refuse_out_of_turn(host: Host, responding: Responding, hanging: Collection[Member]) -> None:
     """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
+    asked = [member for member in responding if member.speaks(LOG_END)]
+    responding = {**dict.fromkeys(hanging), **responding}
     data = host.overlay.data_progress() if responding else None
     if data is None or all(one and one.commit <= data.end for one in responding.values()):
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end)
-    reports = _collect(host, own, responding)
+    reports = _collect(host, _ask_members(host, own, asked), responding)
     # A member that lists other voters may have the data of a cluster from before a reset.
     related = [m for m, one in reports.items() if own.member_id in one.voters or not one.voters]
     if not related:
@@ -86,12 +89,15 @@ def _out_of_turn(witness: str, earlier: str) -> Refused:
     )
 
 
-def _collect(host: Host, own: AskLogEnd, responding: Responding) -> dict[Member, LogReport]:
+def _collect(
+    host: Host, answers: Mapping[Member, LogReport], responding: Responding
+) -> dict[Member, LogReport]:
     """Return the reports of the members that have data."""
-    answers = _ask_members(host, own, [member for member in responding if member.speaks(LOG_END)])
+    missing = [member for member in responding if member not in answers]
+    from_etcd = in_parallel(lambda one: _ask_etcd(host, one, responding[one]), missing)
     reports = {}
     for member, health in responding.items():
-        report = answers.get(member) or _ask_etcd(host, member, health)
+        report = answers.get(member) or from_etcd[member]
         if report.member_id:
             # The commit index of the probe was read before all logs (R1).
             reports[member] = replace(report, commit=health.commit) if health else report
@@ -121,7 +127,7 @@ def _may_answer_later(reply: object) -> bool:
 
 
 def _ask_etcd(host: Host, member: Member, health: EtcdHealth | None) -> LogReport:
-    """Describe a member of the previous release, or one that refuses keel's requests."""
+    """Describe a member of the previous release, or one whose channel refuses or hangs."""
     if health is not None:
         return LogReport(member_id=health.member_id, commit=health.commit, is_running=True)
     try:

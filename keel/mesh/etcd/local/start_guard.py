@@ -53,6 +53,7 @@ from keel.mesh.etcdpki import Credential, bundle, chain, encode_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.members import Member
 from keel.mesh.node import store, unit_quota
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
@@ -76,6 +77,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
     responding: log_reports.Responding = field(default_factory=dict)
+    hanging: tuple[Member, ...] = ()  # the machines that run, although their channel sends nothing
     silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
 
 
@@ -120,7 +122,7 @@ def guard(
         view = _ask_about_cluster(host, view, peers)
     allowed = judge_start(view, host.clock.now())
     quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
-    log_reports.refuse_out_of_turn(host, report.responding)
+    log_reports.refuse_out_of_turn(host, report.responding, report.hanging)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)

@@ -103,6 +103,15 @@ def test_a_member_of_the_previous_release_is_a_witness_too(gone_back):
     assert len(gone_back.etcd.processes.keys() & {"b", "c"}) == 1
 
 
+@pytest.mark.lives
+def test_a_witness_whose_channel_hangs_is_heard_through_its_etcd(gone_back):
+    gone_back.net.lose("request", target="a", count=10**6)
+    boot_both(gone_back)
+    for name in sorted({"b", "c"} - gone_back.etcd.processes.keys()):
+        gone_back.net.nodes[name].units.restart(UNIT)
+    assert len(gone_back.etcd.processes.keys() & {"b", "c"}) == 1
+
+
 def test_a_witness_that_may_not_start_can_reset(gone_back):
     gone_back.net.nodes["a"].units.stop(UNIT)
     remember_later_age(gone_back, "a", at="a")
