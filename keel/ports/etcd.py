@@ -92,6 +92,22 @@ class KeyValue(Struct, frozen=True, kw_only=True):
     lease: int = 0
 
 
+class StoredKey(KeyValue, frozen=True, kw_only=True):
+    """A key as one write has left it. `version` counts the writes since the key's creation."""
+
+    mod_revision: int = 0
+    version: int = 0
+
+
+class KeyRead(Struct, frozen=True, kw_only=True):
+    """A key, with the newest term and revision of the member that has read it."""
+
+    found: StoredKey | None
+    cluster_id: int
+    term: int
+    revision: int
+
+
 class KeyPage(Struct, frozen=True, kw_only=True):
     """The first keys of a range, and the number of keys in the whole range."""
 
@@ -170,6 +186,9 @@ class EtcdApi(Protocol):
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         """Revision 0 is the newest. The count is read through the leader unless `local`."""
+
+    def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
+        """Revision 0 is the newest. The key is read through the leader."""
 
     def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         """Up to `limit` keys from `start` to before `end`, from this member's own data."""

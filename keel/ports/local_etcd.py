@@ -8,6 +8,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from keel.ports.etcd import StoredKey
 from keel.types import Secret
 
 
@@ -50,9 +51,13 @@ class DataProgress(Struct, frozen=True, kw_only=True):
     """How far a data directory goes. etcd writes its database up to a second after its log."""
 
     member_id: int
+    cluster_id: int
     end: int  # the index of the log's last entry
     applied: int = 0  # the index of the last entry in the database, which is committed
+    term: int = 0  # of that entry
     voters: tuple[int, ...] = ()  # as of that entry
+    revision: int = 0
+    last_put: StoredKey | None = None
 
 
 class LocalEtcd(Protocol):

@@ -13,6 +13,7 @@ Invariants:
 import os
 import struct
 from collections.abc import Iterator
+from itertools import islice
 
 from msgspec import Struct
 
@@ -85,11 +86,18 @@ class Database(Struct, frozen=True):
 
     def bucket(self, name: bytes) -> Iterator[Entry]:
         """The bucket's entries, in the order of their keys."""
+        return self._tree(self._root_of(name))
+
+    def last_entries(self, name: bytes, limit: int) -> Iterator[Entry]:
+        """The bucket's last entries, the last one first."""
+        return islice(self._leaves(self._root_of(name), step=-1), limit)
+
+    def _root_of(self, name: bytes) -> int:
         for entry in self._tree(self.header.root * self.header.page_bytes):
             if entry.key == name:
                 root, _ = BUCKET.unpack(self.read(entry.offset, BUCKET.size))
                 inline = entry.offset + BUCKET.size
-                return self._tree(root * self.header.page_bytes if root else inline)
+                return root * self.header.page_bytes if root else inline
         raise ValueError(f"the bucket {name.decode()!r} is missing")
 
     def read(self, offset: int, size: int) -> bytes:
@@ -110,7 +118,7 @@ class Database(Struct, frozen=True):
             previous = entry.key
             yield entry
 
-    def _leaves(self, root: int) -> Iterator[Entry]:
+    def _leaves(self, root: int, *, step: int = 1) -> Iterator[Entry]:
         pending = [root]
         seen = {root}
         while pending:
@@ -118,12 +126,12 @@ class Database(Struct, frozen=True):
             _, kind, count, _ = PAGE.unpack(self.read(offset, PAGE.size))
             table = self.read(offset + PAGE.size, count * LEAF_ENTRY.size)
             if kind == LEAF:
-                for number, entry in enumerate(LEAF_ENTRY.iter_unpack(table)):
+                for number, entry in list(enumerate(LEAF_ENTRY.iter_unpack(table)))[::step]:
                     _, position, key_size, value_size = entry
                     key_at = offset + PAGE.size + number * LEAF_ENTRY.size + position
                     yield Entry(self.read(key_at, key_size), key_at + key_size, value_size)
             elif kind == BRANCH:
-                for _, _, page in reversed(list(BRANCH_ENTRY.iter_unpack(table))):
+                for _, _, page in list(BRANCH_ENTRY.iter_unpack(table))[::-step]:
                     child = page * self.header.page_bytes
                     if child in seen or child >= self.header.size_bytes:
                         raise ValueError("a page is referenced twice or does not exist")

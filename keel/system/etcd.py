@@ -193,8 +193,7 @@ class EtcdUnit:
         from keel.system import etcd_progress  # a sync must stay cheap
 
         logs = [self._paths.etcd_log / name for name in self._log_files()]
-        database = self._paths.etcd_raft_snapshots / "db"
-        return etcd_progress.read(self._files, identity.member_id, logs, database)
+        return etcd_progress.read(self._files, identity, logs, self._paths.etcd_database)
 
     def _log_files(self) -> list[str]:
         return [name for name in self._files.names(self._paths.etcd_log) if name.endswith(".wal")]

@@ -12,10 +12,13 @@ from msgspec import Struct
 
 from keel.mesh.etcd.backup import raft_log
 from keel.ports import Files
-from keel.ports.local_etcd import DataProgress
-from keel.system import boltdb
+from keel.ports.etcd import StoredKey
+from keel.ports.local_etcd import DataIdentity, DataProgress
+from keel.record_types import replace
+from keel.system import boltdb, etcd_records
 
-INDEX_BYTES = 8
+NUMBER_BYTES = 8
+LAST_WRITES = 1000  # The search for the last put skips the deletions among these.
 
 
 class StoredMember(Struct, frozen=True, rename="camel"):
@@ -25,7 +28,9 @@ class StoredMember(Struct, frozen=True, rename="camel"):
     is_learner: bool = False
 
 
-def read(files: Files, member_id: int, logs: Sequence[Path], database: Path) -> DataProgress | None:
+def read(
+    files: Files, identity: DataIdentity, logs: Sequence[Path], database: Path
+) -> DataProgress | None:
     """`logs` are the log's files, the oldest first. Returns None if the log is damaged."""
 
     def newest_first() -> Iterator[BinaryIO]:
@@ -37,31 +42,54 @@ def read(files: Files, member_id: int, logs: Sequence[Path], database: Path) -> 
         end = raft_log.last_index(newest_first())
     except ValueError:
         return None
-    applied, voters = _read_database(files, database)
-    return DataProgress(member_id=member_id, end=end, applied=applied, voters=voters)
+    progress = DataProgress(member_id=identity.member_id, cluster_id=identity.cluster_id, end=end)
+    return _with_database(progress, files, database)
 
 
-def _read_database(files: Files, path: Path) -> tuple[int, tuple[int, ...]]:
-    """Return the applied index and the voters. A missing or damaged database proves no commit."""
+def _with_database(progress: DataProgress, files: Files, path: Path) -> DataProgress:
+    """A missing or damaged database proves no commit."""
     if not files.exists(path):
-        return 0, ()
+        return progress
     with files.reading(path) as file:
         header = boltdb.read_header(file.fileno())
         if header is None:
-            return 0, ()
+            return progress
         database = boltdb.Database(file.fileno(), header)
         try:
-            return applied_index(database), tuple(_voters(database))
+            return replace(
+                progress,
+                applied=applied_index(database),
+                term=_number(database, b"term"),
+                voters=tuple(_voters(database)),
+                revision=_revision(database),
+                last_put=_last_put(database),
+            )
         except (ValueError, msgspec.DecodeError):
-            return 0, ()
+            return progress
 
 
 def applied_index(database: boltdb.Database) -> int:
     """Return the index of the last log entry that is in the database, or 0 if there is none."""
+    return _number(database, b"consistent_index")
+
+
+def _number(database: boltdb.Database, name: bytes) -> int:
     for entry in database.bucket(b"meta"):
-        if entry.key == b"consistent_index":
-            return int.from_bytes(database.read(entry.offset, INDEX_BYTES))
+        if entry.key == name:
+            return int.from_bytes(database.read(entry.offset, NUMBER_BYTES))
     return 0
+
+
+def _revision(database: boltdb.Database) -> int:
+    last = next(database.last_entries(b"key", 1), None)
+    return int.from_bytes(last.key[:NUMBER_BYTES]) if last else 0
+
+
+def _last_put(database: boltdb.Database) -> StoredKey | None:
+    for entry in database.last_entries(b"key", LAST_WRITES):
+        if entry.size and not etcd_records.is_deletion(entry):
+            return etcd_records.stored_key(database.read(entry.offset, entry.size))
+    return None
 
 
 def _voters(database: boltdb.Database) -> Iterator[int]:

@@ -36,7 +36,7 @@ from keel.mesh.etcd.backup import copy_formats, protobuf
 from keel.paths import Paths
 from keel.ports import Clock, Console, Files, Machine, Pace
 from keel.ports.etcd import KeyValue
-from keel.system import boltdb, etcd_progress
+from keel.system import boltdb, etcd_progress, etcd_records
 from keel.system.files import disk_errors
 
 PIECE = 1 << 20
@@ -44,9 +44,6 @@ DIGEST_BYTES = hashlib.sha256().digest_size
 GZIP_MAGIC = b"\x1f\x8b"
 MAX_UNPACKED_BYTES = 16 << 30  # twice etcd's largest quota
 RESERVE_BYTES = 512 << 20
-REVISION_BYTES = 17
-"""The size of an entry's key in etcd's bucket `key`. A deletion's key has one more byte."""
-KEY, VALUE, LEASE = 1, 5, 6  # the fields of mvccpb.KeyValue
 LEASE_ID, LEASE_TTL = 1, 2  # the fields of leasepb.Lease
 LIST_REMEDY = "`keel mesh etcd backup list` shows this member's snapshots"
 BAD_FILE_REMEDY = f"copy the file again, or use another snapshot. {LIST_REMEDY}"
@@ -73,7 +70,8 @@ class SnapshotKeys:
         """Yield the keys that begin with `prefix`, in order."""
         with _errors(self._name):
             for key in sorted(key for key in self._places if key.startswith(prefix)):
-                yield _key_value(self._database.read(*self._places[key]))
+                stored = etcd_records.stored_key(self._database.read(*self._places[key]))
+                yield KeyValue(key=key, value=stored.value, lease=stored.lease)
 
     def keep_only(self, prefix: bytes) -> None:
         """Forget the keys that do not begin with `prefix`."""
@@ -87,7 +85,7 @@ class SnapshotKeys:
     def load(self) -> Iterator[int]:
         """Replay the history as etcd does at its start. Yields the number of records so far."""
         for number, (key, entry) in enumerate(_history(self._database), 1):
-            if len(entry.key) > REVISION_BYTES:
+            if etcd_records.is_deletion(entry):
                 self._places.pop(key, None)
             else:
                 self._places[key] = (entry.offset, entry.size)
@@ -188,7 +186,7 @@ def _history(database: boltdb.Database) -> Iterator[tuple[bytes, boltdb.Entry]]:
         # `etcdutl snapshot restore --bump-revision` writes an empty record, so every reset leaves
         # one. That record names no key, and survives compaction and defragmentation.
         if entry.size:
-            yield _key_value(database.read(entry.offset, entry.size)).key, entry
+            yield etcd_records.stored_key(database.read(entry.offset, entry.size)).key, entry
 
 
 def _leases(database: boltdb.Database) -> Iterator[tuple[int, int]]:
@@ -199,7 +197,7 @@ def _leases(database: boltdb.Database) -> Iterator[tuple[int, int]]:
         seconds = fields.get(LEASE_TTL, 0)
         if not isinstance(lease, int) or not isinstance(seconds, int):
             raise ValueError("a lease's record is invalid")
-        yield _signed(lease), seconds
+        yield etcd_records.signed(lease), seconds
 
 
 def _open(file: Path, name: Path) -> IO[bytes]:
@@ -245,21 +243,6 @@ def _header(source: IO[bytes], name: Path) -> boltdb.Header:
 
 def _size(source: IO[bytes]) -> int:
     return os.fstat(source.fileno()).st_size
-
-
-def _key_value(raw: bytes) -> KeyValue:
-    fields = dict(protobuf.fields(raw))
-    key = fields.get(KEY)
-    value = fields.get(VALUE, b"")
-    lease = fields.get(LEASE, 0)
-    if not (key and isinstance(key, bytes) and isinstance(value, bytes) and isinstance(lease, int)):
-        raise ValueError("a key's record is invalid")
-    return KeyValue(key=key, value=value, lease=_signed(lease))
-
-
-def _signed(number: int) -> int:
-    """A lease's ID is an int64, and a client may choose a negative ID."""
-    return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 @contextmanager

@@ -6,8 +6,12 @@ import shutil
 from collections.abc import Callable
 from datetime import timedelta
 
+import pytest
+
+from keel.mesh.etcd.local import fork_check
 from keel.mesh.etcdpki import encode_credential
-from keel.ports.local_etcd import DataProgress
+from keel.ports.local_etcd import DataIdentity, DataProgress
+from keel.record_types import replace
 from keel.system import etcd_progress
 from keel.system.files import DurableFiles
 from netns.etcd.cluster import ELECTIONS, NOW, Member, Network, panics, until
@@ -28,6 +32,24 @@ def back_up(cluster: Network, member: Member) -> Callable[[], None]:
         shutil.copytree(backup, data)
 
     return restore
+
+
+def switch_off(cluster: Network, member: Member) -> DataProgress:
+    """Kill the member once its database has every write, and return what its data shows."""
+    client, data = cluster.client(member.name), member.scratch / "data/member"
+    client.count_keys()
+    status = client.status()
+    ids = DataIdentity(cluster_id=status.cluster_id, member_id=status.member_id, is_unused=False)
+
+    def progress() -> DataProgress:
+        logs = sorted(data.glob("wal/*.wal"))
+        found = etcd_progress.read(DurableFiles(), ids, logs, data / "snap/db")
+        assert found is not None
+        return found
+
+    until(lambda: progress().applied >= status.raft_index)
+    member.kill()
+    return progress()
 
 
 def follower_of(cluster: Network) -> Member:
@@ -67,21 +89,52 @@ def test_the_data_shows_how_far_the_log_and_the_database_go(cluster: Network) ->
     for number in range(20):
         client.put(b"key", b"%d" % number)
     status = client.status()
-    data = member.scratch / "data/member"
-
-    def progress() -> DataProgress | None:
-        logs = sorted(data.glob("wal/*.wal"))
-        return etcd_progress.read(DurableFiles(), status.member_id, logs, data / "snap/db")
-
-    until(lambda: (found := progress()) and found.applied >= status.raft_index)
     voters = sorted(cluster.client(name).status().member_id for name in "abc")
-    member.kill()
-    found = progress()
-    assert found is not None
+    last = client.read_key(b"key", timeout_seconds=20).found
+    found = switch_off(cluster, member)
     assert (
         status.raft_index <= found.applied <= found.end <= cluster.client("b").status().raft_index
     )
     assert sorted(found.voters) == voters
+    assert found.term == status.raft_term
+    assert found.last_put == last
+
+
+def count_lacking(cluster: Network, data: DataProgress) -> int:
+    until(lambda: all(cluster.client(name).count_keys().revision for name in "bc"))
+    return fork_check.count_lacking(data, [cluster.client(name) for name in "bc"])
+
+
+def test_a_member_that_was_only_switched_off_has_not_forked(cluster: Network) -> None:
+    client = cluster.client("b")
+    client.put(b"key", b"first")
+    client.put(b"deleted", b"last")
+    client.write_keys((), [b"deleted"])
+    data = switch_off(cluster, cluster.members["a"])
+    assert data.last_put is not None
+    assert data.last_put.key == b"deleted"
+    assert count_lacking(cluster, data) == 0
+    client.put(b"deleted", b"again")
+    assert count_lacking(cluster, data) == 0
+    client.compact(client.count_keys().revision)
+    assert count_lacking(cluster, data) == 0
+
+
+@pytest.mark.parametrize("later", [[], [b"other"] * 9, [b"key"] * 9])
+def test_voters_that_went_back_lack_the_last_write(cluster: Network, later: list[bytes]) -> None:
+    restores = [back_up(cluster, cluster.members[name]) for name in "bc"]
+    until(lambda: cluster.client("a").count_keys())
+    cluster.client("a").put(b"key", b"lost")
+    data = switch_off(cluster, cluster.members["a"])
+    for restore in restores:
+        restore()
+    for name in "bc":
+        cluster.members[name].start("abc")
+    until(lambda: cluster.client("b").count_keys())
+    for key in later:
+        cluster.client("b").put(key, b"later")
+    assert count_lacking(cluster, replace(data, term=0)) == 2
+    assert count_lacking(cluster, replace(data, term=99, revision=0, last_put=None)) == 2
 
 
 def test_a_certificate_from_the_future_stops_only_new_connections(cluster: Network) -> None:

@@ -74,11 +74,15 @@ def while_cut_off(lab: Lab, report: Report) -> None:
 
 
 def while_switched_off(lab: Lab, report: Report) -> None:
-    """a accepts no entry of the leader, so its etcd never completes the start."""
+    """The others have gone beyond a's last revision, so only the keys themselves differ."""
     keys = gone_back.outvote(lab, A, (B, C), "switched-off", away=lab.kill)
+    for _ in range(2 * gone_back.KEYS):
+        etcdcluster.wait_for_write(lab, B, "switched-off/later", "new", PATIENCE_SECONDS)
     lab.start(A)
     seconds = lab.wait(partial(gone_back.has_given_up, lab, A), 2 * PATIENCE_SECONDS, "the alarm")
-    report.note(f"keel stopped etcd on a {seconds:.0f} s after the boot")
+    report.note(f"keel saved a's data {seconds:.0f} s after the boot")
+    is_refused = "have gone on without writes" in lab.journal(A, "-b", "-u", "etcd")
+    report.expect(is_refused, "a's etcd did not start")
     hints.expect_raised(lab, report, A, "etcd-diverged").type("keel mesh etcd recover")
     gone_back.restore_keys(lab, report, A, keys)
 
@@ -101,7 +105,8 @@ def while_switched_off_for_long(lab: Lab, report: Report) -> None:
 def diverge(lab: Lab, report: Report) -> None:
     """etcd compares the members' data at a start only once it has written a raft snapshot."""
     etcdcluster.wait_for_write(lab, A, "value", RIGHT, PATIENCE_SECONDS)
-    lab.wait(lambda: etcdcluster.get(lab, B, "value") == RIGHT, PATIENCE_SECONDS, "b's value")
+    # The start guard would notice a wrong value in the last write.
+    etcdcluster.wait_for_write(lab, B, "last", "1", PATIENCE_SECONDS)
     database = f"{MEMBER}/snap/db"
     etcdcluster.restart_around(
         lab, B, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"

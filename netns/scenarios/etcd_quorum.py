@@ -86,7 +86,8 @@ def as_advised(lab: Lab, report: Report, name: Name) -> None:
 def corrupted(lab: Lab, report: Report) -> None:
     """etcd compares the members' data when it compacts, but does not name the corrupt member."""
     etcdcluster.wait_for_write(lab, A, "value", RIGHT, PATIENCE_SECONDS)
-    lab.wait(lambda: etcdcluster.get(lab, C, "value") == RIGHT, PATIENCE_SECONDS, "c's value")
+    # The start guard would notice a wrong value in the last write.
+    etcdcluster.wait_for_write(lab, C, "last", "1", PATIENCE_SECONDS)
     database = "/var/lib/keel-etcd/data/member/snap/db"
     etcdcluster.restart_around(
         lab, C, f"LC_ALL=C sed -i s/{RIGHT}/{WRONG}/ {database}; chown etcd: {database}"

@@ -42,15 +42,20 @@ def database(
     *,
     bumped: bool = False,
     applied: int = 0,
+    term: int = 0,
     is_learner: dict[int, bool] | None = None,
 ) -> bytes:
     """The pages are: two headers, the root, the keys, the leases, and `rest`. `bumped` adds the
     empty record that `etcdutl snapshot restore --bump-revision` leaves."""
-    values = [message({1: key, 5: value, 6: leased.get(key, 0)}) for key, value in data.items()]
+    values = [
+        message({1: key, 3: applied, 5: value, 6: leased.get(key, 0)})
+        for key, value in data.items()
+    ]
     if bumped:
         values.insert(len(values) // 2, b"")
     records = [
-        (number.to_bytes(8) + b"_" + bytes(8), value) for number, value in enumerate(values, 1)
+        (applied.to_bytes(8) + b"_" + number.to_bytes(8), value)
+        for number, value in enumerate(values, 1)
     ]
     granted = [
         (id.to_bytes(8, signed=True), message({1: id, 2: ttl})) for id, ttl in leases.items()
@@ -58,7 +63,8 @@ def database(
     keys = padded(leaf(records))
     first_pages = {b"key": 3, b"lease": 3 + len(keys) // PAGE}
     buckets = [(name, boltdb.BUCKET.pack(page, 0)) for name, page in first_pages.items()]
-    meta = boltdb.BUCKET.pack(0, 0) + leaf([(b"consistent_index", applied.to_bytes(8))])
+    numbers = [(b"consistent_index", applied.to_bytes(8)), (b"term", term.to_bytes(8))]
+    meta = boltdb.BUCKET.pack(0, 0) + leaf(numbers)
     listed = [
         (b"%x" % id, json.dumps({"id": id, **({"isLearner": True} if learner else {})}).encode())
         for id, learner in (is_learner or {}).items()

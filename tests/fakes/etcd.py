@@ -46,9 +46,11 @@ from keel.ports.etcd import (
     EtcdStatus,
     KeyCount,
     KeyPage,
+    KeyRead,
     KeyValue,
     LogSyncs,
     RaisedAlarms,
+    StoredKey,
     Transfers,
 )
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
@@ -829,6 +831,19 @@ class FakeGateway:
         process = self._serving() if local else self._led()
         return FakeKeys(process.cluster).count_keys(revision=revision)
 
+    def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
+        """The fake keeps no history. Every key counts as written at the newest revision."""
+        cluster = self._led(timeout_seconds).cluster
+        if 0 < revision < cluster.revision:
+            raise EtcdError(GrpcCode.OUT_OF_RANGE, "mvcc: required revision has been compacted")
+        found = None
+        if key in cluster.data:
+            value, lease = cluster.data[key], cluster.leased.get(key, 0)
+            found = StoredKey(key=key, value=value, lease=lease, mod_revision=cluster.revision)
+        return KeyRead(
+            found=found, cluster_id=cluster.id, term=cluster.term, revision=cluster.revision
+        )
+
     def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         process = self._serving()
         page = FakeKeys(process.cluster).read_range(start, end, limit=limit, revision=revision)
@@ -998,6 +1013,7 @@ def _database(cluster: Cluster) -> bytes:
         raw,
         bumped=bumped,
         applied=cluster.index,
+        term=cluster.term,
         is_learner={member.id: member.learner for member in cluster.members.values()},
     )
 

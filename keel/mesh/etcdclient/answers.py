@@ -18,9 +18,11 @@ from keel.ports.etcd import (
     Alarm,
     EtcdMember,
     EtcdStatus,
+    KeyRead,
     KeyValue,
     LogSyncs,
     RaisedAlarms,
+    StoredKey,
     Transfers,
 )
 from keel.record_types import fields_of
@@ -46,6 +48,7 @@ class Header(_Bounded, frozen=True, kw_only=True):
     cluster_id: Number = 0
     member_id: Number = 0
     revision: Number = 0
+    raft_term: Number = 0
 
 
 class Member(_Bounded, frozen=True, kw_only=True):
@@ -72,6 +75,19 @@ class PeerPortMember(_Bounded, frozen=True, kw_only=True):
 class AlarmEntry(_Bounded, frozen=True, kw_only=True):
     member_id: Number = field(default=NAMELESS, name="memberID")
     alarm: str = ""
+
+
+class KeyAnswer(Struct, frozen=True, kw_only=True):
+    header: Header = Header()
+    kvs: tuple[StoredKey, ...] = ()
+
+    def to_read(self) -> KeyRead:
+        return KeyRead(
+            found=next(iter(self.kvs), None),
+            cluster_id=self.header.cluster_id,
+            term=self.header.raft_term,
+            revision=self.header.revision,
+        )
 
 
 class Answer(_Bounded, frozen=True, kw_only=True):

@@ -28,6 +28,7 @@ from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
     Answer,
+    KeyAnswer,
     PeerPortMember,
     StatusAnswer,
     known_alarms,
@@ -47,6 +48,7 @@ from keel.ports.etcd import (
     EtcdStatus,
     KeyCount,
     KeyPage,
+    KeyRead,
     KeyValue,
     LogSyncs,
     Transfers,
@@ -223,6 +225,13 @@ class GatewayClient:
         request = {"key": b"\0", "range_end": b"\0", "count_only": True, "serializable": local}
         answer = self._post("kv/range", {**request, "revision": str(revision)})
         return KeyCount(revision=revision or answer.header.revision, count=answer.count)
+
+    def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
+        """Read one key with a linearizable read. Revision 0 is the newest."""
+        deadline = Deadline.after(self._clock, timeout_seconds)
+        request = {"key": key, "revision": str(revision)}
+        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
+            return self._call(sock, "kv/range", request, deadline, KeyAnswer).to_read()
 
     def read_keys(self, start: bytes, *, limit: int, revision: int) -> tuple[KeyValue, ...]:
         """Read up to `limit` keys in order from this member's own data, beginning at `start`."""

@@ -68,6 +68,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
         remembered_age=_keep_proof(state, records) if answers else 0,
         is_cut_off=not answers,
         may_serve=may_serve,
+        with_leader=tuple(one.address for one in with_leader),
         responding=dict.fromkeys(unknown)
         | {one: answer.etcd for one, answer in answers.items() if one.capable},
         hanging=tuple(one for one, reply in replies.items() if one.capable and _hangs(reply)),

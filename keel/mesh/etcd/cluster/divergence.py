@@ -6,7 +6,8 @@ Raft then fails silently. The leader counts the member's longer log as a copy of
 member answers reads from its own data. Later the member stalls, or applies the leader's writes to
 its own data, or gets the leader's whole database.
 
-keel.mesh.etcd.cluster.divergence_policy says what counts as a proof.
+keel.mesh.etcd.cluster.divergence_policy says what counts as a proof. Before a start, the guard has
+an earlier one (keel.mesh.etcd.local.fork_check).
 
 Invariants:
 * A member without a leader holds a copy of its data, and a witness of what it has committed. The
@@ -28,6 +29,7 @@ from ipaddress import IPv6Address
 
 from keel import codec
 from keel.errors import EtcdError, KeelError, Refused
+from keel.majority import is_majority
 from keel.mesh.channel import rpc, silence
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
@@ -36,7 +38,15 @@ from keel.mesh.etcd.ca import health_probe
 from keel.mesh.etcd.cluster import divergence_policy as policy, member_list
 from keel.mesh.etcd.cluster.divergence_policy import Hashed, Verdict, Witness
 from keel.mesh.etcd.errors import corrupt_members
-from keel.mesh.etcd.local import corruption, data_copy, data_hash, database_link, failure, in_use
+from keel.mesh.etcd.local import (
+    corruption,
+    data_copy,
+    data_hash,
+    database_link,
+    failure,
+    fork_check,
+    in_use,
+)
 from keel.mesh.etcd.local.data_hash import PATIENT_SECONDS
 from keel.mesh.etcd.local.status import LIST_SECONDS, LocalStatus
 from keel.mesh.etcdmsg import Ask
@@ -75,6 +85,8 @@ def check(state: State, local: LocalStatus) -> StepResult:
         if held is None:
             _hold(state, own)
         return nothing("this member's data is compared when etcd has a leader again")
+    if own is None and (index := _forked_index(state)):
+        return _give_up(state, held or _witness(state, index), must_stop=True)
     if own is None and not _is_stuck(state):
         return nothing(NOT_DUE)
     if held is not None:
@@ -137,6 +149,25 @@ def _compare_held(state: State, local: LocalStatus, held: Witness) -> StepResult
     return nothing(NO_DIFFERENCE)
 
 
+def _forked_index(state: State) -> int | None:
+    """Return the last index of data whose start has failed, if most voters lack its last write."""
+    host = state.host
+    unit = host.units.state(ETCD_UNIT)
+    if unit.main_pid or not (unit.restarts or failure.has_failed(unit)):
+        return None
+    data = host.overlay.data_progress()
+    others = _responding(state)
+    if data is None or not member_list.best_known(host, None, others).leader:
+        return None
+    lacking = fork_check.count_lacking(data, [host.etcd_at(at) for at in others])
+    return data.applied if is_majority(lacking, of=len(data.voters)) else None
+
+
+def _responding(state: State) -> list[IPv6Address]:
+    capable = (member.address for member in health_probe.capable_others(state.node))
+    return [at for at in capable if not silence.was_silent(state.host, at)]
+
+
 def _is_stuck(state: State) -> bool:
     """Whether an etcd that does not respond has been starting for long, or keeps failing."""
     host = state.host
@@ -179,10 +210,7 @@ def _own_hash(host: Host) -> Hashed | None:
 def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
     """Compare with the other voters. Raise Refused if they differ, but are too few to decide."""
     host, node = state.host, state.node
-    capable = (member.address for member in health_probe.capable_others(node))
-    known = member_list.best_known(
-        host, local.status, [at for at in capable if not silence.was_silent(host, at)]
-    )
+    known = member_list.best_known(host, local.status, _responding(state))
     if local.status is None and not known.leader:
         return Verdict.OPEN  # The start waits for a quorum.
     listed = (one.address for one in known.members if not one.learner)
@@ -195,8 +223,8 @@ def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
         verdict = policy.of_cluster(verdicts.values())
     differing = [at for at in voters if verdicts[at] is Verdict.DIFFERS]
     is_useless = verdict is Verdict.DISPUTED and not serves and not _leads(host, LOCALHOST)
-    if is_useless and any(_leads(host, at) for at in differing):  # D1
-        return Verdict.DIFFERS
+    if is_useless and any(_leads(host, at) for at in differing):
+        return Verdict.DIFFERS  # No quorum can use this follower (D1).
     if verdict is Verdict.DISPUTED or (
         verdict is Verdict.DIFFERS and data_hash.find_disagreement(host, differing)
     ):

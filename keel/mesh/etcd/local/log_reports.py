@@ -36,6 +36,7 @@ from keel.mesh.node import store
 from keel.parallel import in_parallel
 from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdApi
+from keel.ports.local_etcd import DataProgress
 from keel.record_types import replace
 from keel.types import EtcdMemberId
 from keel.unit_names import ETCD_UNIT
@@ -55,12 +56,13 @@ class Queue(Struct, frozen=True, kw_only=True):
     turns: tuple[Turn, ...] = ()
 
 
-def refuse_out_of_turn(host: Host, responding: Responding, hanging: Collection[Member]) -> None:
+def refuse_out_of_turn(
+    host: Host, data: DataProgress, responding: Responding, hanging: Collection[Member]
+) -> None:
     """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
     asked = [member for member in responding if member.speaks(LOG_END)]
     responding = {**dict.fromkeys(hanging), **responding}
-    data = host.overlay.data_progress() if responding else None
-    if data is None or all(one and one.commit <= data.end for one in responding.values()):
+    if all(one and one.commit <= data.end for one in responding.values()):
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end)
     reports = _collect(host, _ask_members(host, own, asked), responding)

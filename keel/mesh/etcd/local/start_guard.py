@@ -16,6 +16,7 @@ Invariants:
   program that reads it, and the installation of a package makes no restart due.
 * etcd does not start with a quota that would stop the cluster (keel.mesh.etcd.local.quota).
 * etcd does not complete a quorum that lacks a committed entry (keel.mesh.etcd.local.start_order).
+* etcd does not start with writes that its cluster has lost (keel.mesh.etcd.local.fork_check).
 * Only the first query goes to all members. So a start waits for one timeout, however many members
   are silent.
 * A failed write never prevents a start with data, unless one of etcd's files is missing. The
@@ -38,6 +39,7 @@ from keel.mesh.etcd.ids import CLIENT_PORT
 from keel.mesh.etcd.local import (
     database_link,
     disk_age,
+    fork_check,
     log_reports,
     machine_check,
     quota,
@@ -76,6 +78,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     remembered_age: int = 0  # the highest age of this node's disk
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
+    with_leader: tuple[IPv6Address, ...] = ()
     responding: log_reports.Responding = field(default_factory=dict)
     hanging: tuple[Member, ...] = ()  # the machines that run, although their channel sends nothing
     silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
@@ -122,7 +125,9 @@ def guard(
         view = _ask_about_cluster(host, view, peers)
     allowed = judge_start(view, host.clock.now())
     quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
-    log_reports.refuse_out_of_turn(host, report.responding, report.hanging)
+    if (report.responding or report.hanging) and (data := host.overlay.data_progress()):
+        fork_check.refuse_start(host, data, report.with_leader)
+        log_reports.refuse_out_of_turn(host, data, report.responding, report.hanging)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)

@@ -330,3 +330,26 @@ def test_the_channel_starts_one_tend_after_the_loss_of_the_leader_and_one_after_
     assert (run_for(15), run_for(60)) == (1, 1)
     healthy.net.heal()
     assert (run_for(1), run_for(60)) == (2, 2)
+
+
+@pytest.mark.parametrize("evidence", ["revision", "term", "value"])
+def test_a_member_that_was_switched_off_is_saved_before_its_etcd_starts(healthy, evidence):
+    cluster = the_cluster(healthy)
+    healthy.etcd.lead("b")
+    cluster.data |= LOST
+    cluster.term += 1
+    healthy.etcd.write_logs()
+    healthy.net.nodes["a"].power_off()
+    if evidence == "value":
+        cluster.data[max(LOST)] = b"written by the others"
+    elif evidence == "term":
+        cluster.term -= 1
+    else:
+        cluster.index -= 1
+    healthy.boot("a")
+    assert "a" not in healthy.etcd.processes
+    assert healthy.refused[-1][1].rule == "start-diverged"
+    healthy.tend("a")
+    assert "a" not in healthy.etcd.processes
+    assert saved(healthy)
+    assert codes(healthy, "a") == ["etcd-diverged"]

@@ -1,0 +1,66 @@
+"""Finds out before etcd starts whether the cluster has gone on without this member's writes.
+
+That happens if most voters go back to older disks while this member is switched off. Raft cannot
+notice it. The member would serve a mixture of both histories, or depose the leader and stop the
+cluster. So the guard refuses the start, and keel.mesh.etcd.cluster.divergence saves the data.
+
+Invariants:
+* The database has only committed entries, and etcd is not running. The voters answer with a
+  linearizable read. So a voter that lacks the last write, or its term, cannot be lagging.
+* A voter that is silent, has no quorum, or has compacted that write proves nothing.
+* One voter that has the write ends the suspicion, because the other voter may be corrupt.
+"""
+
+from collections.abc import Collection
+from contextlib import suppress
+from functools import partial
+from ipaddress import IPv6Address
+
+from keel.errors import EtcdError, KeelError, Refused
+from keel.majority import is_majority
+from keel.mesh.etcdmsg import PROBE_SECONDS
+from keel.mesh.node import units
+from keel.parallel import in_parallel
+from keel.ports import Host
+from keel.ports.etcd import EtcdApi
+from keel.ports.local_etcd import DataProgress
+
+
+def refuse_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Address]) -> None:
+    """Raise Refused if the members that see a leader lack what this member has committed."""
+    if not is_majority(len(with_leader), of=len(data.voters)):
+        return  # Without a quorum, a read would only delay the start.
+    if count_lacking(data, [host.etcd_at(at) for at in with_leader]):
+        with suppress(KeelError):  # The timer runs the tend too.
+            units.trigger_tend(host)
+        raise Refused(
+            "start-diverged",
+            "cannot start etcd: the other voters have gone on without writes that this member has",
+            "keel now saves this member's data. Make sure that this node can reach the other"
+            " voters, and follow the hint of `keel mesh status` in a minute",
+        )
+
+
+def count_lacking(data: DataProgress, voters: Collection[EtcdApi]) -> int:
+    """Return the number of voters that lack this member's last write, or 0 if one has it."""
+    answers = list(in_parallel(partial(_has_last_write, data), voters).values())
+    return 0 if True in answers else answers.count(False)
+
+
+def _has_last_write(data: DataProgress, voter: EtcdApi) -> bool | None:
+    """Return None if the voter cannot tell."""
+    put = data.last_put
+    read = partial(voter.read_key, timeout_seconds=PROBE_SECONDS)
+    try:
+        now = read(put.key if put else b"\0")
+        if now.cluster_id != data.cluster_id:
+            return None
+        if now.term < data.term or now.revision < data.revision:
+            return False
+        if put is None or now.found == put:
+            return True
+        if now.found and now.found.mod_revision <= put.mod_revision:
+            return False
+        return read(put.key, revision=put.mod_revision).found == put
+    except EtcdError:
+        return None
