@@ -326,16 +326,14 @@ def _ask_about_data(host: Host, view: StartView, peers: PeerChecks) -> tuple[Sta
     alone = is_only_member and view.cluster.stage is Stage.STARTING
     report = peers.report(patient=not (alone or view.restored))
     view = _with_roster(host, view, report)  # Records may have arrived.
-    is_unheard = bool(report.silent) and not view.restored and not _is_only_voter(host, view)
+    is_unheard = bool(report.silent) and not (view.restored or alone or _is_only_voter(host))
     # A member's etcd may run although its channel does not.
     is_unheard = is_unheard and not peers.leaders(report.silent)
     return replace(view, may_serve=report.may_serve, unheard=is_unheard), report
 
 
-def _is_only_voter(host: Host, view: StartView) -> bool:
-    """The cluster record lists the learners too, so only etcd's data has the voters."""
-    if view.record is not None and view.record.members == (view.address,):
-        return True
+def _is_only_voter(host: Host) -> bool:
+    """Only etcd's data has the voters. The cluster record is from this member's first start."""
     data = host.overlay.data_progress()
     return data is not None and data.voters == (data.member_id,)
 

@@ -150,6 +150,23 @@ def test_a_node_that_reaches_nobody_asks_for_a_minute(three):
     assert three.host("b").paths.catching_up.exists()
 
 
+@pytest.mark.lives
+def test_the_member_that_has_reset_the_cluster_waits_too_once_others_vote(three):
+    three.etcd.write_logs()
+    die(three, "bc")
+    reset(three, "b", "c")
+    for name in "bc":
+        three.boot(name)
+    for _ in range(12):
+        three.timers(*"abc", seconds=7.0)
+    assert len(three.etcd.processes["a"].cluster.voters()) == 3
+    three.etcd.write_logs()
+    die(three, "bc")
+    halt(three, "a")
+    with raises(Refused, "start-alone"):
+        guard(three, "a")
+
+
 @after_boot_or_stop
 def test_only_a_slow_member_knows_of_a_restored_disk(five, boots):
     remember_later_age(five, "b", at="d")
