@@ -84,11 +84,13 @@ class State:
         if record is not None and host.files.exists(host.paths.signer_state):
             return None  # the signer's files are not completely installed yet
         number = 1 if record is None else record.signs
-        authority = files.load_generation(host, number)
         key = host.paths.generation(number) / "root.key"
+        if not host.files.exists(key):
+            return None
+        authority = files.load_generation(host, number)
         if authority is None:
             named = record or self.statement
-            if named and host.files.exists(key) and named.ed25519 == self._own_key():
+            if named and named.ed25519 == self._own_key():
                 raise StateCorrupt(key.with_name("root.pem"), "missing, although its key exists")
         return authority
 

@@ -146,7 +146,6 @@ DAMAGE: dict[str, tuple[Callable[[Host], Path], Callable[[Path], Path]]] = {
     "window": (lambda host: host.paths.pending_change, garbled),
     "pending join": (a_pending_join, garbled),
     "fingerprint of the root": (lambda host: host.paths.etcd_pinned, garbled),
-    "no key of the root": (lambda host: host.paths.generation(1) / "root.key", gone),
 }
 
 

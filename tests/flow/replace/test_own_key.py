@@ -76,6 +76,14 @@ def test_the_signer_signs_again_with_the_same_root(world, source):
     assert not advises_new_root(world)
 
 
+def test_the_key_comes_back_beside_its_certificate(world):
+    (world.host("a").paths.generation(1) / "root.key").unlink()
+    world.tend("a")
+    assert REGAIN in str(status_json(world.host("a"))["warnings"])
+    run(world, "a", f"{REGAIN} {key(world)}")
+    signs_for_all(world, "a", "abc")
+
+
 @pytest.mark.parametrize(
     "line",
     [

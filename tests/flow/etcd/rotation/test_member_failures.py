@@ -2,7 +2,7 @@
 
 import pytest
 
-from keel.errors import StateCorrupt
+from keel.errors import Refused
 from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from tests.flow.arranged import arranged, given
@@ -136,7 +136,7 @@ def test_a_rollback_works_without_the_key_of_the_new_root(world, during):
     until(world, during)
     (world.host("a").paths.generation(2) / "root.key").unlink()
     if during is RotationPhase.SWITCHED:
-        with pytest.raises(StateCorrupt, match="although the key's certificate exists"):
+        with pytest.raises(Refused, match="the root's key is not installed"):
             drop_old(world)
     roll_back(world)
     until(world, RotationPhase.IDLE)
