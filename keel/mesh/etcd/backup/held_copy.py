@@ -55,7 +55,7 @@ def remove_partial(host: Host) -> None:
 
 def keep_as_diverged(host: Host, taken: datetime, *, is_stopped: bool) -> Path | None:
     """Give the copy its final name. Without a copy, one is made from a stopped etcd's data."""
-    target = host.paths.snapshots / f"{DIVERGED}{snapshots.path(host, taken).name}"
+    target = host.paths.snapshots / _diverged_name(host, taken)
     if host.files.exists(target):  # A pass was interrupted.
         return target
     if _materialize(host):
@@ -65,6 +65,18 @@ def keep_as_diverged(host: Host, taken: datetime, *, is_stopped: bool) -> Path |
     else:
         return None
     return target
+
+
+def keep_database(host: Host, taken: datetime) -> Path:
+    """Give a stopped etcd's database a second name, which needs no room. It has no checksum."""
+    target = host.paths.etcd_data.with_name(_diverged_name(host, taken))
+    if not host.files.exists(target):
+        host.snapshots.link(host.paths.etcd_database, target)
+    return target
+
+
+def _diverged_name(host: Host, taken: datetime) -> str:
+    return f"{DIVERGED}{snapshots.path(host, taken).name}"
 
 
 def keep_as_snapshot(host: Host, taken: datetime, cluster: EtcdClusterId) -> None:
@@ -110,8 +122,11 @@ def _materialize(host: Host) -> bool:
 
 def oldest_diverged(host: Host) -> Path | None:
     """Return a copy that the operator has not dealt with yet."""
-    names = (name for name in host.files.names(host.paths.snapshots) if name.startswith(DIVERGED))
-    return next((host.paths.snapshots / name for name in names if _is_own(host, name)), None)
+    for directory in (host.paths.snapshots, host.paths.etcd_data.parent):
+        for name in host.files.names(directory):
+            if name.startswith(DIVERGED) and _is_own(host, name):
+                return directory / name
+    return None
 
 
 def _is_own(host: Host, name: str) -> bool:

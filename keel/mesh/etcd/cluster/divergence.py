@@ -320,7 +320,8 @@ def _give_up(state: State, witness: Witness, *, must_stop: bool) -> StepResult:
     except KeelError as error:
         if not must_stop or database_link.replaced(host):
             raise
-        said.append(f"Cannot save a snapshot: {error.summary()}")  # The data directory remains.
+        said.append(f"Cannot save a snapshot: {error.summary()}")
+        said.append(f"Kept the database as {held_copy.keep_database(host, witness.taken)}")
     if must_stop:
         aside = corruption.set_aside(host, corruption.DIVERGED)
         said.append(f"Stopped etcd, and moved its data to {aside}")

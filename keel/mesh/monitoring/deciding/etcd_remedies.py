@@ -278,6 +278,8 @@ def restore_lost_keys(seen: Situation) -> Remedy:
     if seen.etcd.roles.get(seen.node.key) is not Role.VOTER:
         return Remedy.of("wait until this node is a voter, then run `keel mesh status` again")
     restore = f"keel mesh etcd restore {file} --only-missing"
+    if "/snapshots/" not in str(file):  # etcd's own database, because no snapshot had room
+        restore += " --without-checksum"
     return Remedy.of(
         when(
             Case.KEYS_NEEDED,

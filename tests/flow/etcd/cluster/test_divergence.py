@@ -173,14 +173,18 @@ def test_silent_voters_neither_stop_the_member_nor_release_its_copy(world):
     assert (saved(world), sorted(leftovers(world))) == (None, ["held.db", "held.json"])
 
 
-def test_the_data_is_moved_aside_although_no_snapshot_has_room(world):
+def test_the_keys_can_be_restored_although_no_snapshot_has_room(world):
     world.net.nodes["a"].machine.free = 100 << 20
     world.tend("a")
     world.net.heal()
     world.tend("a")
+    assert saved(world).parent == world.host("a").paths.etcd_data.parent
+    assert saved_keys(world).items() >= LOST.items()
+    world.net.nodes["a"].machine.free = 1 << 40
+    typed(world, "a", "mesh etcd recover")
+    whole_again(world, "a")
     (warning,) = (one for one in warned(world, "a") if one["code"] == "etcd-diverged")
-    assert "/var/lib/keel-etcd/data.*.diverged-*" in warning["text"]
-    assert list(world.host("a").paths.etcd_data.parent.glob("data.*.diverged-*/member/snap/db"))
+    assert f"{saved(world).name} --only-missing --without-checksum" in str(warning)
 
 
 def test_a_replaced_database_is_kept_until_its_copy_has_room(world):
