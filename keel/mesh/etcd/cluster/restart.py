@@ -228,7 +228,7 @@ def wait_until_served(host: Host) -> Waiting | None:
             host.files.remove(host.paths.restart)
             return None
         if not _show_copy(host):
-            host.console.waiting("Waiting for etcd to serve (a minute if no other member responds)")
+            host.console.waiting("Waiting for etcd to serve, which needs another member")
     return NOT_SERVING_YET
 
 

@@ -179,7 +179,8 @@ def _report_own(host: Host, request: Request) -> LogReport:
     serving = LogReport(
         member_id=EtcdMemberId(status.member_id),
         commit=status.raft_index,
-        end=status.raft_index if status.leader else None,
+        # A new leader has every committed entry, although its commit index may not show that yet.
+        end=status.raft_index if status.leader not in (0, status.member_id) else None,
         voters=_voters(host.etcd_at(request.node.address)),
         is_running=True,
     )
