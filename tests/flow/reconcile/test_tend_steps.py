@@ -5,8 +5,8 @@ from keel.mesh.reconcile import tend
 from tests.cases import cases
 
 NAMES = """signer memory credentials claims renewal client-port revocation crl reset birth etcd
-roots rotation served superseded relay programs expulsion membership replacement place space lived
-snapshot updates recovery alerts"""
+comparison roots rotation served superseded relay programs expulsion membership replacement place
+space lived snapshot updates recovery alerts"""
 CLIENT_NAMES = "signer credentials renewal crl served programs relay recovery alerts"
 
 
