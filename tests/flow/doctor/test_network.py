@@ -113,6 +113,7 @@ def test_silence_is_reported_without_a_culprit(world):
     assert not [one for one in rest if one["code"].startswith("member-")]
 
 
+@pytest.mark.lives
 def test_a_clock_that_no_member_can_confirm_comes_after_the_silence(world):
     cut_off(world)
     world.off("a")

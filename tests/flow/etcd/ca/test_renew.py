@@ -194,6 +194,7 @@ VOUCHED = {
 }
 
 
+@pytest.mark.lives
 @pytest.mark.parametrize("who", VOUCHED)
 def test_the_renewal_continues_once_the_clock_is_confirmed(world, who):
     boots_unheard(world, timedelta())

@@ -210,6 +210,14 @@ def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
     assert caught.value.rule == "reset-too-old"
 
 
+def waits_for_a_member(world, name):
+    """Whether etcd was started again, and its guard only waits for another member's reply."""
+    rules = [error.rule for node, error in world.refused if node == name]
+    world.refused.clear()
+    return rules[-1:] == ["start-alone"] and world.host(name).units.state(UNIT).active != "inactive"
+
+
+@pytest.mark.lives
 def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
     die(world, *"ac")
     assert refused(lambda: reset(world, "a", "c", at="b")) == "reset-no-signer"
@@ -223,9 +231,12 @@ def test_without_the_signer_the_data_can_only_be_saved_as_a_snapshot(world):
     saved = cli_reset.reset.run(node.host, only_snapshot=True, dry_run=False)
     with node.host.open_snapshot(Path(saved.text), Path(saved.text)) as keys:
         assert len(keys) == len(held) == 1
-    assert node.units.unit(UNIT).active
+    assert waits_for_a_member(world, "b")
     newest = snapshots.stored(node.host)[0]
     assert str(snapshots.path(node.host, newest.taken)) == saved.text
+    world.boot("a")
+    world.timers(*"ab", seconds=5.0)
+    assert node.units.unit(UNIT).active
 
 
 def test_no_temporary_etcd_starts_without_the_revocation_list(world):
@@ -287,7 +298,7 @@ def test_a_failed_reset_leaves_the_member_unchanged(world):
         assert len(snapshots.stored(node.host)) == had + 1  # The same data is saved only once.
     node.proc.answers["etcdutl", "snapshot", "restore"] = restore
     assert files.load_cluster(node.host) == before
-    assert node.units.unit(UNIT).active
+    assert waits_for_a_member(world, "a")
     assert reset(world, "b", "c") == RESET_DONE
 
 
