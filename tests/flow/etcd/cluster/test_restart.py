@@ -65,6 +65,7 @@ def down(world):
     world.net.nodes["b"].units.stop(ETCD_UNIT)
 
 
+@pytest.mark.lives
 @pytest.mark.parametrize(
     ("happens", "why"),
     [
@@ -128,11 +129,13 @@ def test_etcd_is_not_stopped_if_the_guard_would_refuse_the_start(world):
     assert starts(world, "b") == before
 
 
+@pytest.mark.lives
 def test_a_voter_that_does_not_know_the_request_has_not_consented(world):
     world.net.unanswered.add(("b", RESTART))
     assert restart.restart(world.host("a"), world.loaded("a")).waiting_for == "b"
 
 
+@pytest.mark.lives
 def test_a_voter_that_is_not_a_peer_prevents_a_restart(world):
     host, node = world.host("a"), world.loaded("a")
     blocked = replace(node, suspended=frozenset({world.loaded("b").key}))

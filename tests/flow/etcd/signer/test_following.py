@@ -8,6 +8,7 @@ from keel.errors import Refused
 from keel.mesh.etcd.ca import signing, stale_signer
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.records import ROTATION
 from keel.outcome import Result
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import trusted
@@ -21,7 +22,7 @@ world = given(three_in_a_cluster)
 
 
 def test_a_second_root_is_trusted_everywhere_while_the_first_signs(world):
-    world.etcd.lead("c")  # As the leader, the signer would also take the next step.
+    world.net.unanswered.add(("c", ROTATION))  # Otherwise the signer may take the next step.
     record = decide(world, "a", 1, 2, 1)
     told(world)
     assert signers(world) == ["a"]
