@@ -139,6 +139,7 @@ def test_a_disk_that_knows_of_its_restore_does_not_start_without_the_others(thre
 
 
 @pytest.mark.parametrize("boots", [True, False], ids=["boot", "restart"])
+@pytest.mark.lives
 def test_an_intact_disk_starts_once_another_member_responds(three, boots):
     start_alone(three, "c", boots=boots)
     assert {error.rule for name, error in three.refused if name == "c"} == {"start-alone"}
