@@ -4,12 +4,13 @@ A good member then fails the check that etcd makes when it starts. That member m
 with a copy of the wrong data. The steps in the manual lead back to a healthy cluster.
 
 Then two members go back to older disks, and elect a leader without the third member. That member
-is cut off once, and switched off twice. Each time the hints bring its keys back. A leader that was
+is cut off twice, and switched off twice. Each time the hints bring its keys back. A leader that was
 only cut off raises no alarm, although it has entries that the others lack.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from netns.machines.lab import Lab
@@ -46,9 +47,12 @@ def run(lab: Lab, report: Report) -> None:
     for name in EVERYONE:
         report.expect(etcdcluster.get(lab, name, "value") == RIGHT, f"{name} has the right value")
 
-    steps = (deposed_leader, while_cut_off, while_switched_off, while_switched_off_for_long)
-    for step in steps:
-        step(lab, report)
+    deposed_leader(lab, report)
+    while_cut_off(lab, report, "cut-off")
+    # With a higher term, a deposes the leader when it returns.
+    while_cut_off(lab, report, "higher-term", leaders=(B, C, B, A))
+    while_switched_off(lab, report)
+    while_switched_off_for_long(lab, report)
 
 
 def deposed_leader(lab: Lab, report: Report) -> None:
@@ -63,8 +67,8 @@ def deposed_leader(lab: Lab, report: Report) -> None:
     gone_back.expect_no_alarm(lab, report, EVERYONE)
 
 
-def while_cut_off(lab: Lab, report: Report) -> None:
-    keys = gone_back.outvote(lab, A, (B, C), "cut-off", away=lab.cut)
+def while_cut_off(lab: Lab, report: Report, prefix: str, leaders: Sequence[Name] = ()) -> None:
+    keys = gone_back.outvote(lab, A, (B, C), prefix, away=lab.cut, leaders=leaders)
     lab.wait(partial(gone_back.holds_copy, lab, A), PATIENCE_SECONDS, "a to save its data")
     lab.heal(A)
     seconds = lab.wait(partial(gone_back.is_stopped, lab, A), PATIENCE_SECONDS, "a's etcd to stop")

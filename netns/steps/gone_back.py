@@ -14,13 +14,22 @@ KEYS = 15
 
 
 def outvote(
-    lab: Lab, name: Name, majority: Sequence[Name], prefix: str, *, away: Callable[[Name], None]
+    lab: Lab,
+    name: Name,
+    majority: Sequence[Name],
+    prefix: str,
+    *,
+    away: Callable[[Name], None],
+    leaders: Sequence[Name] = (),
 ) -> dict[str, str]:
-    """Return the keys that only `name` has, and one key that only the majority has."""
+    """Return the keys that only `name` has, and one key that only the majority has. Each of
+    `leaders` is elected in turn after the snapshot."""
     older = f"{lab.instance}-older"
     keys = {f"{prefix}/{number}": "lost" for number in range(KEYS)}
     lab.save(older)
     try:
+        for leader in leaders:
+            make_leader(lab, leader)
         for key, value in keys.items():
             etcdcluster.wait_for_write(lab, name, key, value, PATIENCE_SECONDS)
         away(name)

@@ -46,6 +46,7 @@ from keel.mesh.etcd.local import (
     failure,
     fork_check,
     in_use,
+    work,
 )
 from keel.mesh.etcd.local.data_hash import PATIENT_SECONDS
 from keel.mesh.etcd.local.status import LIST_SECONDS, LocalStatus
@@ -218,7 +219,7 @@ def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
     verdicts = {at: _ask_etcd(host, at, witness) for at in voters}
     verdict = policy.of_cluster(verdicts.values())
     serves = local.status is not None and not local.stalled
-    if verdict is not Verdict.DIFFERS and not (serves and verdict in (Verdict.SAME, Verdict.OPEN)):
+    if verdict is not Verdict.DIFFERS and not (serves and _needs_no_logs(host, local, verdict)):
         verdicts |= _ask_for_logs(state, witness, verdicts)
         verdict = policy.of_cluster(verdicts.values())
     differing = [at for at in voters if verdicts[at] is Verdict.DIFFERS]
@@ -230,6 +231,13 @@ def _compare(state: State, local: LocalStatus, witness: Witness) -> Verdict:
     ):
         raise _disputed(state, differing)
     return verdict
+
+
+def _needs_no_logs(host: Host, local: LocalStatus, verdict: Verdict) -> bool:
+    """Only a member that completes a write now can wait for a later comparison."""
+    if verdict is Verdict.OPEN and local.status is not None:
+        return work.is_working(host.etcd_at(LOCALHOST), local.status.applied_index)
+    return verdict is Verdict.SAME
 
 
 def _leads(host: Host, address: IPv6Address) -> bool:
@@ -263,9 +271,11 @@ def _ask_etcd(host: Host, address: IPv6Address, witness: Witness) -> Verdict:
 
 
 def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdicts:
-    """Equal data does not prove equal logs, because an entry need not change a key."""
+    """Equal data does not prove equal logs, because an entry need not change a key. A voter that
+    seems to lag is asked too, because no read completes while a diverged member is the leader."""
     host, node = state.host, state.node
-    addresses = (at for at, one in verdicts.items() if one in (Verdict.SAME, Verdict.UNCLEAR))
+    undecided = (at for at, one in verdicts.items() if one is not Verdict.DIFFERS)
+    addresses = (at for at in undecided if not silence.was_silent(host, at))
     responding = list(filter(None, map(node.view.by_address, addresses)))
     if not responding:
         return {}
@@ -284,9 +294,10 @@ def _ask_for_logs(state: State, witness: Witness, verdicts: Verdicts) -> Verdict
     replies = rpc.call_all(host, node, requests, TERMS, TermsAnswer, timeout_seconds=TERMS_SECONDS)
     for member, reply in replies.items():
         verdict = Verdict.OPEN if isinstance(reply, KeelError) else policy.of_terms(own, reply.body)
-        if verdict is not Verdict.UNCLEAR:
+        was_open = verdicts[member.address] is Verdict.OPEN  # Equal terms replace no hash.
+        if verdict is Verdict.DIFFERS or not (was_open or verdict is Verdict.UNCLEAR):
             found[member.address] = verdict
-    if Verdict.DIFFERS not in (*found.values(), *verdicts.values()):
+    if rpc.bodies(replies) and Verdict.DIFFERS not in (*found.values(), *verdicts.values()):
         last_pass.stamp(host, host.paths.logs_compared)
     return found
 

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from keel.errors import DeadlinePassed, Exit
+from keel.errors import DeadlinePassed, EtcdError, Exit
 from keel.mesh.etcd.backup import held_copy, snapshots
 from keel.mesh.etcd.cluster import divergence
+from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import leader_watch, work
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, TEND_UNIT
@@ -16,6 +17,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.cluster.divergence_kit import (
     LOST,
+    Deceived,
     cut_off,
     forked,
     overtake,
@@ -156,10 +158,12 @@ def test_without_a_majority_the_difference_is_reported_and_nothing_is_stopped(wo
     node = world.net.nodes["a"]
     own, nowhere = node.etcd_at, world.loaded("a").address + 1
     node.etcd_at = lambda at: own(nowhere if at == world.loaded("c").address else at)
+    world.net.lose("request", source="a", target="c", count=1000)
     assert "differs from that on b," in world.tend_step("a", "comparison").text
     assert "a" in world.etcd.processes
     assert "held.db" in leftovers(world)
     node.etcd_at = own
+    world.net.losses.clear()
     world.tend("a")
     expect_stopped_and_saved(world)
 
@@ -357,3 +361,16 @@ def test_a_member_that_was_switched_off_is_saved_before_its_etcd_starts(healthy,
     assert "a" not in healthy.etcd.processes
     assert saved(healthy)
     assert codes(healthy, "a") == ["etcd-diverged"]
+
+
+def test_the_logs_decide_while_no_voter_completes_a_read(world):
+    class WithoutReads(Deceived):
+        def members(self, **options):
+            raise EtcdError(GrpcCode.DEADLINE, "context deadline exceeded")
+
+    world.tend("a")
+    node = world.net.nodes["a"]
+    node.etcd_at = partial(WithoutReads, world.etcd, node)
+    world.net.heal()
+    world.tend("a")
+    expect_stopped_and_saved(world)
