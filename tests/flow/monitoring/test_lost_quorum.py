@@ -151,9 +151,13 @@ def test_a_reboot_of_the_leader_causes_no_alert_even_if_its_network_is_late(worl
     world.timers("a", "b")
     world.net.partition("ab", "c")
     world.boot("c")
+    assert [(name, error.rule) for name, error in world.refused] == [("c", "start-alone")]
+    # The fakes run one thing at a time, so each further guard would stop all nodes for a minute.
+    guard, world.etcd.guards["c"] = world.etcd.guards["c"], lambda: False
     world.settle()
     world.timers("c", seconds=1)
     world.net.heal()
+    world.etcd.guards["c"] = guard
     world.timers(rounds=6)
     assert world.formed("abc")
     assert [sent(world, name) for name in "abc"] == [[], [], []]
