@@ -13,7 +13,8 @@ Invariants:
   operator requests does resume signing there, because the original may be dead.
 * From another member, only what a trusted root signed is accepted as evidence.
 * (U1) Signing resumes only when every etcd that responds or serves has loaded the signing root. The
-  exception is a root that replaces the others at once: etcd loads it with its new certificates.
+  exceptions are a root that replaces the others at once, and an etcd that has loaded only roots
+  that are no longer trusted. Such an etcd cannot restart before it has new certificates.
 * (U2) The next CRL and the next bootstrap get numbers above those in the evidence. The note is
   removed last, so the next pass repeats an interrupted catch-up.
 """
@@ -134,6 +135,7 @@ def _until_root_loaded(host: Host, node: Node, members: Iterable[Member]) -> Wai
     if record is not None and record.direction is Direction.NOW:
         return None
     name = signing.require_authority(host).certificate.subject.public_bytes()
+    trusted = {root.subject.public_bytes() for root in State(host, node).roots}
     for member in members:
         try:
             accepted = host.etcd_at(member.address).accepts(timeout_seconds=renew.HANDSHAKE_SECONDS)
@@ -142,7 +144,7 @@ def _until_root_loaded(host: Host, node: Node, members: Iterable[Member]) -> Wai
                 continue  # A stopped etcd loads the root when it starts.
             why = f"etcd on {member.display} has not shown in time which roots it has loaded"
             return Waiting(what=WHAT, waiting_for=member.display, why=why)
-        if name not in accepted:
+        if name not in accepted and accepted & trusted:
             why = f"etcd on {member.display} has not loaded the signing root yet"
             return Waiting(what=WHAT, waiting_for=member.display, why=why)
     return None
