@@ -109,7 +109,8 @@ def _load_held(state: State) -> Witness | None:
         return None
     if held is None and cluster.stage is Stage.FORMED and (old := database_link.replaced(host)):
         with suppress(Refused):  # A damaged database is of no use.
-            index = host.snapshots.applied_index(old)
+            # etcd writes the new database's index into the old one when it closes that.
+            index = max(1, host.snapshots.applied_index(old) - 1)
             return replace(_witness(state, index), taken=host.snapshots.changed_at(old))
     return held
 

@@ -9,7 +9,7 @@ from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.errors import GrpcCode
 from keel.types import LOCALHOST
 from tests.fakes import raftlog
-from tests.fakes.etcd import FakeGateway
+from tests.fakes.etcd import FakeGateway, _database
 from tests.flow.growing import the_cluster, three_voters
 from tests.records import replace
 
@@ -96,6 +96,9 @@ def overtake(world):
 def overwrite(world):
     """The leader sends its database, which etcd puts in place by a rename."""
     process, database = world.etcd.processes["a"], world.host("a").paths.etcd_database
+    closed = copy.copy(process.cluster)
+    closed.index = the_cluster(world).index  # etcd stores the new index in the old database too.
+    database.write_bytes(_database(closed))
     commit, process.cluster = process.cluster.index, the_cluster(world)
     process.keep()
     database.unlink()
