@@ -116,3 +116,27 @@ print(own_log.may_have_commits_after(system.System(), rule.Position(1, sql.posit
     [ "$(has_commits_after "$after")" = False ]
     [ "$(has_commits_after 1/0)" = False ]
 }
+
+doubt_at_start() {
+    render start-patroni.j2 | sed '/^PATRONI_ETCD3_HOSTS=/,$d' >/tmp/start
+    stop() { as_postgres sh /tmp/start --stopped; }
+    starts_in_doubt() {
+        as_postgres sh /tmp/start
+        rm /run/postgresql/keel.doubt
+    }
+    as_postgres pg_ctl stop -D "$data"
+    cp -a "$data" "$copy"
+    stop # The first start after the boot has ended early.
+    starts_in_doubt
+
+    as_postgres pg_ctl start -D "$data" -l /tmp/log
+    as_postgres pg_ctl stop -D "$data"
+    stop
+    if starts_in_doubt; then false; fi
+
+    stop
+    rm -r "$data"
+    mv "$copy" "$data"
+    stop
+    starts_in_doubt
+}

@@ -35,6 +35,7 @@ STORIES = {
         "passed_over_data",
         "crashed_primary",
         "further_commits",
+        "doubt_at_start",
     ),
     "settings": ("hashed_passwords", "parameters", "access_rules", "offered_versions"),
 }
