@@ -175,6 +175,11 @@ def test_patroni_starts_with_a_member_of_etcd_that_serves(cluster, has_settings)
     cluster.settings = cluster.settings if has_settings else {}
     start(node)
     assert node.host.said == ["b.keel:2379,dead.keel:2379"]
-    node.host.gateway = lambda _: Reply(status=503)
+
+
+@pytest.mark.parametrize("reply", [Reply(status=503), Reply(status=200, body='{"kvs": [{')])
+def test_patroni_waits_while_the_record_cannot_be_read(cluster, reply):
+    node = cluster.nodes[1]
+    node.host.gateway = lambda _: reply
     with pytest.raises(Failure, match="Patroni waits"):
         start(node)

@@ -51,8 +51,12 @@ def read_settings(host: Host, address: str) -> Document | None:
     reply = host.etcd(address, "/v3/kv/range", request, seconds=patroni.SECONDS)
     if reply.status != HTTPStatus.OK:
         return None
+    try:
+        found = json.loads(reply.body)
+    except ValueError:
+        return None  # The reply was cut off.
     with suppress(KeyError, ValueError):  # Patroni writes its settings again if it finds none.
-        return dict(json.loads(b64decode(json.loads(reply.body)["kvs"][0]["value"])))
+        return dict(json.loads(b64decode(found["kvs"][0]["value"])))
     return {}
 
 
