@@ -75,11 +75,19 @@ def lone_primary(database: Database) -> None:
     )
 
 
+def die_with_more_log(lab: Lab, primary: Name) -> None:
+    """A former primary needs a rewind only if it has log that no standby has received."""
+    lab.cut(primary)
+    local(lab, primary, "select pg_create_restore_point(''), pg_switch_wal();" * 20)
+    lab.kill(primary)
+    lab.heal(primary)
+
+
 def begin_rewind(database: Database, label: str) -> tuple[Name, Name]:
     """Return the former primary, which is in the middle of its rewind, and the new primary."""
     lab = database.lab
     former, *others = database.roles()
-    lab.kill(former)
+    die_with_more_log(lab, former)
     primary = postgresql.wait_for_primary(lab, others)
     insert_rows(lab, primary, label)
     lab.start(former)
@@ -147,10 +155,7 @@ def stale_primary(database: Database) -> None:
     """The former primary has more log than the survivor, but lacks its successor's commits."""
     lab, report = database.lab, database.report
     former, *others = database.roles()
-    lab.cut(former)
-    local(lab, former, "select pg_create_restore_point(''), pg_switch_wal();" * 20)
-    lab.kill(former)
-    lab.heal(former)
+    die_with_more_log(lab, former)
     successor = postgresql.wait_for_primary(lab, others)
     (survivor,) = set(others) - {successor}
     insert_rows(lab, successor, "stale")
