@@ -44,6 +44,7 @@ def run(lab: Lab, report: Report) -> None:
     restore(database, snapshot)
     reset(database, snapshot)
     without_keys(database, snapshot)
+    reset_while_running(database, snapshot)
     repeated_timeline(database)
 
 
@@ -94,9 +95,27 @@ def restore(database: Database, snapshot: str) -> None:
 
 
 def reset(database: Database, snapshot: str) -> None:
-    """Every member loses etcd's data, and keeps the database."""
     lab = database.lab
     leave_a_behind(lab, "reset")
+    reset_etcd(lab, snapshot)
+    sync = etcdcluster.get(lab, A, SYNC) or ""
+    database.report.expect('"leader":"a"' in sync, f"the reset has brought back {sync}")
+    start_a_first(database, "reset")
+
+
+def reset_while_running(database: Database, snapshot: str) -> None:
+    """Nobody stops the database, and the old keys give the lock to a standby."""
+    lab = database.lab
+    switch_over(lab, EVERYONE, B)
+    insert_rows(lab, B, "running")
+    reset_etcd(lab, snapshot)
+    primary, *_ = database.roles()
+    database.report.expect(faults.acknowledges(lab, primary), f"commits continue on {primary}")
+    expect_rows(database, "running")
+
+
+def reset_etcd(lab: Lab, snapshot: str) -> None:
+    """Every member loses etcd's data, and keeps the database."""
     for name in EVERYONE:
         wipe = "systemctl stop etcd; rm -r /var/lib/keel-etcd/data"
         lab.exec(name, etcdcluster.without_passes("sh", "-ec", wipe))
@@ -105,9 +124,6 @@ def reset(database: Database, snapshot: str) -> None:
     lab.exec(A, ["sh", "-ec", unpack.replace("FILE", snapshot)])
     lab.exec(A, [*ETCD, "reset"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    sync = etcdcluster.get(lab, A, SYNC) or ""
-    database.report.expect('"leader":"a"' in sync, f"the reset has brought back {sync}")
-    start_a_first(database, "reset")
 
 
 def without_keys(database: Database, snapshot: str) -> None:
