@@ -124,7 +124,7 @@ class FaultChoice:
         # Most voters go back by minutes. The others run, or boot with them.
         part = draw.choice(["disk", "disk", "data"])
         most_restored = [*each("image", most), "put app/one", *each("restore", most, part)]
-        most_restored += [*each("on", draw.choice([[], rest])), *each("on", most)]
+        most_restored += [f"together {' '.join([*draw.choice([[], rest]), *most])}"]
 
         def after_bare_majority(part):
             """The write is only on the victim, and on members that are off afterwards."""
@@ -135,7 +135,7 @@ class FaultChoice:
             restore = [f"restore {victim} {part}", f"on {victim}", "wait 100"]
             return [*write, *restore, *(["heal"] if is_cut else each("on", rest)), "wait 50"]
 
-        stories = [most_restored, after_bare_majority("disk"), after_bare_majority("data")]
+        stories = [most_restored, most_restored, *map(after_bare_majority, ("disk", "data"))]
         return [
             *draw.choice(stories),
             "wait 25",

@@ -15,6 +15,7 @@ A sequence has one step on each line, and begins with `start`. Comments begin wi
     power-cut b 12    the same, but b is off afterwards
     hurry             the next step does not wait for the passes that it starts
     off b, on b       cut b's power; boot or reboot b
+    together b c      boot both, faster than etcd elects a leader
     die b             b never runs again
     steal b           b keeps running, but the operator cannot type on it
     move b            b gets another public address
@@ -49,6 +50,7 @@ A step may make no sense, or destroy the last copy of etcd's data, and a kill ma
 Such a step is left out of a drawn or shortened sequence, and fails a stored one.
 """
 
+import math
 import re
 import shutil
 from contextlib import contextmanager
@@ -238,6 +240,17 @@ class Steps:
     def _on(self, machine):
         _require(machine in self._site.nodes and machine not in self._site.dead)
         self._site.boot(machine)
+
+    def _together(self, *machines):
+        _require(set(machines) <= self._site.nodes.keys() - self._site.dead)
+        etcd = self._site.world.etcd
+        for cluster in etcd.clusters:
+            cluster.elects_at = math.inf
+        for machine in machines:
+            self._site.boot(machine)
+        for cluster in etcd.clusters:
+            cluster.elects_at = -math.inf
+        etcd.settle()
 
     def _die(self, machine):
         _require(machine in self._site.nodes.keys() - self._site.dead and self.can_lose(machine))
