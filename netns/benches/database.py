@@ -20,7 +20,7 @@ from netns.benches.rows import Row
 from netns.machines.lab import Lab
 from netns.network.topology import Name, Quality
 from netns.scenario import SHORT, STANDARD, Report, measure_link
-from netns.steps import etcdcluster, etcdoptions, mesh, postgresql
+from netns.steps import etcdcluster, etcdoptions, mesh, postgresql, postgresql_faults
 from netns.steps.laptop import Laptop
 
 ROUNDS = 10
@@ -75,6 +75,7 @@ def measure(lab: Lab, names: Sequence[Name], setting: Setting, rounds: int, out:
     for number in range(rounds):
         for of_primary in (False, True):
             primary = postgresql.wait_for_primary(lab, names)
+            postgresql_faults.wait_for_end_of_doubt(lab, names)
             standbys = [name for name in names if name != primary]
             victim = primary if of_primary else standbys[number % 2]
             leader = standbys[0] if of_primary and number % 2 else victim

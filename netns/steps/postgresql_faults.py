@@ -6,7 +6,7 @@ import os
 import re
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -65,18 +65,18 @@ class Database:
     def roles(self) -> list[Name]:
         """Wait until all hosts work, and return the primary, and then the standbys."""
         primary = postgresql.wait_for_primary(self.lab, HOSTS)
-        # A failover soon after a boot would wait for the dead host, and then pass over that host.
-        argv = [
-            "sh",
-            "-c",
-            f"[ ! -e {DOUBT} ] || systemctl start postgresql-repair; [ ! -e {DOUBT} ]",
-        ]
-        self.lab.wait(
-            lambda: not [x for x in HOSTS if self.lab.exec(x, argv, check=False).returncode],
-            PATIENCE_SECONDS,
-            "each host to compare its log with the primary's",
-        )
+        wait_for_end_of_doubt(self.lab, HOSTS)
         return sorted(HOSTS, key=lambda name: name != primary)
+
+
+def wait_for_end_of_doubt(lab: Lab, names: Sequence[Name]) -> None:
+    """A failover soon after a boot would wait for the dead host, and then pass over that host."""
+    argv = ["sh", "-c", f"[ ! -e {DOUBT} ] || systemctl start postgresql-repair; [ ! -e {DOUBT} ]"]
+    lab.wait(
+        lambda: not [name for name in names if lab.exec(name, argv, check=False).returncode],
+        PATIENCE_SECONDS,
+        "each host to compare its log with the primary's",
+    )
 
 
 def set_up(lab: Lab, report: Report, **variables: Any) -> Database:

@@ -127,7 +127,9 @@ def test_a_primary_that_wakes_with_an_outdated_cache_can_lose_a_commit(safeguard
 
 @pytest.mark.parametrize("safeguard", ["keeps_data_before_record", "timer_passes_over_all"])
 def test_a_rewind_of_the_third_host_would_lose_the_only_copy(safeguards, safeguard):
-    story = explore(3, WAKING, safeguards._replace(**{safeguard: False})).story
+    # Within these bounds, the care for a later timeline would make up for the timer.
+    without = safeguards._replace(keeps_later_timeline=False, **{safeguard: False})
+    story = explore(3, WAKING, without).story
     assert {"b loses its disk", "a renews its expired lock", "c is rewound"} <= set(story)
     assert ("a records its return" in story) == (safeguard == "timer_passes_over_all")
     assert story[-1] == TOTAL_LOSS

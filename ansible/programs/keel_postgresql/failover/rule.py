@@ -180,9 +180,8 @@ def foresee(
     ]
     if any(decide(survey).answer is Answer.YES for survey in surveys):
         return
-    missing = sorted(
-        everyone.difference(max((one.witnesses for one in surveys), key=len, default=()))
-    )
+    most: list[str] = max((one.witnesses for one in surveys), key=len, default=[])
+    missing = sorted(everyone.difference(most))
     if last and surveys and all(_may_exist(last, survey) for survey in surveys):
         holders = " or ".join(missing) if last.name in timelines else last.name
         raise Impasse(f"only {holders} can have the commits of timeline {last.timeline}")
