@@ -186,7 +186,7 @@ def _report_own(host: Host, request: Request) -> LogReport:
     )
     if not status.leader:  # Without a leader, the log may go beyond the commit index for good.
         with suppress(KeelError):
-            return replace(serving, end=_ask_worker(host).end)
+            return replace(serving, end=max(_ask_worker(host).end or 0, serving.commit))
     return serving
 
 
