@@ -397,17 +397,16 @@ class FakeEtcd:
 
     def start_again(self, node: FakeNode) -> bool:
         """Restart=on-failure. As in systemd, a unit has at most one restart pending."""
-
-        def retry() -> None:
-            self._restarting.discard(node.name)
-            if node.alive and node.units.unit(UNIT).failed:
-                node.units.unit(UNIT).failed = False
-                node.units.start_without_effect(UNIT)
-
         if node.name not in self._restarting:
             self._restarting.add(node.name)
-            self.net.clock.after(RESTART_SECONDS, retry)
+            self.net.clock.after(RESTART_SECONDS, functools.partial(self._retry, node))
         return False
+
+    def _retry(self, node: FakeNode) -> None:
+        self._restarting.discard(node.name)
+        if node.alive and node.units.unit(UNIT).failed:
+            node.units.unit(UNIT).failed = False
+            node.units.start_without_effect(UNIT)
 
     def _saved(self, node: FakeNode) -> bool:
         return (node.paths.etcd_data / "member/wal/0.wal").exists()

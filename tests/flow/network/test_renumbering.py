@@ -26,7 +26,7 @@ def test_a_relayed_pair_keeps_its_path_without_a_search(tmp_path, relay, first_t
     for name, inviter in ("cb", "fa", "df", "ef"):
         world.net.clock.sleep(5)
         world.admit(name, inviter, mode="cloud")
-    world.find_paths(seconds=60)
+    world.find_paths(seconds=50)  # Afterwards, the search of a and b is at their direct path.
     assert paths(world, "d", "e") == f"through {relay}"
     assert [number(world, name) for name in "fde"] == [3, 4, 5]
 

@@ -148,8 +148,11 @@ def test_a_reboot_with_a_new_ip_address_is_no_clone_and_waits_for_nothing(world)
     assert not any("clone" in codes(world, one) for one in FOUNDERS)
 
 
-def test_a_moved_disk_that_reaches_no_member_starts_etcd_at_once(world):
+def test_a_moved_disk_that_reaches_no_member_serves_after_its_link_returns(world):
     world.net.nodes["b"].move(ELSEWHERE)
     world.net.partition("b", "ac")
     reboot(world, "b")
-    assert "b" in world.etcd.processes
+    assert "b" not in world.etcd.processes
+    world.net.heal()
+    world.timers(*FOUNDERS, rounds=8)
+    assert world.formed(FOUNDERS)
