@@ -68,6 +68,7 @@ def receive(
 ) -> tuple[int, bytes]:
     """Return the answer's HTTP status and body. The body is signed for an authenticated sender."""
     serves: dict[str, type]
+    # A member may have the proof that this node was restored (D3).
     if _may_use_restored_invite(host, path, source):
         from keel.mesh.reconcile import sync  # Slow to import, and only needed for a join.
 

@@ -50,11 +50,11 @@ def test_a_voter_restarts_once_the_others_agree(world):
 
 
 def test_a_restart_waits_for_a_slow_start_guard(world):
-    """The guard takes that long after a reset, when no other member responds."""
+    """The guard waits until another member responds."""
     began = world.net.clock.monotonic()
     world.etcd.guards["b"] = lambda: world.net.clock.monotonic() > began + 70
     assert ask(world, "b") is None
-    assert "if no other member responds" in world.net.nodes["b"].console.waited[-1]
+    assert "which needs another member" in world.net.nodes["b"].console.waited[-1]
 
 
 def off(world):
