@@ -47,6 +47,11 @@ class Invocation(Struct, frozen=True, kw_only=True):
 
 
 class Parser(ArgumentParser):
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        # argparse's colors would ignore --color, and replace the backticks around commands.
+        self.color = False
+
     def error(self, message: str) -> NoReturn:
         """Raise UsageError instead of printing and exiting."""
         refuse_token(message)

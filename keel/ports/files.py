@@ -81,3 +81,9 @@ class Locks(Protocol):
         self, path: Path, *, what: str, wait_seconds: float = 0.0
     ) -> AbstractContextManager[None]:
         """Take the lock, or raise LockHeld after the wait. `what` names the lock in messages."""
+
+
+def common_length(one: bytes, other: bytes) -> int:
+    """Return the number of bytes before the first difference."""
+    pairs = enumerate(zip(one, other, strict=False))
+    return next((offset for offset, (a, b) in pairs if a != b), min(len(one), len(other)))

@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import BinaryIO, Literal
 
 from keel.errors import DiskTrouble, Refused, StateCorrupt
+from keel.ports.files import common_length
 from keel.system.disk import Disk, owner_name
 
 _TEMPORARY = re.compile(r"\..+\.(\d+)-\d+\.keel-tmp")
@@ -103,7 +104,7 @@ class DurableFiles:
             return file.read(len(content) + 1) == content
 
     def _overwrite(self, path: Path, old: bytes, new: bytes) -> None:
-        offset = len(os.path.commonprefix((old, new)))
+        offset = common_length(old, new)
         if offset < len(new):
             try:
                 self._disk.write_at(path, offset, new.ljust(len(old))[offset:])

@@ -16,9 +16,10 @@ import select
 import shlex
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from keel.errors import DeadlinePassed, Internal, ProcFailed
 from keel.ports import Completed
@@ -95,16 +96,35 @@ def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed
     except OSError as error:
         return Completed(returncode=NOT_EXECUTABLE, stdout=b"", stderr=str(error.strerror).encode())
     with process:
-        exited = os.pidfd_open(process.pid)
         try:
-            output = _communicate(process, exited, stdin, time.monotonic() + timeout_seconds)
+            with _exit_of(process.pid) as exited:
+                output = _communicate(process, exited, stdin, time.monotonic() + timeout_seconds)
         finally:
             os.killpg(process.pid, signal.SIGKILL)  # the ID cannot be reused before the wait
-            os.close(exited)
             process.wait()
     if output is None:
         raise DeadlinePassed("keel", f"{argv[0]} to exit")
     return Completed(returncode=process.returncode, stdout=output[0], stderr=output[1])
+
+
+@contextmanager
+def _exit_of(pid: int) -> Iterator[int]:
+    """Yield a descriptor that becomes ready when the child exits. The child is not reaped.
+
+    os.pidfd_open would do that, but some builds of Python lack it, such as conda-forge's.
+    """
+    ready, held = os.pipe()
+
+    def watch() -> None:
+        with suppress(ChildProcessError):  # The child may have been killed and reaped by now.
+            os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+        os.close(held)
+
+    try:
+        threading.Thread(target=watch, daemon=True).start()
+        yield ready
+    finally:
+        os.close(ready)
 
 
 def _communicate(

@@ -19,6 +19,7 @@ from keel.mesh.etcd.cluster import non_member
 from keel.mesh.node import store
 from keel.ports import Host
 from keel.ports.etcd import KeyValue
+from keel.ports.files import common_length
 
 MAX_KEYS_SHOWN = 100
 EXCERPT_BYTES = 40
@@ -57,7 +58,7 @@ def compare(host: Host, *, name: str) -> Report:
 
 def _excerpts(*both: KeyValue | None) -> tuple[str, ...]:
     """Return a part of each value around their first difference, or "" for a missing key."""
-    common = len(os.path.commonprefix([kv.value if kv else b"" for kv in both]))
+    common = common_length(*(kv.value if kv else b"" for kv in both))
     start = max(0, common - CONTEXT_BYTES)
     return tuple(
         repr(compare_flow.printable(kv.value[start : start + EXCERPT_BYTES])) if kv else ""

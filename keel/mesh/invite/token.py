@@ -145,13 +145,13 @@ def parse_token(text: str) -> Token:
 
 def _token_at(text: str) -> str:
     """Return the token at the start of the text, or "". The checksum shows where it ends."""
-    body: str = ""
+    body = ""
     for word in re.findall("[A-Za-z0-9_-]+", text[len(PREFIX) :]):
         body += word
         with suppress(binascii.Error):
             raw = _from_base64(body)
             if raw[-_CHECK_BYTES:] == _checksum(raw[:-_CHECK_BYTES]):
-                return PREFIX + body
+                return f"{PREFIX}{body}"
     return ""
 
 
