@@ -61,7 +61,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     A directory does not count as a selection, because all tests of `tests/flow` take hours.
     """
     if not (config.option.markexpr or config.option.keyword):
-        _keep(config, items, _is_quick_or_named)
+        directory = config.invocation_params.dir
+        named = {Path(os.path.normpath(directory / one.partition("::")[0])) for one in config.args}
+        _keep(config, items, lambda item: _is_quick(item) or item.path in named)
     if third := config.getoption("third", None):
         # A hash keeps a test in its third when other tests are added.
         _keep(config, items, lambda item: zlib.crc32(item.nodeid.encode()) % 3 + 1 == third)
@@ -74,9 +76,8 @@ def _keep(
     items[:] = filter(is_wanted, items)
 
 
-def _is_quick_or_named(item: pytest.Item) -> bool:
-    markers = (marker.name for marker in item.iter_markers())
-    return NOT_QUICK.isdisjoint(markers) or item.session.isinitpath(item.path)
+def _is_quick(item: pytest.Item) -> bool:
+    return NOT_QUICK.isdisjoint(marker.name for marker in item.iter_markers())
 
 
 def pytest_collection_finish() -> None:

@@ -283,8 +283,9 @@ def test_a_learner_that_lost_its_data_is_detected_and_rejoins_with_a_new_id(
     for _ in ELECTIONS:
         until(lambda: start_guard.served_before(at, record, address("d")))
         until(
-            lambda: cluster.client("d").status().raft_index
-            >= cluster.client("a").status().raft_index
+            lambda: (
+                cluster.client("d").status().raft_index >= cluster.client("a").status().raft_index
+            )
         )
         if panics(mine, cluster.client("a"), start_without_data):
             break

@@ -130,8 +130,10 @@ def test_a_member_that_restarts_alone_remembers_that_it_had_a_leader(cluster: Ne
         return GatewayClient(where, b.files, SystemClock())
 
     until(
-        lambda: from_inside(b, lambda: those_with_leader(at, [ABC[0], ABC[2]], timeout_seconds=5))
-        == (ABC[0],)
+        lambda: (
+            from_inside(b, lambda: those_with_leader(at, [ABC[0], ABC[2]], timeout_seconds=5))
+            == (ABC[0],)
+        )
     )
 
 

@@ -1,8 +1,8 @@
 # The manual as a site. It needs no other host, so it has its own copy of Mermaid for the diagrams.
 DOCS_FACTS := python3 -VV 2>/dev/null || true; sed -n "/^docs = /,/^]/p" pyproject.toml
 DOCS_VENV := $(KEEL_CACHE)/docs-$(shell ($(DOCS_FACTS)) | sha256sum 2>/dev/null | cut -c1-12)
-MERMAID_VERSION := 11.12.0
-MERMAID_SHA256 := 93492e4d609be83653a41c435f4cbd7e74419f7fa6b4fc90a8c983195f64af82
+MERMAID_VERSION := 13.0.0
+MERMAID_SHA256 := b53f1c4cf2da9c6c17fc1f09c47e5468a53df95b946bf971de53fcd675e0400f
 MERMAID := $(KEEL_CACHE)/mermaid-$(MERMAID_VERSION).tgz
 # These files keep their paths, so that the same links work in a clone and in the site.
 SITE_FILES := $(wildcard *.md) docs netns/README.md tests/simulation/README.md LICENSE debian/changelog ansible/CHANGELOG.md

@@ -353,7 +353,7 @@ def test_an_honest_member_is_served_within_5_seconds_beside_eight_slow_senders()
 
 
 def test_a_server_cannot_be_created_without_a_socket():
-    with pytest.raises(UsageError, match="keel-channel.socket"):
+    with pytest.raises(UsageError, match=r"keel-channel\.socket"):
         ChannelServer([], echo, clock=TestClock(), temporary=TEMPORARY)
 
 

@@ -189,7 +189,7 @@ def test_the_worker_exits_when_it_is_idle_and_not_needed(fake_worker):
 
 
 def test_without_a_socket_the_error_names_the_socket_unit():
-    with pytest.raises(KeelError, match="keel-passes.socket"):
+    with pytest.raises(KeelError, match=r"keel-passes\.socket"):
         WorkerServer([], lambda _: b"", clock=VirtualClock(), needed=lambda: False)
 
 

@@ -103,7 +103,7 @@ def test_one_line_names_every_faulty_standby_and_one_command_covers_the_broken_o
 
 def test_a_primary_that_refuses_connections_is_named():
     cluster = WHOLE | {"a": {"role": "primary", "state": "unknown"}}
-    with pytest.raises(health.Problem, match="primary a accepts no connection.*postgresql-disk"):
+    with pytest.raises(health.Problem, match=r"primary a accepts no connection.*postgresql-disk"):
         health.check_primary(cluster)
 
 

@@ -1,8 +1,13 @@
 """The adapter, with real processes."""
 
+import os
+
+import pytest
+
 from keel_postgresql.system import System
 
 
+@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="the programs need Debian's Python")
 def test_no_variable_overrides_the_settings_of_a_database(monkeypatch):
     """With PGTZ, an import would fill a materialized view in another time zone."""
     monkeypatch.setenv("PGOPTIONS", "-c work_mem=1MB")

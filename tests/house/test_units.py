@@ -145,7 +145,7 @@ def test_a_pass_that_is_stopped_by_a_leave_does_not_count_as_failed(unit):
     assert clean.split() == ["4", "5", "SIGTERM"]
 
 
-@pytest.mark.parametrize("path", SYSTEMD.glob("*.timer"), ids=lambda path: path.name)
+@pytest.mark.parametrize("path", sorted(SYSTEMD.glob("*.timer")), ids=lambda path: path.name)
 def test_a_timer_counts_from_its_own_start_and_never_by_the_calendar(path):
     """A timer must not count from the boot, which may be long before the node joins."""
     assert path.with_suffix(".service") in SERVICES

@@ -94,7 +94,7 @@ def play(first_line, sequence=None, *, is_strict=False):
             _play(site, start.seed, sequence, outcome, is_strict=is_strict)
         except Fault as fault:
             outcome.fault = fault
-        except (Exception, Crash) as error:  # Any traceback is a result.
+        except (Exception, Crash) as error:  # noqa: BLE001  # Any traceback is a result.
             last = traceback.extract_tb(error.__traceback__)[-1]
             kind = f"a traceback: {type(error).__name__} in {Path(last.filename).name}"
             outcome.fault = Fault(kind, traceback.format_exc(limit=-12))

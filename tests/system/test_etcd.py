@@ -189,7 +189,7 @@ def test_a_marked_stray_member_is_removed(node):
 def test_an_unmarked_stray_member_is_refused_with_its_path(node):
     unit = stray(node, marked=False)
     assert unit.stray() is StrayMember.FOREIGN
-    with pytest.raises(Refused, match="etcd-stray-foreign|default") as caught:
+    with pytest.raises(Refused, match=r"etcd-stray-foreign|default") as caught:
         unit.remove_stray()
     assert caught.value.rule == "etcd-stray-foreign"
     assert "var/lib/etcd/default" in caught.value.summary()

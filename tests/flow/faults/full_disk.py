@@ -111,7 +111,7 @@ def _refuse_and_go_on(story: Story, world: World, number: int, trouble: Trouble)
         victim.new_life()
         story.finish(world)
         story.holds(world)
-    except (Exception, Crash):
+    except (Exception, Crash):  # noqa: BLE001  # Any traceback is a result.
         where = f"{trouble.name} at write {number}: {disk.hit[0] if disk.hit else 'not hit'}"
         return [f"{where}\n{traceback.format_exc(limit=-6)}"]
     return []

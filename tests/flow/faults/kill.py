@@ -132,7 +132,7 @@ def _die_and_go_on(story: Story, world: World, point: CrashPoint, revival: Reviv
         _revive(world, victim, revival)
         story.finish(world)
         story.holds(world)
-    except (Exception, Crash):
+    except (Exception, Crash):  # noqa: BLE001  # Any traceback is a result.
         return [f"{point}:\n{traceback.format_exc(limit=-6)}"]
     return []
 

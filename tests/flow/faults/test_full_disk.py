@@ -56,8 +56,8 @@ def test_all_stories_recover_from_a_disk_error(tmp_path, story, trouble, sample)
 def test_a_half_installed_root_does_not_count_as_damaged(tmp_path):
     story = STORIES["signer replaced"]
     world = story.arrange(tmp_path)
-    world.net.nodes["b"].disk.refuse = (
-        lambda step: errno.ENOSPC if "root.key" in step.path else None
+    world.net.nodes["b"].disk.refuse = lambda step: (
+        errno.ENOSPC if "root.key" in step.path else None
     )
     story.act(world)
     assert (world.host("b").paths.generation(1) / "root.pem").exists()

@@ -265,9 +265,11 @@ def test_an_answer_for_another_mesh_or_another_key_is_rejected(world, tmp_path, 
     answering(
         world,
         token,
-        lambda admitted: replace(admitted, genesis=foreign)
-        if reason == "wrong-genesis"
-        else replace(admitted, admission=told),
+        lambda admitted: (
+            replace(admitted, genesis=foreign)
+            if reason == "wrong-genesis"
+            else replace(admitted, admission=told)
+        ),
     )
     with raises(PeerError, reason):
         world.join("d", token)

@@ -112,12 +112,14 @@ class Record:
 
 def parse(host: Host, settings: Document, *, history: History, failsafe: Collection[str]) -> Record:
     """`history` and `failsafe` stand in for the parts that an earlier release has not recorded."""
-    last = None
+    last: Promotion | None
     match settings.get(PROMOTION), history:
         case {"name": str(name), "timeline": int(timeline)}, _:
             last = Promotion(name=name, timeline=timeline)
         case _, [*_, [int(ended), *_]]:
             last = Promotion(name="the last primary", timeline=ended + 1)
+        case _:
+            last = None
     passed_over = settings.get(PASSED_OVER) or {}
     return Record(
         last=last,

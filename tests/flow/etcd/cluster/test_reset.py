@@ -395,9 +395,7 @@ def test_the_timer_completes_a_reset_that_the_signer_has_signed(world, point):
 def test_a_reset_completes_after_its_first_revision_was_compacted(world):
     die(world, *"bc")
     node = world.net.nodes["a"]
-    node.effects.crash_on = lambda text: (
-        text == f"start {UNIT}" and node.paths.etcd_reset.exists()
-    )
+    node.effects.crash_on = lambda text: text == f"start {UNIT}" and node.paths.etcd_reset.exists()
     assert node.dies(lambda: reset(world, "b", "c"))
     node.new_life()
     reset_flow.resume(State(node.host, world.loaded("a")))

@@ -124,7 +124,7 @@ def test_a_member_without_a_leader_restarts_without_consent(world):
 def test_etcd_is_not_stopped_if_the_guard_would_refuse_the_start(world):
     before = starts(world, "b")
     world.host("b").paths.etcd_marker.unlink()
-    with pytest.raises(Refused, match="has data but no marker.json"):
+    with pytest.raises(Refused, match=r"has data but no marker\.json"):
         ask(world, "b")
     assert starts(world, "b") == before
 
