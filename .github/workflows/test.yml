@@ -81,15 +81,18 @@ jobs:
             build/check
           if-no-files-found: ignore
 
-  # Debian 12 has Python 3.11. These checks need no root.
-  oldest-python:
+  # Debian 12's Python, and the latest release. These checks need no root.
+  other-pythons:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
+    strategy:
+      matrix:
+        python: ["3.11", "3.15"]
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
       - run: make lint test docs
