@@ -90,7 +90,7 @@ def start_beside_dead(lab: Lab, report: Report) -> None:
     is_refused = any("connection refused" in line for line in failed)
     report.expect(is_refused, f"etcd's own check did not wait for {dead}")
     lab.exec(name, ["systemctl", "stop", "etcd"])
-    lab.kill(survivor)  # The guard now asks for a minute.
+    lab.kill(survivor)  # The guard now waits for a reply.
     lab.exec(name, ["systemctl", "start", "--no-block", "etcd"])
     output = lab.exec(name, ["keel", "mesh", "etcd", "status"], check=False).stdout
     is_named = "keel is checking whether etcd may start" in " ".join(output.split())
