@@ -13,7 +13,7 @@ from keel.entrypoints.command import plan_command
 from keel.entrypoints.etcdguard import LEADER_SECONDS
 from keel.errors import EtcdError, KeelError
 from keel.mesh import etcd, etcd_hooks
-from keel.mesh.etcd.backup import copies, daily
+from keel.mesh.etcd.backup import copies, daily, held_copy
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.form import form as etcdform
 from keel.mesh.etcd.local import start_guard
@@ -482,7 +482,8 @@ class World:
         try:
             invocation = node.units.state(ETCD_UNIT).invocation_id
             start = partial(start_guard.guard, node.host, Asks(node.host), invocation=invocation)
-            run_with_repair(node.host, start)
+            if run_with_repair(node.host, start).needs_copy:
+                held_copy.take_before_start(node.host)
         except KeelError as error:
             self.refused.append((node.name, error))
             return False

@@ -2,8 +2,9 @@
 
 A leader changes a returning member's data within one round trip, which no check can outrun. So the
 copy is made beforehand: a snapshot while the member has no leader, or a hard link to the database
-before a start (keel.mesh.etcd.local.database_link). keel.mesh.etcd.cluster.divergence then decides
-what becomes of the copy.
+before a start (keel.mesh.etcd.local.database_link). If that database lacks the end of the log, the
+start guard may ask for a snapshot too. keel.mesh.etcd.cluster.divergence then decides what becomes
+of the copy.
 
 Invariants:
 * No name of these files is that of an ordinary snapshot, so no pruning deletes one of them.
@@ -13,7 +14,7 @@ Invariants:
 from datetime import datetime
 from pathlib import Path
 
-from keel.errors import ProcFailed, Refused
+from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import retention, salvage, snapshots
 from keel.mesh.etcd.local import database_link, status as local_status
 from keel.ports import Host
@@ -44,6 +45,18 @@ def take(host: Host, status: EtcdStatus) -> None:
                 host.files.rename(partial, target)
         finally:
             remove_partial(host)
+
+
+def take_before_start(host: Host) -> None:
+    """Save a stopped etcd's data with its whole log. A failure never prevents the start."""
+    target = host.paths.held_snapshot
+    if host.files.exists(target):
+        return
+    host.console.say("Saving etcd's data, until keel can compare it with the other voters' data.")
+    try:
+        host.files.rename(salvage.salvage(host)[0], target)
+    except KeelError as error:
+        host.console.say(f"etcd starts without that copy: {error.summary()}")
 
 
 def remove_partial(host: Host) -> None:

@@ -8,16 +8,20 @@ Invariants:
 * The database has only committed entries, and etcd is not running. The voters answer with a
   linearizable read. So a voter that lacks the last write, or its term, cannot be lagging.
 * A voter that is silent, has no quorum, or has compacted that write proves nothing.
+* After such a compaction, the leader may replace the database before the next comparison. The link
+  to the old database lacks the entries that only the log has, so those need a whole copy.
 * One voter that has the write ends the suspicion, because the other voter may be corrupt.
 """
 
 from collections.abc import Collection
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from ipaddress import IPv6Address
 
 from keel.errors import EtcdError, KeelError, Refused
 from keel.majority import is_majority
+from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.node import units
 from keel.parallel import in_parallel
@@ -26,11 +30,24 @@ from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
 
 
-def refuse_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Address]) -> None:
-    """Raise Refused if the members that see a leader lack what this member has committed."""
+class _Answer(Enum):
+    """What a voter knows of this member's last write."""
+
+    HAS = auto()
+    LACKS = auto()
+    COMPACTED = auto()
+    UNKNOWN = auto()
+
+
+def check_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Address]) -> bool:
+    """Return whether the data needs a copy before the start.
+
+    Raise Refused if the members that see a leader lack what this member has committed.
+    """
     if not is_majority(len(with_leader), of=len(data.voters)):
-        return  # Without a quorum, a read would only delay the start.
-    if count_lacking(data, [host.etcd_at(at) for at in with_leader]):
+        return False  # Without a quorum, a read would only delay the start.
+    doubts = _doubts(data, [host.etcd_at(at) for at in with_leader])
+    if _Answer.LACKS in doubts:
         with suppress(KeelError):  # The timer runs the tend too.
             units.trigger_tend(host)
         raise Refused(
@@ -39,28 +56,33 @@ def refuse_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Add
             "keel now saves this member's data. Make sure that this node can reach the other"
             " voters, and follow the hint of `keel mesh status` in a minute",
         )
+    return _Answer.COMPACTED in doubts and data.end > data.applied
 
 
 def count_lacking(data: DataProgress, voters: Collection[EtcdApi]) -> int:
     """Return the number of voters that lack this member's last write, or 0 if one has it."""
-    answers = list(in_parallel(partial(_has_last_write, data), voters).values())
-    return 0 if True in answers else answers.count(False)
+    return _doubts(data, voters).count(_Answer.LACKS)
 
 
-def _has_last_write(data: DataProgress, voter: EtcdApi) -> bool | None:
-    """Return None if the voter cannot tell."""
+def _doubts(data: DataProgress, voters: Collection[EtcdApi]) -> list[_Answer]:
+    answers = list(in_parallel(partial(_ask, data), voters).values())
+    return [] if _Answer.HAS in answers else answers
+
+
+def _ask(data: DataProgress, voter: EtcdApi) -> _Answer:
     put = data.last_put
     read = partial(voter.read_key, timeout_seconds=PROBE_SECONDS)
     try:
         now = read(put.key if put else b"\0")
         if now.cluster_id != data.cluster_id:
-            return None
+            return _Answer.UNKNOWN
         if now.term < data.term or now.revision < data.revision:
-            return False
+            return _Answer.LACKS
         if put is None or now.found == put:
-            return True
+            return _Answer.HAS
         if now.found and now.found.mod_revision <= put.mod_revision:
-            return False
-        return read(put.key, revision=put.mod_revision).found == put
-    except EtcdError:
-        return None
+            return _Answer.LACKS
+        then = read(put.key, revision=put.mod_revision)
+    except EtcdError as error:
+        return _Answer.COMPACTED if cause_of(error) is Cause.COMPACTED else _Answer.UNKNOWN
+    return _Answer.HAS if then.found == put else _Answer.LACKS

@@ -126,7 +126,8 @@ def guard(
     allowed = judge_start(view, host.clock.now())
     quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
     if (report.responding or report.hanging) and (data := host.overlay.data_progress()):
-        fork_check.refuse_start(host, data, report.with_leader)
+        needs_copy = fork_check.check_start(host, data, report.with_leader)
+        allowed = replace(allowed, needs_copy=needs_copy and not unit.main_pid)
         log_reports.refuse_out_of_turn(host, data, report.responding, report.hanging)
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")

@@ -77,6 +77,7 @@ class Allowed(Struct, frozen=True, kw_only=True):
     state: RecordState
     marker: Marker | None
     why: str
+    needs_copy: bool = False  # The caller first saves the data, with the end of the log.
 
 
 def judge_start(view: StartView, now: datetime) -> Allowed:

@@ -363,6 +363,35 @@ def test_a_member_that_was_switched_off_is_saved_before_its_etcd_starts(healthy,
     assert codes(healthy, "a") == ["etcd-diverged"]
 
 
+def return_after_a_compaction(world, *, unapplied):
+    """a has lost its power while its database lacked the last entries of its log."""
+    cluster, node = the_cluster(world), world.net.nodes["a"]
+    world.etcd.lead("b")
+    world.host("b").etcd_at(LOCALHOST).put(b"later", b"first")
+    world.etcd.write_logs()
+    write_log(world, "a", {1: cluster.term}, cluster.index + unapplied)
+    node.power_off()
+    overtake(world)
+    world.boot("a")
+    assert "a" in world.etcd.processes
+
+
+@pytest.mark.parametrize("unapplied", [0, 1])
+def test_the_end_of_the_log_is_saved_if_the_voters_have_compacted(healthy, unapplied):
+    healthy.net.nodes["a"].units.on_start[TEND_UNIT] = lambda: None
+    return_after_a_compaction(healthy, unapplied=unapplied)
+    assert ("held.db" in leftovers(healthy)) == bool(unapplied)
+    healthy.tend("a")
+    assert (leftovers(healthy), codes(healthy, "a")) == ([], [])
+
+
+def test_etcd_starts_although_the_end_of_the_log_has_no_room(healthy):
+    node = healthy.net.nodes["a"]
+    node.machine.free = 100 << 20
+    return_after_a_compaction(healthy, unapplied=1)
+    assert any("etcd starts without that copy" in line for line in node.console.said)
+
+
 def test_the_logs_decide_while_no_voter_completes_a_read(world):
     class WithoutReads(Deceived):
         def members(self, **options):
