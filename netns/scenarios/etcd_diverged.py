@@ -96,14 +96,28 @@ def while_switched_off_for_long(lab: Lab, report: Report) -> None:
 
     After a compaction, which etcd makes every hour, etcd's check at the start sees no difference.
     """
-    keys = gone_back.outvote(lab, A, (B, C), "off-for-long", away=lab.kill)
+    last = "off-for-long/last"
+    away = partial(cut_power_after_write, lab, last)
+    keys = gone_back.outvote(lab, A, (B, C), "off-for-long", away=away) | {last: "lost"}
     data_copy.outrun_log(lab, report, B)
     revision = etcdcluster.query(lab, B, "get", "value")["header"]["revision"]
     etcdcluster.etcdctl(lab, B, "compaction", str(revision))
     lab.start(A)
     hints.expect_raised(lab, report, A, "etcd-diverged")
     report.expect(not gone_back.is_stopped(lab, A), "a has the leader's data, and keeps serving")
+    if "Saving etcd's data" in lab.journal(A, "-b", "-u", "etcd"):
+        report.note("the last write was only in a's log, so the start guard has saved the data")
     gone_back.restore_keys(lab, report, A, keys)
+
+
+def cut_power_after_write(lab: Lab, key: str, name: Name) -> None:
+    """etcd writes its database every 100 ms, so usually only its log has this write."""
+    script = (
+        f"{etcdcluster.ENV}pid=$(systemctl show -P MainPID etcd)\n"
+        f'etcdctl --command-timeout=15s put {key} lost && kill -STOP "$pid"'
+    )
+    lab.exec(name, ["sh", "-c", script])
+    lab.kill(name)
 
 
 def diverge(lab: Lab, report: Report) -> None:
