@@ -60,7 +60,7 @@ unit: venv ## run the fastest tests (about half a minute)
 
 .PHONY: test
 test: venv ## run the quick unit, flow and documentation tests (about five minutes)
-	$(PY) -m pytest -n 2 --dist worksteal tests
+	$(PY) -m pytest -n 2 --dist worksteal $(THIRD:%=--third=%) tests
 
 .PHONY: lives
 lives: venv ## run the flow tests that simulate hours of operation
