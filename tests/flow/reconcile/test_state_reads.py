@@ -63,6 +63,8 @@ TEND = {
     "a message may have made the fast timer due": "cluster.json formation.json record queue.json",
     "the cluster record must carry the envelope of the signer's statement": "holder",
     "the newest snapshot's note has its cluster, and whether it is readable": "snapshot-note",
+    "twice, the newest snapshot must be from this mesh": "snapshot-note cluster.json " * 2,
+    "the name of the link to the database has the cluster's attempt": "cluster.json",
     "the installed quota determines the wanted drop-in": "50-keel.conf",
 }
 STATUS = {
@@ -96,6 +98,7 @@ SYNC = {
     "before and after the members answered": "liveness.json clock.json self-signed.json",
     "for the peers, and under the lock before the hints are written": "reach.json " * 2,
     "the members' answers may have made a token needless": "invite " * 2,
+    "the members' answers may have shown a restore, which cancels the invites": "invite " * 2,
     "the members' answers may have brought host names": "reach.json",
     "the self record announces the new sample of the space": "space-sample.json",
     "the new samples show whether an outage has begun or ended": "liveness.json",

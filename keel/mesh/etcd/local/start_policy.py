@@ -30,6 +30,7 @@ from ipaddress import IPv6Address
 from cryptography import x509
 from msgspec import Struct, field
 
+from keel import rule_names
 from keel.errors import PkiRejected, Refused
 from keel.mesh.etcd.local import data_identity
 from keel.mesh.etcd.local.plan import DATA_LOST, DATA_MISSING, NO_REPLY, UNMARKED
@@ -158,7 +159,7 @@ def _start_with_data(view: StartView) -> Allowed:
         raise Refused("start-data-replaced", f"cannot start etcd: {why}", data_identity.REPLACED)
     if view.unheard:
         raise Refused(
-            "start-alone",
+            rule_names.START_ALONE,
             NO_REPLY,
             "start the other members. etcd starts automatically when one of them responds. If they"
             " are permanently lost, run `keel mesh status`, and follow its hints",

@@ -9,6 +9,7 @@ problem is marked only if that remedy also clears the problem.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from keel import rule_names
 from keel.mesh.monitoring.deciding import clock_warnings, unreachable
 from keel.mesh.monitoring.deciding.disk_warnings import OWN_DISK
 from keel.mesh.monitoring.deciding.etcd_warnings import has_lost_data, why_silent
@@ -156,6 +157,7 @@ CONDITIONS: Mapping[When, Callable[[Problem, Situation], bool]] = {
     When.OWN_CLOCK_STOPS_TASK: _clock_stops_task,
     When.SUCCESSOR_IS_UNVERIFIED: lambda _, seen: seen.was_signer(),
     When.LOST_DATA_COSTS_QUORUM: _lost_data_costs_quorum,
+    When.START_AWAITS_MEMBER: lambda _, seen: seen.warning.reason == rule_names.START_ALONE,
     When.SILENCE_COSTS_QUORUM: _silence_costs_quorum,
     When.MEMBER_IS_FIRST_MISSING_VOTER: _is_first_missing_voter,
 }

@@ -33,6 +33,7 @@ ENTRIES: Mapping[Code, Entry] = {
             **always(*BLOCKED_TRAFFIC, Code.FIREWALL_LOOPBACK),
             Code.DISK_UNUSABLE: When.ALWAYS,
             Code.DISK_SPACE: When.CAUSE_IS_FINDING,
+            Code.ETCD_NO_QUORUM: When.START_AWAITS_MEMBER,
         },
     ),
     Code.ETCD_DISK_SLOW: warning(

@@ -49,6 +49,8 @@ class When(Enum):
     """This former signer then does not know the current root."""
     LOST_DATA_COSTS_QUORUM = auto()
     """All other voters respond, and this node's etcd has lost its data."""
+    START_AWAITS_MEMBER = auto()
+    """This node's etcd starts as soon as another member has replied."""
     SILENCE_COSTS_QUORUM = auto()
     """Too many voters are silent, and none of the silent members is merely unreachable."""
     MEMBER_IS_FIRST_MISSING_VOTER = auto()
