@@ -47,6 +47,8 @@ class Paths:
         """Exists while a rotation of the WireGuard key is open (keel.mesh.lifecycle.rekey)."""
         self.genesis = self.mesh / "genesis"
         """The envelope of the mesh's first record. Exists while this node is in a mesh."""
+        self.key_due = self.mesh / "recovery-key-due"
+        """Exists from before the genesis until `keel mesh create` has made the recovery key."""
         self.roster = self.mesh / "roster"
         """A directory with one file for each signed record, named by the record's hash."""
         self.trust = self.mesh / "trust.json"

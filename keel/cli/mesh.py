@@ -86,6 +86,7 @@ def create(host: Host, *, file: Path | None, recipient: str | None) -> Report:
     if key_steps:
         recovery_keys.create(host, file, recipient, replace=False, old_key=None)
     if file or recipient:
+        host.files.remove(host.paths.key_due)
         rollout.distribute(host)  # An interrupted run may have stopped before this step.
     key = store.require(host).view.recovery_key
     lines = []

@@ -7,12 +7,13 @@ Invariants:
   has the genesis, so an interrupted `create` can be run again.
 * (C1) The genesis is stored only after the interface has bound its port. So a port that is in use
   leaves no member behind, and the next `create` takes the port from the spec.
+* A new mesh gets no second member before its recovery key, even if `create` is interrupted.
 """
 
 from keel.errors import KeelError, Refused
 from keel.mesh.etcd.local import series
 from keel.mesh.membership import dsse
-from keel.mesh.membership.records import GENESIS, Genesis
+from keel.mesh.membership.records import GENESIS, Admission, Genesis
 from keel.mesh.membership.trust_store import TrustStore
 from keel.mesh.node import clock_check, last_pass, removed, self_record, store, units
 from keel.mesh.node.store import Identity, Node
@@ -37,9 +38,9 @@ def bring_up_step(spec: Spec) -> Row:
     return True, "raise", "interface", why
 
 
-def create(host: Host, spec: Spec, *later: Plan) -> Done[Node]:
-    """Create a mesh, or finish an interrupted `create`. A dry run also shows the `later` steps,
-    which the caller takes."""
+def create(host: Host, spec: Spec, *key_steps: Plan) -> Done[Node]:
+    """Create a mesh, or finish an interrupted `create`. A dry run also shows the steps for the
+    recovery key, which the caller takes."""
     with store.locked(host):
         refuse_pending(host)
         before = store.load(host)
@@ -59,13 +60,13 @@ def create(host: Host, spec: Spec, *later: Plan) -> Done[Node]:
                 (True, "found-mesh", "genesis", f"create a mesh with {name} as its first member"),
                 bring_up_step(spec),
                 (etcd, "make-root", "etcd", f"create etcd's root certificate on {name}"),
-                *later,
+                *key_steps,
             )
         else:
             removed.refuse_removed(host, before)
-            host.begin(*later)
+            host.begin(*key_steps)
         host.installation.complete(etcd=etcd)
-        node = before or _found_mesh(host, spec)
+        node = before or _found_mesh(host, spec, is_key_due=any(key_steps))
         node = self_record.refresh(host, spec, node)
         tunnel.bring_up(host, spec, node)
     units.start_units(host)
@@ -84,6 +85,19 @@ def refuse_pending(host: Host) -> None:
         )
 
 
+def refuse_unfinished(host: Host) -> None:
+    """Refuse if `create` was interrupted between the mesh and its recovery key."""
+    if not host.files.exists(host.paths.key_due):
+        return
+    node = store.require(host)
+    if node.view.recovery_key is None and not any(node.roster.bodies(Admission)):
+        raise Refused(
+            "create-unfinished",
+            "`keel mesh create` was interrupted before it had made the mesh's recovery key",
+            "run `keel mesh create` again, with the same options",
+        )
+
+
 def own_name(host: Host, spec: Spec) -> NodeName:
     """Return the name from the spec, or else the first label of the host name."""
     if spec.node.name is not None:
@@ -98,7 +112,7 @@ def own_name(host: Host, spec: Spec) -> NodeName:
         ) from error
 
 
-def _found_mesh(host: Host, spec: Spec) -> Node:
+def _found_mesh(host: Host, spec: Spec, *, is_key_due: bool) -> Node:
     identity = store.make_identity(host, host.paths.signing_key, host.paths.wireguard_key)
     _bind_port(host, spec, identity)
     genesis = Genesis(
@@ -111,6 +125,8 @@ def _found_mesh(host: Host, spec: Spec) -> Node:
     )
     store.save_trust(host, TrustStore())
     last_pass.note_tend(host)
+    if is_key_due:
+        host.files.write(host.paths.key_due, b"")
     store.save_genesis(host, dsse.encode(dsse.seal(GENESIS, genesis, identity.signing)))
     return store.require(host)
 

@@ -26,6 +26,7 @@ from keel.mesh.channel import exchange, refusals
 from keel.mesh.invite import checks, files, invite_state, messages
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState
 from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
+from keel.mesh.lifecycle import create
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import ADMISSION, Admission
 from keel.mesh.node import catch_up, clock_check, removed, self_record, store, units
@@ -79,6 +80,7 @@ class MadeInvite(Struct, frozen=True, kw_only=True):
 
 def check_may_invite(host: Host, spec: Spec, *, count: int) -> None:
     """Refuse unless this node can create that many invites."""
+    create.refuse_unfinished(host)
     clock_check.refuse_wrong_clock(host)
     if spec.network.wireguard.host_names:
         from keel.mesh.reach import host_names_lookup  # an idle sync skips this slow import

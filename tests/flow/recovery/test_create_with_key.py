@@ -225,7 +225,10 @@ def test_killed_before_any_effect_the_command_completes_when_it_is_run_again(tmp
         if not node.dies(lambda: typed(world, "a", line)):  # noqa: B023
             break
         node.new_life()
+        if (mesh := store.load(world.host("a"))) and mesh.view.recovery_key is None:
+            assert document(world, "a", "mesh invite")[1]["rule"] == "create-unfinished"
         run(world, "a", line)
+        assert not world.host("a").paths.key_due.exists()
         assert len(world.loaded("a").roster.bodies(RecoveryKey)) == 1
         assert_current(world, "a", key=file)
         copies = [path for path in file.parent.iterdir() if path.read_bytes() == file.read_bytes()]
