@@ -53,6 +53,7 @@ class DataProgress(Struct, frozen=True, kw_only=True):
     member_id: int
     cluster_id: int
     end: int  # the index of the log's last entry
+    end_term: int  # of that entry
     applied: int = 0  # the index of the last entry in the database, which is committed
     term: int = 0  # of that entry
     voters: tuple[int, ...] = ()  # as of that entry

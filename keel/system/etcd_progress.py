@@ -39,10 +39,15 @@ def read(
                 yield file
 
     try:
-        end = raft_log.last_index(newest_first())
+        end = raft_log.last_position(newest_first())
     except ValueError:
         return None
-    progress = DataProgress(member_id=identity.member_id, cluster_id=identity.cluster_id, end=end)
+    progress = DataProgress(
+        member_id=identity.member_id,
+        cluster_id=identity.cluster_id,
+        end=end.index,
+        end_term=end.term,
+    )
     return _with_database(progress, files, database)
 
 

@@ -1,9 +1,12 @@
 """Voters go back to snapshots of their machines, and no acknowledged write is lost.
 
-First b and c go back by a minute, which no disk age shows, and boot together beside a. Then c goes
-back and boots alone, after a write that b has missed. Finally a is the last survivor, whose etcd
-does not start. It takes a snapshot, and resets the cluster.
+First b and c go back by a minute, which no disk age shows, and boot together beside a. They do so
+again while a's etcd is stopped, so that a cannot win the election by chance. Then c goes back and
+boots alone, after a write that b has missed. Finally a is the last survivor, whose etcd does not
+start. It takes a snapshot, and resets the cluster.
 """
+
+import time
 
 from netns.machines.lab import Lab, forget_snapshot
 from netns.machines.process import PATIENCE_SECONDS
@@ -25,6 +28,7 @@ def run(lab: Lab, report: Report) -> None:
     etcdcluster.wait_for_voters(lab, EVERYONE)
     try:
         most_go_back(lab, report, snapshot)
+        beside_stopped_etcd(lab, report, snapshot)
         one_boots_alone(lab, report, snapshot)
     finally:
         forget_snapshot(snapshot)
@@ -42,12 +46,34 @@ def most_go_back(lab: Lab, report: Report, snapshot: str) -> None:
         lab.put_back(name, snapshot)
     lab.start(B, C)
     etcdcluster.wait_for_voters(lab, EVERYONE, PATIENCE_SECONDS)
-    waited = [name for name in (B, C) if "most voters lack writes" in guard_log(lab, name)]
-    report.note(f"the start guard held back: {waited}")
+    report.note(f"the start guard held back: {held_back(lab)}")
     for name in EVERYONE:
         report.expect(etcdcluster.get_all(lab, name, "kept/") == KEYS, f"{name} has all 15 keys")
     after = etcdcluster.expect_one_cluster(lab, report, EVERYONE, "together")
     report.expect(after == before, "the cluster is the same, and needed no command")
+
+
+def beside_stopped_etcd(lab: Lab, report: Report, snapshot: str) -> None:
+    for name in (B, C):
+        wait_for_count(lab, name)
+    lab.save(snapshot)
+    etcdcluster.wait_for_write(lab, A, "newest", "on a", PATIENCE_SECONDS)
+    lab.exec(A, ["systemctl", "mask", "--runtime", "--now", "etcd"])  # A tend would start it.
+    for name in (B, C):
+        lab.put_back(name, snapshot)
+    since = f"--since=@{time.time():.3f}"
+    lab.start(B, C)
+    lab.wait(lambda: bool(held_back(lab, since)), PATIENCE_SECONDS, "the guard to hold a voter")
+    report.expect(not etcdcluster.put(lab, B, "early", "1"), "b and c are no quorum")
+    lab.exec(A, ["systemctl", "unmask", "--runtime", "etcd"])
+    lab.exec(A, ["systemctl", "start", "--no-block", "etcd"])
+    etcdcluster.wait_for_voters(lab, EVERYONE, PATIENCE_SECONDS)
+    for name in EVERYONE:
+        report.expect(etcdcluster.get(lab, name, "newest") == "on a", f"{name} has a's write")
+
+
+def held_back(lab: Lab, *options: str) -> list[Name]:
+    return [name for name in (B, C) if "most voters lack writes" in guard_log(lab, name, *options)]
 
 
 def one_boots_alone(lab: Lab, report: Report, snapshot: str) -> None:
@@ -89,5 +115,5 @@ def wait_for_refusal(lab: Lab, name: Name) -> None:
     lab.wait(is_refused, PATIENCE_SECONDS, f"the start guard on {name} to refuse a start alone")
 
 
-def guard_log(lab: Lab, name: Name) -> str:
-    return " ".join(lab.journal(name, "-u", "etcd", "-o", "cat").split())
+def guard_log(lab: Lab, name: Name, *options: str) -> str:
+    return " ".join(lab.journal(name, *options, "-u", "etcd", "-o", "cat").split())

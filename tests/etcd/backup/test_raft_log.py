@@ -111,7 +111,7 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
     log = read(earlier, last)
     assert (log.member, log.cluster) == (1, 5)
     assert log.last == Position(member.entries[-1][0], len(member.entries))
-    assert raft_log.last_index(map(io.BytesIO, reversed([*earlier, last]))) == len(member.entries)
+    assert raft_log.last_position(map(io.BytesIO, reversed([*earlier, last]))) == log.last
     assert log.commit == member.committed
     assert log.voters == member.voters(up_to=len(member.entries))
     told = member.committed
@@ -126,7 +126,7 @@ def test_the_reader_returns_the_state_that_the_member_wrote(seed, commit_tail):
 
 def test_a_snapshot_from_the_leader_ends_the_log():
     file, _ = file_of([entry(1, 7), snapshot(2, 900, [1, 2, 3])])
-    assert raft_log.last_index([io.BytesIO(file)]) == 900
+    assert raft_log.last_position([io.BytesIO(file)]) == Position(2, 900)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

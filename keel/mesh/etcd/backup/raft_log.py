@@ -111,13 +111,13 @@ def read(earlier: Iterable[BinaryIO], last: BinaryIO, *, before_copy: int | None
     return log
 
 
-def last_index(files: Iterable[BinaryIO]) -> int:
-    """Return the index of a log's last entry. The files begin with the newest.
+def last_position(files: Iterable[BinaryIO]) -> Position:
+    """Return the position of a log's last entry. The files begin with the newest.
 
     Only the last records are parsed, because each start of etcd waits for this function. Raises
     ValueError for a record that etcd cannot have written.
     """
-    snapshot = 0  # A snapshot from the leader may follow the last entry.
+    snapshot = Position()  # A snapshot from the leader may follow the last entry.
     for file in files:
         for frame_at in reversed(deque(_frames(file), LAST_RECORDS)):
             if (record := _record(file, *frame_at)) is None:
@@ -125,8 +125,8 @@ def last_index(files: Iterable[BinaryIO]) -> int:
             log = RaftLog()
             _apply(log, record)
             if record.kind == _Kind.ENTRY:
-                return max(log.last.index, snapshot)
-            snapshot = max(snapshot, log.last.index)
+                return max(log.last, snapshot)
+            snapshot = max(snapshot, log.last)
     return snapshot
 
 

@@ -62,9 +62,9 @@ def refuse_out_of_turn(
     """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
     asked = [member for member in responding if member.speaks(LOG_END)]
     responding = {**dict.fromkeys(hanging), **responding}
-    if all(one and one.commit <= data.end for one in responding.values()):
+    if all(one and one.commit <= data.applied for one in responding.values()):
         return
-    own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end)
+    own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end, end_term=data.end_term)
     reports = _collect(host, _ask_members(host, own, asked), responding)
     # A member that lists other voters may have the data of a cluster from before a reset.
     related = [m for m, one in reports.items() if own.member_id in one.voters or not one.voters]
@@ -160,9 +160,10 @@ def answer(request: Request) -> LogReport:
     """Report this node's log, and queue the sender if it lacks a committed entry."""
     host, asked = request.host, request.body
     report = _report_own(host, request)
-    if asked.end >= report.commit:
+    end = start_order.useful_end(asked.end, asked.end_term, report)
+    if end >= report.commit:
         return report
-    gap = Gap(member_id=asked.member_id, end=asked.end, commit=report.commit)
+    gap = Gap(member_id=asked.member_id, end=end, commit=report.commit)
     with _QUEUE_LOCK:
         stored = store.load_optional(host, Queue, host.paths.start_queue) or Queue()
         new = Turn(gap=gap, asked_at=host.clock.monotonic())
@@ -186,7 +187,14 @@ def _report_own(host: Host, request: Request) -> LogReport:
     )
     if not status.leader:  # Without a leader, the log may go beyond the commit index for good.
         with suppress(KeelError):
-            return replace(serving, end=max(_ask_worker(host).end or 0, serving.commit))
+            disk = _ask_worker(host)
+            return replace(
+                serving,
+                end=max(disk.end or 0, serving.commit),
+                end_term=disk.end_term,
+                applied=disk.applied,
+                applied_term=disk.applied_term,
+            )
     return serving
 
 
@@ -215,6 +223,9 @@ def report_from_disk(host: Host) -> LogReport:
         member_id=EtcdMemberId(data.member_id),
         commit=data.applied,
         end=data.end,
+        end_term=data.end_term,
+        applied=data.applied,
+        applied_term=data.term,
         voters=tuple(map(EtcdMemberId, data.voters)),
         is_running=is_running,
         is_restored=is_restored,

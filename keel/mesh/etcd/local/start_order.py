@@ -9,6 +9,8 @@ up. keel.mesh.etcd.local.log_reports collects the facts.
 Invariants:
 * A voter waits only if a majority of the voters lack one and the same committed entry, or have
   lacked it after its commit. That never happens while every disk keeps what it has acknowledged.
+* (O2) A log whose last term is older than a committed entry lacks that entry, however long it is. A
+  deposed leader has such a log.
 * The rule compares no times, so the age of a snapshot does not matter.
 * The *witness* is the responding member of this cluster with the highest commit index. Its list of
   voters counts, because the list of a voter that lacks entries may be outdated.
@@ -51,6 +53,7 @@ class AskLogEnd(Struct, frozen=True, kw_only=True):
 
     member_id: EtcdMemberId
     end: LogIndex
+    end_term: int | None = None
 
     def __post_init__(self) -> None:
         if not (0 <= self.member_id < 2**64 and 0 <= self.end < 2**64):
@@ -63,6 +66,9 @@ class LogReport(Struct, frozen=True, kw_only=True):
     member_id: EtcdMemberId = EtcdMemberId(0)
     commit: LogIndex = 0  # The entries up to this one are committed.
     end: LogIndex | None = None  # None if it is not known
+    end_term: int | None = None  # None while the log follows a leader
+    applied: LogIndex = 0  # a committed entry, if the report is from the disk
+    applied_term: int = 0
     voters: tuple[EtcdMemberId, ...] = ()
     is_running: bool = False
     is_restored: bool = False  # The start guard refuses this disk.
@@ -78,29 +84,45 @@ def queued(queue: Collection[Turn], new: Turn) -> tuple[Turn, ...]:
     return (*(turn for turn in current if turn.gap.member_id != voter), new)
 
 
+def useful_end(end: LogIndex, term: int | None, witness: LogReport) -> LogIndex:
+    """Return how far a log that ends with this term can agree with the witness (O2)."""
+    is_outdated = term is not None and term < witness.applied_term
+    return min(end, witness.applied - 1) if is_outdated else end
+
+
 def find_earlier(
     own: AskLogEnd, witness: LogReport, reports: Mapping[EtcdMemberId, LogReport]
 ) -> frozenset[EtcdMemberId]:
     """Return the voters that must catch up before this one starts. Empty if this one may start."""
     if own.member_id not in witness.voters:
         return frozenset()
-    gaps = [gap for gap in witness.earlier if _still_counts(gap, reports.get(gap.member_id))]
-    gaps += [
-        Gap(member_id=report.member_id, end=report.end, commit=witness.commit)
+    own_end = useful_end(own.end, own.end_term, witness)
+    ends = {
+        report.member_id: useful_end(report.end, report.end_term, witness)
         for report in reports.values()
-        if report.is_running and report.end is not None
+        if report.end is not None
+    }
+    gaps = [
+        gap
+        for gap in witness.earlier
+        if _still_counts(gap, reports.get(gap.member_id), ends.get(gap.member_id, 0))
+    ]
+    gaps += [
+        Gap(member_id=voter, end=end, commit=witness.commit)
+        for voter, end in ends.items()
+        if reports[voter].is_running
     ]
     for entry in sorted({gap.commit for gap in gaps}, reverse=True):
         lacking = {gap.member_id for gap in gaps if gap.end < entry <= gap.commit}
         others = lacking.intersection(witness.voters) - {own.member_id}
-        if own.end < entry and is_majority(len(others) + 1, of=len(witness.voters)):
+        if own_end < entry and is_majority(len(others) + 1, of=len(witness.voters)):
             return frozenset(others)
     return frozenset()
 
 
-def _still_counts(gap: Gap, report: LogReport | None) -> bool:
+def _still_counts(gap: Gap, report: LogReport | None, end: LogIndex) -> bool:
     """A voter that is silent now may be running."""
     if report is None:
         return True
-    has_caught_up = max(report.commit, report.end or 0) >= gap.commit
+    has_caught_up = max(report.commit, end) >= gap.commit
     return not has_caught_up and (report.is_running or not report.is_restored)

@@ -13,6 +13,7 @@ from keel.mesh.etcd.local.start_order import TURN_SECONDS
 from keel.mesh.membership.records import LOG_END, VERSIONS
 from keel.mesh.node import store
 from keel.types import LOCALHOST
+from tests.fakes import raftlog
 from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
@@ -65,6 +66,25 @@ def test_only_the_first_of_them_starts(gone_back, witness):
     assert refusal.rule == "start-behind"
     assert "lack writes that a has" in refusal.summary()
     assert "waits until b has" in refusal.summary()
+
+
+@pytest.mark.parametrize("deposed", ["b", "c"])
+def test_the_long_log_of_a_deposed_leader_lacks_the_write_too(gone_back, deposed):
+    cluster = gone_back.etcd.processes["a"].cluster
+    cluster.term += 1
+    gone_back.etcd.write_logs()
+    host = gone_back.host(deposed)
+    data = host.overlay.data_progress()
+    log = raftlog.written(
+        member=data.member_id,
+        cluster=data.cluster_id,
+        voters=data.voters,
+        term=data.term,
+        index=cluster.index + 5,
+    )
+    (host.paths.etcd_log / "1.wal").write_bytes(log)
+    boot_both(gone_back)
+    assert gone_back.etcd.processes.keys() == {"a", "b"}
 
 
 def test_they_agree_although_they_cannot_reach_each_other(gone_back):
