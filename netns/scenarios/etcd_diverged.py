@@ -4,8 +4,8 @@ A good member then fails the check that etcd makes when it starts. That member m
 with a copy of the wrong data. The steps in the manual lead back to a healthy cluster.
 
 Then two members go back to older disks, and elect a leader without the third member. That member
-is cut off twice, and switched off twice. Each time the hints bring its keys back. A leader that was
-only cut off raises no alarm, although it has entries that the others lack.
+is cut off twice, switched off twice, and once notices nothing. Each time the hints bring its keys
+back. A leader that was only cut off raises no alarm, although it has entries that the others lack.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ JOINED = True
 A, B, C = EVERYONE = names(3)
 RIGHT, WRONG = "the-right-value", "a-wrong-value.."
 MEMBER = "/var/lib/keel-etcd/data/member"
+TEND = ("systemctl", "start", "keel-mesh-etcd.service")
 RECOVER = ("keel", "mesh", "etcd", "recover", "--replace")
 
 
@@ -53,6 +54,7 @@ def run(lab: Lab, report: Report) -> None:
     while_cut_off(lab, report, "higher-term", leaders=(B, C, B, A))
     while_switched_off(lab, report)
     while_switched_off_for_long(lab, report)
+    without_warning(lab, report)
 
 
 def deposed_leader(lab: Lab, report: Report) -> None:
@@ -108,6 +110,38 @@ def while_switched_off_for_long(lab: Lab, report: Report) -> None:
     if "Saving etcd's data" in lab.journal(A, "-b", "-u", "etcd"):
         report.note("the last write was only in a's log, so the start guard has saved the data")
     gone_back.restore_keys(lab, report, A, keys)
+
+
+def without_warning(lab: Lab, report: Report) -> None:
+    """Machines that resume with their memory pass no start guard, and may return before a misses
+    its leader. Here a's etcd is suspended instead, until the leader has to send its database."""
+
+    def suspend(name: Name) -> None:
+        lab.exec(name, TEND)
+        lab.exec(name, ["systemctl", "kill", "--signal=STOP", "etcd"])
+        lab.cut(name)
+
+    gone_back.make_leader(lab, B)
+    keys = gone_back.outvote(lab, A, (B, C), "unwarned", away=suspend)
+    data_copy.outrun_log(lab, report, B)
+    report.expect(not gone_back.holds_copy(lab, A), "a has made no snapshot")
+    before = databases_received(lab, A)
+    lab.heal(A)
+    lab.exec(A, ["systemctl", "kill", "--signal=CONT", "etcd"])
+    lab.wait(
+        lambda: databases_received(lab, A) > before or gone_back.is_stopped(lab, A),
+        PATIENCE_SECONDS,
+        "the leader's database",
+    )
+    lab.exec(A, TEND)
+    warning = hints.expect_raised(lab, report, A, "etcd-diverged")
+    if gone_back.is_stopped(lab, A):  # The comparison was faster than the leader's database.
+        warning.type("keel mesh etcd recover")
+    gone_back.restore_keys(lab, report, A, keys)
+
+
+def databases_received(lab: Lab, name: Name) -> int:
+    return lab.journal(name, "-u", "etcd", "-o", "cat").count('"msg":"applied snapshot"')
 
 
 def cut_power_after_write(lab: Lab, key: str, name: Name) -> None:

@@ -2,13 +2,12 @@
 
 A leader changes a returning member's data within one round trip, which no check can outrun. So the
 copy is made beforehand: a snapshot while the member has no leader, or a hard link to the database
-before a start (keel.mesh.etcd.local.database_link). If that database lacks the end of the log, the
-start guard may ask for a snapshot too. keel.mesh.etcd.cluster.divergence then decides what becomes
-of the copy.
+(keel.mesh.etcd.local.database_link). If that database lacks the end of the log, the start guard may
+ask for a snapshot too. keel.mesh.etcd.cluster.divergence then decides what becomes of the copy.
 
 Invariants:
 * No name of these files is that of an ordinary snapshot, so no pruning deletes one of them.
-* keel never deletes the copy of a member that has diverged.
+* keel never deletes a copy that is proven to have diverged.
 """
 
 from datetime import datetime

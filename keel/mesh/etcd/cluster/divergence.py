@@ -72,12 +72,18 @@ START_SECONDS = 30.0  # An ordinary start is not compared.
 Verdicts = Mapping[IPv6Address, Verdict]
 NOT_DUE = "no comparison with the other voters is due"
 NO_DIFFERENCE = "found no difference from the other voters' data"
+NOT_COMPARABLE = (
+    "kept this member's earlier data as an ordinary snapshot, because the other voters no longer"
+    " have the history for a comparison"
+)
 
 
 def check(state: State, local: LocalStatus) -> StepResult:
     """Hold a copy of the data, or compare the data with the other voters. A step of the tend."""
     host, own = state.host, local.status
     held = _load_held(state)
+    if state.cluster.stage is Stage.STARTING:
+        database_link.renew(host)  # The new copy may need the room of the abandoned database.
     if state.cluster.stage is not Stage.FORMED or local.requires_auth:
         return nothing(NOT_DUE)
     if own is not None and (own.learner or corrupt_members(own)):
@@ -130,7 +136,7 @@ def _hold(state: State, own: EtcdStatus) -> None:
 def _release(host: Host) -> None:
     host.files.remove(host.paths.held_snapshot)
     held_copy.remove_partial(host)
-    database_link.remove(host)
+    database_link.renew(host)
     host.files.remove(host.paths.held_witness)
 
 
@@ -148,7 +154,7 @@ def _compare_held(state: State, local: LocalStatus, held: Witness) -> StepResult
     if verdict is Verdict.UNCLEAR:
         held_copy.keep_as_snapshot(host, held.taken, held.cluster_id)
     _release(host)
-    return nothing(NO_DIFFERENCE)
+    return done(NOT_COMPARABLE) if verdict is Verdict.UNCLEAR else nothing(NO_DIFFERENCE)
 
 
 def _forked_index(state: State) -> int | None:

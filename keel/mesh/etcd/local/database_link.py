@@ -1,8 +1,9 @@
-"""Keeps etcd's database from before a start, in case the leader sends another database.
+"""Keeps a second name for etcd's database, in case the leader sends another database.
 
-etcd replaces its database by a rename. So a hard link keeps the old file, and neither delays the
-start nor takes space until then. The tend removes the link after a comparison with the other
-voters (keel.mesh.etcd.cluster.divergence).
+etcd replaces its database by a rename. So a hard link keeps the old file, and takes no space until
+then. The link exists all the time, because a leader that resumes from a snapshot with its memory
+gives no warning. The tend renews the link after a comparison with the other voters
+(keel.mesh.etcd.cluster.divergence).
 
 Invariants:
 * The link's name has the formation and the attempt. So abandoned data is never compared.
@@ -17,16 +18,14 @@ from keel.errors import DiskTrouble
 from keel.mesh.etcdstate import Stage, files
 from keel.ports import Host
 
-PREFIX = "before-start."
+PREFIX = "linked-db."
 
 
 def create(host: Host) -> None:
-    """Called by the start guard, and in place of a snapshot that has failed."""
+    """Link the present database, unless an earlier one awaits its comparison."""
     with suppress(DiskTrouble):
-        is_due = files.load_cluster(host).stage is Stage.FORMED and not replaced(host)
-        if is_due and host.files.exists(host.paths.etcd_database):
-            remove(host)
-            host.snapshots.link(host.paths.etcd_database, _path(host))
+        if not replaced(host):
+            renew(host)
 
 
 def replaced(host: Host) -> Path | None:
@@ -37,11 +36,17 @@ def replaced(host: Host) -> Path | None:
     return None if host.snapshots.is_same_file(link, database) else link
 
 
-def remove(host: Host) -> None:
-    directory = host.paths.etcd_data.parent
-    for name in host.files.names(directory):
-        if name.startswith(PREFIX):
-            host.files.remove(directory / name)
+def renew(host: Host) -> None:
+    """Drop the links to earlier databases, and link the present one."""
+    link, database = _path(host), host.paths.etcd_database
+    is_due = files.load_cluster(host).stage is Stage.FORMED and host.files.exists(database)
+    kept = link.name if is_due and not replaced(host) else None
+    for name in host.files.names(link.parent):
+        if name.startswith(PREFIX) and name != kept:
+            host.files.remove(link.with_name(name))
+    if is_due and not host.files.exists(link):
+        with suppress(DiskTrouble):  # Other warnings report that disk.
+            host.snapshots.link(database, link)
 
 
 def _path(host: Host) -> Path:

@@ -9,7 +9,7 @@ from keel.errors import DeadlinePassed, EtcdError, Exit
 from keel.mesh.etcd.backup import held_copy, snapshots
 from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.errors import GrpcCode
-from keel.mesh.etcd.local import leader_watch, work
+from keel.mesh.etcd.local import database_link, leader_watch, work
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, TEND_UNIT
 from tests.fakes.etcd import FakeGateway
@@ -54,9 +54,14 @@ def expect_stopped_and_saved(world):
 
 
 def leftovers(world):
+    """The copies that take space. A link to the present database takes none."""
     paths = world.host("a").paths
-    found = (*paths.snapshots.glob("held*"), *paths.etcd_data.parent.glob("before-start*"))
-    return [path.name for path in found]
+    old = (link for link in links(world) if link.stat().st_nlink == 1)
+    return [path.name for path in (*paths.snapshots.glob("held*"), *old)]
+
+
+def links(world, name="a"):
+    return list(world.host(name).paths.etcd_data.parent.glob(f"{database_link.PREFIX}*"))
 
 
 def next_commands(world):
@@ -279,7 +284,7 @@ def test_a_copy_that_cannot_be_compared_becomes_an_ordinary_snapshot(
             healthy.tend("a")
         assert "held.db" in leftovers(healthy)
         healthy.net.clock.sleep(divergence.REST_SECONDS)
-    healthy.tend("a")
+    assert healthy.tend_step("a", "comparison").text == divergence.NOT_COMPARABLE
     assert (codes(healthy, "a"), leftovers(healthy)) == ([], [])
     assert len(snapshots.stored(healthy.host("a"))) == len(before) + 1
 
@@ -306,16 +311,31 @@ def test_the_saved_data_is_not_offered_to_the_next_mesh(healthy):
 def test_leaving_the_mesh_names_the_link_with_the_other_data(healthy):
     healthy.etcd.write_logs()
     healthy.net.nodes["c"].units.restart(ETCD_UNIT)
-    (link,) = healthy.host("c").paths.etcd_data.parent.glob("before-start*")
+    (link,) = links(healthy, "c")
     assert str(link) in str(typed(healthy, "c", "mesh leave --yes")[1:])
 
 
-def test_an_ordinary_start_leaves_no_link_behind(healthy):
+def test_a_database_from_before_a_defragmentation_is_dropped_after_its_comparison(healthy):
     healthy.etcd.write_logs()
-    healthy.net.nodes["a"].units.restart(ETCD_UNIT)
+    healthy.tend("a")
+    paths = healthy.host("a").paths
+    before = snapshots.stored(healthy.host("a"))
+    paths.etcd_database.unlink()
+    healthy.etcd.write_logs()
     assert leftovers(healthy)
     healthy.tend("a")
-    assert leftovers(healthy) == []
+    (link,) = links(healthy)
+    assert link.samefile(paths.etcd_database)
+    assert (codes(healthy, "a"), snapshots.stored(healthy.host("a"))) == ([], before)
+
+
+def test_the_data_is_saved_although_the_member_has_neither_started_nor_missed_its_leader(world):
+    database_link.create(world.host("a"))  # as each earlier tend has done
+    overtake(world)
+    world.net.heal()
+    overwrite(world)
+    world.tend("a")
+    assert saved_keys(world).items() >= LOST.items()
 
 
 def test_the_channel_starts_one_tend_after_the_loss_of_the_leader_and_one_after_its_return(healthy):
