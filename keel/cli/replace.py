@@ -200,7 +200,7 @@ def _cautions(found: Survey, order: Order, *, of_disks: bool = False) -> Iterato
             f"  on the new {member}: keel mesh etcd credentials {name} OPTIONS"
             for member, name in found.credentials
         ]
-        lines.append("Use the same OPTIONS as before: either --owner USER or --out DIR.")
+        lines.append("Use the same OPTIONS as before: --owner USER --run COMMAND, or --out DIR.")
         yield "\n".join(lines)
     # Members announce their IPv4 range, which guests need, but not their bridges.
     if with_ipv4 := join_names(member.display for member in found.dead if member.ipv4_range):
