@@ -247,6 +247,8 @@ class Paths:
         """The newest signing record of which the signer has said that no rotation is open."""
         self.restart = self.run / "restart.json"
         """The time since which this node has been asking for permission to restart etcd."""
+        self.program_turn = self.run / "program-turn.json"
+        """Whether this node runs a program's command (keel.mesh.etcd.credentials.turns)."""
         self.start_queue = self.run / "start-queue.json"
         """The voters that lacked committed entries of this node when they asked to start."""
         self.disk_age_counted = self.run / "lived-counted"

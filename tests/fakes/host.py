@@ -96,6 +96,7 @@ class FakeNode:
         self.etcd_at: EtcdAt = _no_etcd
         for verb in ("mask", "unmask"):
             self.proc.answers["systemctl", verb] = self.units.mask
+        self.proc.answers["systemd-run", "--no-block"] = self.units.run_in_background
         self.proc.answers["age",] = age.age
         self.proc.answers["age-keygen",] = partial(age.keygen, self.random)
         self.overlay = NodeOverlay(self)

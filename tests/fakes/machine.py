@@ -91,6 +91,8 @@ class FakeUnit:
     """The program is running, but has not reported that it is ready."""
     is_overdue: bool = False
     """The same, for longer than systemd waits."""
+    executes: bool = False
+    """The command of a oneshot unit has not ended yet."""
     runs: UnitRuns = field(default_factory=UnitRuns)
 
 
@@ -117,6 +119,9 @@ class FakeUnits:
         self.after: Callable[[float, Callable[[], None]], None] = _never
         """Schedules an event; a fake node sets this to its clock's."""
         self.timers: dict[str, object] = {}
+        self.background_seconds = 0.0
+        self.background_fails = False
+        """How the commands of `systemd-run --no-block` end."""
 
     def unit(self, name: str) -> FakeUnit:
         return self.units.setdefault(name, FakeUnit())
@@ -127,7 +132,7 @@ class FakeUnits:
     def state(self, unit: str) -> UnitState:
         found = self.units.get(unit, FakeUnit())
         is_enabled = found.enabled and not found.shown_disabled
-        running = "activating" if found.is_overdue else "active"
+        running = "activating" if found.is_overdue or found.executes else "active"
         return UnitState(
             active="failed" if found.failed else running if found.active else "inactive",
             sub="start-pre" if found.starting else "running" if found.active else "dead",
@@ -200,6 +205,25 @@ class FakeUnits:
             unit.masked = unit.until_boot = False
         return b""
 
+    def run_in_background(self, call: Call) -> bytes:
+        """Implement `systemd-run --no-block --remain-after-exit` for FakeProc."""
+        options = dict(one.rpartition("=")[::2] for one in call.argv)
+        unit = self.unit(f"{options['--unit']}.service")
+        assert True not in (unit.active, unit.failed), "the unit was already loaded"
+        limit = float(options["--property=TimeoutStartSec"])
+        fails = self.background_fails or self.background_seconds > limit
+
+        def end() -> None:
+            if unit.executes:
+                unit.active, unit.failed, unit.executes = not fails, fails, False
+
+        unit.active = unit.executes = True
+        if self.background_seconds:
+            self.after(min(limit, self.background_seconds), end)
+        else:
+            end()
+        return b""
+
     def schedule(self, unit: str, *, seconds: float) -> None:
         self.effects.happen(f"schedule {unit} in {seconds:.0f} s")
         if unit in self.timers:
@@ -226,7 +250,7 @@ class FakeUnits:
             if unit.active:
                 unit.active = False
                 self.on_stop.get(name, lambda: None)()
-            unit.failed = unit.shown_disabled = False
+            unit.failed = unit.shown_disabled = unit.executes = False
 
     def start_without_effect(self, unit: str) -> None:
         """Start a unit as systemd does at boot, for Restart=, or as a dependency."""
@@ -251,7 +275,7 @@ class FakeUnits:
     def _stop(self, unit: str) -> None:
         found = self.unit(unit)
         was_active = found.active
-        found.active = found.failed = found.is_overdue = False
+        found.active = found.failed = found.is_overdue = found.executes = False
         if was_active:
             self.on_stop.get(unit, lambda: None)()
 

@@ -19,6 +19,7 @@ CAUSES = {
     "certificate-ends": ("warnings_leaves", "no timer runs for 25 days"),
     "channel-down": ("warnings_node", "another program listens on the port"),
     "check-failed": ("service_checks", "a service that a plugin checks is stopped"),
+    "client-refused": ("etcd/credentials/test_turns", "etcd logs refusals for two minutes"),
     "clock-off": ("monitoring/test_warning_causes", "a clock is two minutes ahead"),
     "clone": ("etcd_clone", "a copy of a member's disk boots"),
     "copies-ended": ("recovery/test_status", "the only member that copies snapshots leaves"),

@@ -1,5 +1,6 @@
 """`keel mesh etcd credentials` manages the certificates with which programs connect to etcd."""
 
+import shlex
 import stat
 from functools import partial
 from pathlib import Path
@@ -14,6 +15,7 @@ from keel.mesh.etcd.credentials import (
     commands as credential_commands,
     gate as credential_gate,
     programs,
+    refused_clients,
     validity,
 )
 from keel.mesh.etcd.signer import offline
@@ -25,8 +27,9 @@ from keel.mesh.reconcile import etcd_client
 from keel.outcome import Waiting
 from keel.ports import Host
 from keel.types import parse_name
+from keel.unit_names import ETCD_UNIT
 
-ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
+ACTS = ("owner", "run", "out", "bundle", "revoke", "acknowledge")
 
 
 @changes(
@@ -37,7 +40,11 @@ ACTS = ("owner", "out", "bundle", "revoke", "acknowledge")
         "USER",
         "install the files on this node, readable only by this user (a name or a numeric ID)",
     ),
-    argument("--run", "COMMAND", "with --owner: run this command as root after each renewal"),
+    argument(
+        "--run",
+        "COMMAND",
+        "run this command as root after each renewal. Without --owner, also run it now",
+    ),
     argument(
         "--out", "DIR", "write the files to a new directory, for use elsewhere", type=absolute
     ),
@@ -88,6 +95,10 @@ def credentials(
     installed in /etc/keel/credentials/NAME, and keel renews them every month. For a container, give
     the numeric ID of its user, and mount that whole directory.
 
+    Give --run for a program that reads its files only at its start. Members run such commands one
+    at a time, for at most five minutes each. Once the program is set up, try the command with
+    `keel mesh etcd credentials NAME --run COMMAND`.
+
     For a program on another machine, use --out. That certificate is valid for a year, and is not
     renewed.
 
@@ -103,11 +114,11 @@ def credentials(
     chosen = [bool(owner), bool(out or bundle), bool(acknowledge), revoke]
     if sum(chosen) > 1:
         raise UsageError("use only one of --owner, --out (or --bundle), --acknowledge and --revoke")
-    if run is not None and not owner:
-        raise UsageError("--run can only be used with --owner")
+    if run is not None and not owner and (any(chosen) or not run):
+        raise UsageError("use --run with --owner, or with only a NAME and a COMMAND to run now")
     if passphrase_file and not bundle:
         raise UsageError("--passphrase-file can only be used with --bundle")
-    if not any(chosen):
+    if not (any(chosen) or run):
         return _list(host, name)
     name = _read_name(name)
     if bundle:
@@ -118,6 +129,9 @@ def credentials(
     if acknowledge:
         credential_gate.acknowledge(host, name, acknowledge)
         return answer(f"Acknowledged that {name} uses its new files.", name=name, acknowledged=True)
+    if run and not owner:
+        tried = credential_commands.try_command(host, node, name, run)
+        return answer(f"The command of {name} has succeeded.", **_document(tried))
     result: credential_commands.ListedProgram | Waiting | None
     enrol = etcd_client.get_certificate if etcd_client.needs_certificate(state) else None
     if owner:
@@ -132,14 +146,23 @@ def credentials(
     if result is None:
         text = f"Revoked the certificates of {name}."
         return answer(text, name=name, revoked=True, notes=_forgotten(state, name))
+    return _created(state, result, owner, run)
+
+
+def _created(
+    state: State, result: credential_commands.ListedProgram, owner: str | None, run: str | None
+) -> Report:
     untested = f"The new files could not be tested against etcd: {result.untried}"
     notes = [untested] if result.untried else []
-    notes += _closed_directory(host, owner)
+    notes += _closed_directory(state.host, owner)
+    if run:
+        trial = shlex.join(["keel", "mesh", "etcd", "credentials", result.name, "--run", run])
+        notes.append(f"hint: once {result.name} is set up, try its command: {trial}")
     if owner and etcd_client.is_client(state):
         voters = ",".join(etcd_client.endpoints(state))
         notes.append(f"this node runs no etcd, so the program's endpoints are {voters}")
     text = "\n".join(_files(result.path).values())
-    return answer(text, **_document(result), notes=notes, verbatim=True)
+    return report("keel.credential/1", text, **_document(result), notes=notes, verbatim=True)
 
 
 def _forgotten(state: State, name: str) -> list[str]:
@@ -174,10 +197,17 @@ def _read_name(text: str | None) -> str:
 
 
 def _list(host: Host, name: str | None) -> Report:
-    listed, why_partial = credential_commands.list_programs(host, store.require(host))
+    node = store.require(host)
+    listed, why_partial = credential_commands.list_programs(host, node)
     matching = [program for program in listed if name in (None, program.name)]
-    rows = [(p.member, p.name, p.owner, codec.to_json(p.not_after), p.state) for p in matching]
+    rows = [
+        (p.member, p.name, p.owner, codec.to_json(p.not_after), p.state, _command_cell(node, p))
+        for p in matching
+    ]
     notes = []
+    if refused_clients.ongoing(host, host.units.state(ETCD_UNIT)):
+        notes.append("warning: this node's etcd refuses a client, which may still use older files")
+        notes.append("hint: run `keel mesh status`")
     if why_partial:
         notes.append(f"Only this node's certificates are shown, because {why_partial}")
     ended = (validity.Validity.EXPIRED, validity.Validity.ROOT_REPLACED)
@@ -189,11 +219,17 @@ def _list(host: Host, name: str | None) -> Report:
         notes.append(f"hint: to create credentials for {name}, add --owner USER or --out DIR")
     return report(
         "keel.credentials/1",
-        render.table(("MEMBER", "NAME", "USER", "EXPIRES", "STATE"), rows),
+        render.table(("MEMBER", "NAME", "USER", "EXPIRES", "STATE", "RUN"), rows),
         credentials=[_document(program) for program in matching],
         complete=not why_partial,
         notes=notes,
     )
+
+
+def _command_cell(node: store.Node, program: credential_commands.ListedProgram) -> str:
+    """A command may be secret, so it stays on its member."""
+    is_elsewhere = program.owner is not None and program.member != node.name
+    return f"<see {program.member}>" if is_elsewhere else " ".join(program.run.splitlines())
 
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:

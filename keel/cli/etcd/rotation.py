@@ -8,11 +8,11 @@ from keel import codec
 from keel.cli import render
 from keel.cli.command_types import Report, argument, changes, flag, report
 from keel.errors import LockHeld, Refused, UsageError
+from keel.mesh.etcd.credentials import refused_clients, restarts
 from keel.mesh.etcd.rotation import (
     fixed_progress,
     kept_connections,
     progress,
-    refused_clients,
     root_copy,
     signer,
 )
@@ -145,7 +145,7 @@ def _status(host: Host, *, follow: bool) -> RotationStatus:
         if not follow or needs_operator or at_rest:
             host.console.end()
             return rotation
-        line = progress.line(rotation)
+        line = progress.line(rotation, restarts.running(host, store.require(host)))
         host.console.waiting(line)
         with suppress(LockHeld):  # another pass is already doing the same work
             tend.tend(fixed_progress.showing(host, line))

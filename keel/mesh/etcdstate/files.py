@@ -53,7 +53,6 @@ class CredentialNote(StateRecord, frozen=True, kw_only=True):
     certificate: bytes | None = None
     earlier: tuple[bytes, ...] = ()  # the replaced certificates that had not expired, newest first
     told: str = ""  # the digest of the files for which the program's command last succeeded
-    tried: datetime | None = None  # when that command last failed
     revoked: bool = False  # the revocation was requested, and must still be sent to the signer
     acknowledged: bool = False  # the operator confirmed that the exported files are in use
 

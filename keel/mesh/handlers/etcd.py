@@ -24,12 +24,13 @@ from keel.mesh.etcd.credentials import (
     client_port,
     programs as credentials,
     signing as credential_signing,
+    turns,
 )
+from keel.mesh.etcd.credentials.refused_clients import RefusedAnswer
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import data_copy, log_reports, status as local_status
 from keel.mesh.etcd.local.start_order import AskLogEnd
 from keel.mesh.etcd.rotation import kept_connections, member
-from keel.mesh.etcd.rotation.refused_clients import RefusedAnswer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, move as signer_move
 from keel.mesh.etcdmsg import Ask, credentialmessages, formmessages, savereceived
 from keel.mesh.etcdmsg.clustermessages import LOG, AskReset, LogAnswer, ResetAnswer
@@ -42,6 +43,7 @@ from keel.mesh.handlers import call_back
 from keel.mesh.membership.records import (
     ALERT_LOG,
     CALL_BACK,
+    COMMANDS,
     DATA_COPY,
     ELECTION,
     HEALTH,
@@ -95,6 +97,7 @@ def kinds() -> Mapping[str, Handler]:
         credentialmessages.REVOKE: Handler(RevokeCredential, _credentials, STARTS_PASS),
         credentialmessages.LIST: Handler(Ask, _credentials),
         credentialmessages.HELD: Handler(Ask, lambda req: credentials.report_programs(req.host)),
+        COMMANDS: Handler(Ask, lambda req: turns.answer(req.host)),
         PORT_CERTIFICATE: Handler(Ask, lambda req: client_port.report(req.host)),
         ROTATION: Handler(Ask, member.answer),
         ROTATION_PHASE: Handler(Ask, _rotation_phase),

@@ -7,10 +7,10 @@ from keel import codec
 from keel.mesh.channel.worker_api import WorkerRequest
 from keel.mesh.etcd.backup import salvage
 from keel.mesh.etcd.cluster import reset
+from keel.mesh.etcd.credentials import refused_clients
 from keel.mesh.etcd.form import measure
 from keel.mesh.etcd.local import data_copy, log_reports
 from keel.mesh.etcd.local.copy_progress import CopyAnswer
-from keel.mesh.etcd.rotation import refused_clients
 from keel.mesh.etcdstate import files
 from keel.mesh.monitoring.alerting import command_log
 from keel.mesh.node import store

@@ -64,6 +64,7 @@ SETTINGS = "settings"  # asks for the settings that `keel spec copy` takes
 QUOTA = "quota"  # asks for the quota in a member's spec; without one, it takes the cluster's
 DATA_COPY = "data-copy"  # asks how far a member is with its copy of etcd's data
 LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender's etcd starts
+COMMANDS = "commands"  # asks whether a member runs the --run command of a program
 TERMS = "terms"  # asks for the terms of the committed entries in a member's raft log
 
 LOWEST_VERSION = "0.7"
@@ -432,6 +433,7 @@ _MESSAGES = (
     DATA_COPY,
     LOG_END,
     TERMS,
+    COMMANDS,
 )
 VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES, *FEATURES)))
 

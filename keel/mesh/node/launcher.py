@@ -23,8 +23,9 @@ _PROPERTIES = (
     "User=root",  # systemd sets HOME, USER, LOGNAME and SHELL only if a user is named.
     "UMask=0077",
     "IgnoreSIGPIPE=no",  # Pipelines must end as they do in a shell.
-    "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited",  # systemd counts SIGTERM as success (L1).
 )
+_ONLY_AN_EXIT = "ExecStopPost=/usr/bin/test ${EXIT_CODE} = exited"
+"""systemd counts SIGTERM as success, except in a unit of the type oneshot (L1)."""
 
 
 def command_line(
@@ -35,13 +36,35 @@ def command_line(
     The caller waits for `seconds`, and systemd stops the command a little later. `options` are
     additional options for systemd-run.
     """
-    program, *arguments = argv
     return (
         *("systemd-run", "--quiet", "--collect", "--wait", "--service-type=exec"),
-        f"--description=keel: {description}",
         f"--property=RuntimeMaxSec={seconds + GRACE_SECONDS:.0f}",
-        *(f"--property={setting}" for setting in _PROPERTIES),
+        f"--property={_ONLY_AN_EXIT}",
         *options,
+        *_common(argv, description),
+    )
+
+
+def background_line(
+    argv: Sequence[str], *, unit: str, description: str, seconds: float
+) -> tuple[str, ...]:
+    """Return the systemd-run command that starts `argv`, and does not wait.
+
+    The unit is activating while the command runs. Then it is active or failed until it is stopped.
+    """
+    return (
+        *("systemd-run", "--no-block", "--quiet", "--service-type=oneshot", "--remain-after-exit"),
+        f"--unit={unit}",
+        f"--property=TimeoutStartSec={seconds:.0f}",
+        *_common(argv, description),
+    )
+
+
+def _common(argv: Sequence[str], description: str) -> tuple[str, ...]:
+    program, *arguments = argv
+    return (
+        f"--description=keel: {description}",
+        *(f"--property={setting}" for setting in _PROPERTIES),
         # Debian 12's systemd-run cannot turn expansion off. It does not expand the program's path.
         *("--", program, *(argument.replace("$", "$$") for argument in arguments)),
     )

@@ -35,7 +35,7 @@ from keel.mesh.etcd.cluster import (
     member_removal,
     reset,
 )
-from keel.mesh.etcd.credentials import client_port, programs as credentials
+from keel.mesh.etcd.credentials import client_port, run_commands
 from keel.mesh.etcd.local import corruption, disk_age, service as local_etcd, status as local_status
 from keel.mesh.etcd.rotation import member, signer
 from keel.mesh.etcd.signer import catch_up as signer_catch_up, record as signer_record
@@ -309,7 +309,11 @@ def _is_open(host: Host, node: Node) -> bool:
     """Whether a change is in progress. Reads the disk again, as a message may have arrived."""
     removed = frozenset(node.view.removed)
     try:
-        return bootstrap.is_under_way(host, removed) or enrol.retries_fast(State(host, node))
+        return (
+            bootstrap.is_under_way(host, removed)
+            or enrol.retries_fast(State(host, node))
+            or run_commands.is_under_way(host)
+        )
     except KeelError:
         return False  # The steps report the same error, and fast retries would not fix it.
 
@@ -336,7 +340,7 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.SERVED: lambda current: renew.check_served(current.state),
     tend_steps.SUPERSEDED: lambda _: nothing("replaced certificates are left to expire"),
     tend_steps.RELAY: lambda current: enrol.relay(current.state),
-    tend_steps.PROGRAMS: lambda current: credentials.maintain(current.state),
+    tend_steps.PROGRAMS: lambda current: run_commands.maintain(current.state),
     tend_steps.MEMBER_REMOVAL: lambda current: member_removal.drop_removed_members(current.state),
     tend_steps.MEMBERSHIP: lambda current: add_learners.add_and_promote(current.state),
     tend_steps.REPLACEMENT: lambda current: member_place.resume_replacement(current.state),

@@ -10,7 +10,12 @@ from msgspec import Struct
 from keel import rule_names
 from keel.errors import EtcdError, PkiRejected, Refused
 from keel.mesh.etcd.ca import renew
-from keel.mesh.etcd.credentials import gate as credential_gate, programs as credentials, validity
+from keel.mesh.etcd.credentials import (
+    gate as credential_gate,
+    programs as credentials,
+    run_commands,
+    validity,
+)
 from keel.mesh.etcd.credentials.validity import Validity
 from keel.mesh.etcd.local import service as local_etcd
 from keel.mesh.etcdmsg import Ask
@@ -25,12 +30,15 @@ from keel.outcome import Plan, Waiting
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import LOCALHOST
+from keel.unit_names import FAST_TIMER
 
 NEW_DIRECTORY = (
     "name a directory that does not exist yet. If an interrupted run of this command created the"
     " directory, its files are complete and can be used"
 )
 ENROL = "get this node's own certificate, which the signer requires first"
+NO_FILES = "none"  # In place of a digest, this makes the program's command due.
+TRY_PAUSE_SECONDS = 2.0
 
 Enrol = Callable[[Host], None] | None
 """Gets the first certificate of a member without etcd. None if that is not needed."""
@@ -118,18 +126,48 @@ def provide(
             (enrol is not None, "sign", "this node", ENROL),
             (is_new, "sign", name, sign),
             (changes, "write", str(directory), write),
+            (changes and bool(run), "set-command", name, f"after each renewal, run `{run}`"),
             Plan(waiting=(waiting,) if waiting else ()),
         )
         if enrol is not None:
             enrol(host)
         if run != old_run:
-            credentials.make_directory(host, name)
-            host.files.write(
-                directory / credentials.COMMAND, os.fsencode(run), mode=credentials.MODE
-            )
+            _store_command(host, name, run)
         if note.owner != owner:
             files.save_credential(host, name, replace(note, owner=owner))
         return credentials.reconcile(host, node, name) or _local_row(host, node, name)
+
+
+def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
+    """Store the command of an installed program, and run it in this member's next turn."""
+    with store.between_passes(host):
+        note = files.load_credential(host, name)
+        if note is None or note.revoked or note.owner is None or note.certificate is None:
+            raise Refused(
+                "credential-not-installed",
+                f"keel has installed no certificate for {name} on this node",
+                f"run `keel mesh etcd credentials {name} --owner USER` first",
+            )
+        host.begin((True, "run", name, f"run `{run}` now, and after each renewal"))
+        _store_command(host, name, run)
+        credentials.mark_in_use(host, name, NO_FILES)
+    host.units.start(FAST_TIMER, block=False)  # The passes continue after a Ctrl-C.
+    while True:
+        with store.between_passes(host):
+            waiting = run_commands.advance(host, node)
+            if failure := run_commands.failures(host).get(name):
+                raise failure
+            if name not in credentials.pending_commands(host):
+                return _local_row(host, node, name)
+        if waiting is not None:
+            host.console.waiting(f"Running the command in turn, waiting for {waiting.waiting_for}")
+        host.clock.sleep(TRY_PAUSE_SECONDS)
+
+
+def _store_command(host: Host, name: str, run: str) -> None:
+    directory = credentials.make_directory(host, name)
+    host.files.write(directory / credentials.COMMAND, os.fsencode(run), mode=credentials.MODE)
+    run_commands.forget_failure(host, name)
 
 
 def export(host: Host, node: Node, name: str, to: Path, enrol: Enrol = None) -> ListedProgram:

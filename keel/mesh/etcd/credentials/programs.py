@@ -2,7 +2,7 @@
 
 keel keeps one state file for each program, its note (`files.CredentialNote`). A function that
 changes a note needs the tend's lock. A program may also have a command, which the operator has
-given with --run, and which keel runs after the program's files have changed.
+given with --run (keel.mesh.etcd.credentials.run_commands).
 
 Invariants:
 * (A1) The note says what is wanted, and every pass compares the files with the note. So the next
@@ -27,7 +27,7 @@ from typing import TypeVar, cast
 from cryptography import x509
 
 from keel import rule_names
-from keel.errors import DeadlinePassed, KeelError, PeerError, PkiRejected, Refused
+from keel.errors import PeerError, PkiRejected, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.ca import enrol
@@ -40,9 +40,9 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.signer import algorithm, signer_member, signing_issuer, why_no_signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
-from keel.mesh.node import launcher, set_aside
+from keel.mesh.node import set_aside
 from keel.mesh.node.store import Node
-from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.outcome import Waiting
 from keel.ports import Host
 from keel.record_types import replace
 from keel.types import NodeName, Secret, SigningKey
@@ -54,43 +54,10 @@ TRUST = "ca.pem"
 COMMAND = "command"
 MODE = 0o400
 MAX_UID = 2**32 - 2  # chown takes the next number to mean "no change"
-COMMAND_SECONDS = 30.0
-MAX_COMMANDS = 3  # per pass, so that hanging commands leave time for the other steps
 RENEW_AFTER = timedelta(days=30)  # The signer may then be offline for eleven months.
-
-
-def maintain(state: State) -> StepResult:
-    """Update every program's files, then run the pending commands.
-
-    One failure stops no other work.
-    """
-    host = state.host
-    names = host.files.names(host.paths.credentials)
-    if not names:
-        return nothing("this node keeps no certificates for programs")
-    errors: list[KeelError] = []
-    waiting = []
-    for name in names:
-        try:
-            if obstacle := reconcile(host, state.node, name):
-                waiting.append(obstacle)
-        except KeelError as error:
-            errors.append(error)
-    pending = pending_commands(host)
-    for name in list(pending)[:MAX_COMMANDS]:
-        try:
-            _run_command(host, name, pending[name])
-        except Refused as error:
-            errors.append(error)
-    if errors:
-        raise errors[0]
-    if waiting:
-        return waits(*waiting)
-    if pending:
-        more = len(pending) > MAX_COMMANDS
-        updated = ", ".join(list(pending)[:MAX_COMMANDS])
-        return done(f"updated the files of {updated}", is_open=more)
-    return nothing(f"no files need to be updated for {', '.join(names)}")
+DRIFT_MINUTES = 3 * 24 * 60
+"""A certificate's random serial number brings its renewal forward by up to this time. So the
+renewals drift apart after a new root, which gives all certificates the same date."""
 
 
 def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
@@ -121,7 +88,7 @@ def reconcile(host: Host, node: Node, name: str) -> Waiting | None:
         _install(host, name, note.leaf, owner)
         # `told` is the digest of the files that the program uses. Its first files need no command.
         if not note.told:
-            _mark_in_use(host, name, note)
+            mark_in_use(host, name, digest(host, note))
     return waiting
 
 
@@ -136,8 +103,9 @@ def with_certificate(note: files.CredentialNote, new: x509.Certificate) -> files
 
 def _is_due(state: State, name: str, leaf: x509.Certificate) -> bool:
     age = state.host.clock.now() - leaf.not_valid_before_utc  # negative if a fast clock issued it
+    drift = timedelta(minutes=leaf.serial_number % DRIFT_MINUTES)
     return (
-        not timedelta(0) <= age < BACKDATED + RENEW_AFTER
+        not timedelta(0) <= age < BACKDATED + RENEW_AFTER - drift
         or signing_issuer(state, leaf, programs=True) is None
         or not certs.key_matches(_key(state.host, name, certs.algorithm_of(leaf)), leaf)
     )
@@ -306,58 +274,31 @@ def report_programs(host: Host) -> ProgramsAnswer:
     for name, note in files.load_credentials(host).items():
         if note.revoked or note.certificate is None:
             continue
-        in_use = note.acknowledged if note.owner is None else note.told == _digest(host, note)
+        in_use = note.acknowledged if note.owner is None else note.told == digest(host, note)
         program = Program(name=name, certificate=note.certificate, in_use=in_use, owner=note.owner)
         programs.append(program)
     return ProgramsAnswer(programs=tuple(programs))
 
 
 def pending_commands(host: Host) -> dict[str, files.CredentialNote]:
-    """Return the programs whose command must still run, the least recently tried first."""
-    pending = [
-        (name, note)
+    """Return the programs whose command must still run."""
+    return {
+        name: note
         for name, note in files.load_credentials(host).items()
-        if note.told and not note.revoked and note.told != _digest(host, note)
-    ]
-    return dict(sorted(pending, key=lambda item: (item[1].tried is not None, item[1].tried)))
+        if note.told and not note.revoked and note.told != digest(host, note)
+    }
 
 
 def load_command(host: Host, name: str) -> str:
     return os.fsdecode(host.files.read(host.paths.installed_credential(name) / COMMAND) or b"")
 
 
-def _run_command(host: Host, name: str, note: files.CredentialNote) -> None:
-    """Run the command in a transient unit, outside the tend's sandbox."""
-    command = load_command(host, name)
-    unit = f"keel-credential-{name}"
-    argv = launcher.command_line(
-        ("/bin/sh", "-c", command),
-        description=f"Command after new etcd credentials for {name}",
-        seconds=COMMAND_SECONDS,
-        options=(f"--unit={unit}",),
-    )
-    failure = ""
-    try:
-        if command:
-            result = host.proc.run(argv, timeout_seconds=COMMAND_SECONDS, check=False)
-            failure = f"exited with status {result.returncode}" if result.returncode else ""
-    except DeadlinePassed:
-        failure = f"timed out after {COMMAND_SECONDS:.0f} s"
-    if failure:
-        files.save_credential(host, name, replace(note, tried=host.clock.now()))
-        raise Refused(
-            "credential-command",
-            f"{name} has new certificate files, but its --run command {failure}",
-            f"read the command's output with `journalctl -u {unit}`, and fix the cause. keel"
-            " retries every five minutes",
-        )
-    _mark_in_use(host, name, note)
+def mark_in_use(host: Host, name: str, in_use: str) -> None:
+    """Record the digest of the files that the program uses, unless it has been revoked since."""
+    if note := files.load_credential(host, name):
+        files.save_credential(host, name, replace(note, told=in_use))
 
 
-def _mark_in_use(host: Host, name: str, note: files.CredentialNote) -> None:
-    files.save_credential(host, name, replace(note, told=_digest(host, note), tried=None))
-
-
-def _digest(host: Host, note: files.CredentialNote) -> str:
+def digest(host: Host, note: files.CredentialNote) -> str:
     leaf = certs.parse_certificate(note.certificate or b"")
     return hashlib.sha256(_trust_pem(files.load_roots(host), leaf) + certs.pem(leaf)).hexdigest()

@@ -13,9 +13,12 @@ TITLES = {
 }
 
 
-def line(status: RotationStatus) -> str:
-    """Return what is done and what is awaited, in as much detail as fits."""
+def line(status: RotationStatus, command: str | None = None) -> str:
+    """Return what is done and what is awaited, in as much detail as fits. `command` describes a
+    program's command that delays the rotation."""
     start = f"{TITLES[status.phase]}: "
+    if command and not status.members.offline:
+        return (start + command)[:MAX_WIDTH]
     if status.members.total:
         start += f"{status.members.done} of {status.members.total} members done, "
     lines = [start + awaited for awaited in _awaited(status)]

@@ -30,7 +30,7 @@ from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.ca import health_probe, revocation, signing
 from keel.mesh.etcd.cluster import bootstrap, member_list
-from keel.mesh.etcd.credentials import gate as credential_gate, validity
+from keel.mesh.etcd.credentials import gate as credential_gate, restarts, validity
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcd.rotation import member, phases, root_copy
 from keel.mesh.etcd.rotation.phases import Action, MemberProgress, RotationPhase, RotationStatus
@@ -125,6 +125,8 @@ def start(
             "to accept that, run `keel mesh etcd rotate-ca start --two-voters`",
         )
     host.begin(plan)
+    for warning in restarts.warnings(host, node):
+        host.console.say(warning)
     daily.before_change(host)
     with _deciding(host, record) as node:
         old = signing.require_signer(host).certificate
@@ -162,6 +164,7 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
         (True, "make-root", root, f"create root {root}"),
         (True, "restart", names, f"{restart}, to trust both roots"),
         (True, "renew", names, f"sign all certificates with root {root}, without restarts"),
+        restarts.plan(host, node),
         (True, "wait", "the operator", "wait for you to run `keel mesh etcd rotate-ca drop-old`"),
         (True, "restart", names, f"{restart}, to trust only root {root}"),
     )
@@ -249,7 +252,7 @@ def replace_now(
     name = f"g{_next_root_number(host, node)}"
     restart = f"restart etcd on {names} at the same time, which blocks writes for some seconds"
     ending = validity.exported(host, node, except_root=record.signs if record and resumes else None)
-    for warning in () if resumes else validity.warnings(ending):
+    for warning in () if resumes else (*validity.warnings(ending), *restarts.warnings(host, node)):
         host.console.say(warning)
     host.begin(
         (not resumes, "make-root", name, f"create root {name}, and stop trusting every other root"),

@@ -91,6 +91,8 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()
+    refused_clients: tuple[tuple[str, datetime, str], ...] = ()
+    """For each client that etcd keeps refusing: its machine, the last time, and etcd's reason."""
     crl_number: int = 0
     crl_next_update: datetime | None = None
     status: EtcdStatus | None = None  # None if this node's etcd does not respond.

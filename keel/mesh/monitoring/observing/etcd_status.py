@@ -13,7 +13,7 @@ from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.cluster import etcd_package, member_list
 from keel.mesh.etcd.cluster.member_list import MemberList, Source
 from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
-from keel.mesh.etcd.credentials import programs as credentials
+from keel.mesh.etcd.credentials import programs as credentials, refused_clients
 from keel.mesh.etcd.local import (
     data_copy,
     disk_age,
@@ -65,7 +65,7 @@ from keel.ports import Host, UnitState
 from keel.ports.etcd import Alarm, EtcdStatus
 from keel.record_types import StateRecord, replace
 from keel.spec.model import DEFAULT_QUOTA_MB
-from keel.types import SigningKey
+from keel.types import LOCALHOST, SigningKey
 
 
 def own_role(host: Host) -> Role:
@@ -190,6 +190,7 @@ def _collect(
         rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,
+        refused_clients=tuple(_refused_clients(state, unit)) if in_cluster else (),
         crl_number=crl.number if crl else 0,
         crl_next_update=crl.next_update if crl else None,
         status=local.status,
@@ -213,6 +214,13 @@ def _collect(
         package=package.versions if package else None,
         held_back=package.held_back if package else None,
     )
+
+
+def _refused_clients(state: State, unit: UnitState) -> Iterator[tuple[str, datetime, str]]:
+    names = {member.address: member.display for member in state.node.view.members}
+    names[LOCALHOST] = state.node.name
+    for client in refused_clients.ongoing(state.host, unit):
+        yield names.get(client.address, str(client.address)), client.last, client.error
 
 
 def _diverged_copy(host: Host) -> str | None:

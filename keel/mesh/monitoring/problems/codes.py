@@ -49,6 +49,7 @@ class Code(StrEnum):
     ALERTS_ENDED = "alerts-ended"
     CERTIFICATE_ENDS = "certificate-ends"
     COPIES_ENDED = "copies-ended"
+    CLIENT_REFUSED = "client-refused"
     CREDENTIAL_COMMAND = "credential-command"
     CREDENTIAL_ENDS = "credential-ends"
     CRL_OLD = "crl-old"

@@ -230,6 +230,13 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.CREDENTIAL_COMMAND: warning(
         "{detail}", "fix the command. keel retries it every five minutes"
     ),
+    Code.CLIENT_REFUSED: warning(
+        "this node's etcd keeps refusing a client on {subject}, {detail}",
+        "restart the program on {subject} that still uses old certificate files."
+        " `keel mesh etcd credentials` there lists the programs. To have keel restart one after"
+        " each renewal, run `keel mesh etcd credentials NAME --run COMMAND`",
+        explained_by=_WRONG_CLOCK,
+    ),
     Code.ROOT_NOT_VALID: critical(
         "etcd's root certificate {detail}",
         explained_by=_WRONG_CLOCK,

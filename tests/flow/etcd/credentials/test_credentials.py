@@ -7,12 +7,14 @@ from datetime import timedelta
 import pytest
 from cryptography import x509
 
-from keel.errors import DeadlinePassed, DiskTrouble, PeerError, Refused
+from keel.errors import DiskTrouble, PeerError, Refused
 from keel.mesh import etcdpki
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.credentials import (
     commands as credential_commands,
+    run_commands,
     signing as credential_signing,
+    turns,
 )
 from keel.mesh.etcd.credentials.commands import ListedProgram
 from keel.mesh.etcdmsg.credentialmessages import SIGN, SignCredential, SignCredentialAnswer
@@ -136,7 +138,8 @@ def test_repeating_the_command_changes_nothing_unless_run_differs(world):
     unchanged = "Dry run: nothing was changed. There is nothing to do."
     assert typed(world, "b", f"{MADE} --dry-run") == (0, unchanged, [])
     assert typed(world, "b", f"{MADE} --run date --dry-run")[1].splitlines()[1:] == [
-        f"  - install the certificate, its key and the roots in {place} for user postgres"
+        f"  - install the certificate, its key and the roots in {place} for user postgres",
+        "  - after each renewal, run `date`",
     ]
 
 
@@ -175,40 +178,36 @@ def test_a_deleted_user_is_reported(world):
 
 def test_a_failed_run_command_is_reported_and_retried(world):
     provide(world, "b")
-    proc = world.net.nodes["b"].proc
-    proc.answers[("systemd-run",)] = Completed(returncode=1, stdout=b"", stderr=b"")
+    units = world.net.nodes["b"].units
+    units.background_fails = True
     days(world, 31)
-    assert "its --run command exited with status 1" in kept(world, "b").text
+    assert "the --run command of patroni has failed" in kept(world, "b").text
     assert failed(world, "b") == ["credential-command"]
     _, status = document(world, "b", "mesh status")
     (told,) = [one for one in status["warnings"] if one["code"] == "credential-command"]
     assert told["severity"] == "warning"
     assert "journalctl -u keel-credential-patroni" in told["remedy"]
-
-    def hangs(call):
-        raise DeadlinePassed("sh", "the program to exit")
-
-    proc.answers[("systemd-run",)] = hangs
-    assert "timed out after 30 s" in kept(world, "b").text
-    del proc.answers[("systemd-run",)]
+    units.background_fails, units.background_seconds = False, 60
+    kept(world, "b")
+    assert commands(world, "b") == [RELOAD]
+    world.net.clock.sleep(run_commands.RETRY_SECONDS)
+    kept(world, "b")
+    assert (commands(world, "b"), failed(world, "b")) == ([RELOAD] * 2, ["credential-command"])
+    world.net.clock.sleep(60)
     assert kept(world, "b").result is Result.DONE
     assert failed(world, "b") == []
-    assert commands(world, "b") == [RELOAD] * 3
 
 
-def test_a_pass_runs_at_most_three_commands_and_takes_turns(world):
-    for number in range(5):
+def test_commands_that_fail_take_turns_with_the_others(world):
+    for number in range(3):
         provide(world, "b", f"p{number}", f"tell p{number}")
-    proc = world.net.nodes["b"].proc
-    proc.answers[("systemd-run",)] = Completed(returncode=1, stdout=b"", stderr=b"")
+    units = world.net.nodes["b"].units
+    units.background_seconds = 10**6
     days(world, 31)
-    kept(world, "b")
-    assert commands(world, "b") == ["tell p0", "tell p1", "tell p2"]
-    kept(world, "b")
-    assert commands(world, "b")[3:] == ["tell p3", "tell p4", "tell p0"]
-    del proc.answers[("systemd-run",)]
-    assert kept(world, "b").result is Result.DONE
-    assert kept(world, "b").result is Result.NOTHING
+    for _ in range(4):
+        kept(world, "b")
+        world.net.clock.sleep(turns.COMMAND_SECONDS)
+    assert commands(world, "b") == ["tell p0", "tell p1", "tell p2", "tell p0"]
 
 
 @pytest.mark.parametrize(("run", "expected"), [(None, []), ("echo $HOME", ["echo $$HOME"])])
@@ -495,7 +494,7 @@ def test_invalid_options_are_refused_with_the_reason(world):
     for line, expected in {
         "--revoke": "the NAME of the program is missing",
         "patroni --owner postgres --revoke": "use only one of",
-        "patroni --run true": "--run can only be used with --owner",
+        "patroni --revoke --run true": "use --run with --owner",
         "patroni --revoke --passphrase-file words": "can only be used with --bundle",
         "Patroni! --owner postgres": "a name must have 1 to 63",
     }.items():

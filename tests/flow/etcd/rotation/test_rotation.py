@@ -17,7 +17,6 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import ROTATION
 from keel.outcome import Result
-from keel.ports import Completed
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
@@ -355,7 +354,7 @@ def test_a_rotation_waits_for_an_exported_certificate_until_it_is_revoked(world)
 def test_a_rotation_waits_for_a_program_whose_run_command_fails(world):
     b = world.net.nodes["b"]
     credential_commands.provide(b.host, world.loaded("b"), "patroni", "postgres", "false")
-    b.proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=b"")
+    b.units.background_fails = True
     start(world)
     world.timers(seconds=7.0, rounds=5)
     standing = signer.fetch_status(world.host("a"), world.loaded("a"))

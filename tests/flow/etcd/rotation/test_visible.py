@@ -7,7 +7,8 @@ import pytest
 
 from keel.cli.etcd import rotation as rotation_cli
 from keel.errors import DeadlinePassed
-from keel.mesh.etcd.rotation import refused_clients, signer
+from keel.mesh.etcd.credentials import refused_clients
+from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.member import may_be_open
 from keel.mesh.etcd.rotation.phases import RotationPhase, RotationSummary
 from keel.mesh.etcdstate import files

@@ -1,13 +1,14 @@
-"""Lists the clients whose TLS handshake with etcd has failed since the switch to the new root.
+"""Lists the clients whose TLS handshake with etcd fails, for the status and for a rotation.
 
 etcd logs each failed handshake as one line of JSON. Each member reads its own journal. A member
 whose journal cannot have those lines sends no list, because an empty list would be misleading.
 """
 
 import json
+import re
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
@@ -19,7 +20,7 @@ from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import REFUSED_CLIENTS, check_length
 from keel.mesh.node.store import Node
-from keel.ports import Host
+from keel.ports import Host, UnitState
 from keel.record_types import replace
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
@@ -36,6 +37,10 @@ FAILED_HANDSHAKE = f"{REJECTED}(?! on peer).*(tls:|certificate)"
 UP_TO_A_WARNING = r'^\{"level":"(debug|info|warn)","ts":"[^"]*","caller":"(?!flags/|etcdmain/)'
 """The start of such a line. etcd reads its settings before it applies the log level, so the lines
 of those two packages prove nothing."""
+BAD_CERTIFICATE = re.compile("(?<!didn't provide a )certificate|bad record MAC")
+"""A port scan shows no certificate. A client with OpenSSL that distrusts etcd causes a bad MAC."""
+RECENT = timedelta(minutes=3)  # gRPC's clients retry every two minutes at the longest.
+LASTING = timedelta(minutes=1)  # A mistyped command, or a program that restarts, takes less time.
 
 
 class RefusedClient(Struct, frozen=True, kw_only=True):
@@ -74,22 +79,49 @@ def read(host: Host) -> RefusedAnswer:
     record = files.load_signing_record(host)
     if record is None or not _has_warnings(host):
         return RefusedAnswer()
+    refusals = _refusals(host, f"--unit={ETCD_UNIT}", since=record.time)
+    return RefusedAnswer(clients=None if refusals is None else _by_address(refusals))
+
+
+def ongoing(host: Host, etcd: UnitState) -> tuple[RefusedClient, ...]:
+    """Return the clients that the running etcd keeps refusing because of a certificate."""
+    if not etcd.main_pid:
+        return ()
+    now = host.clock.now()
+    run = (f"_SYSTEMD_UNIT={ETCD_UNIT}", f"_SYSTEMD_INVOCATION_ID={etcd.invocation_id}")
+    found = _refusals(host, *run, since=now - 2 * RECENT) or ()
+    refusals = [one for one in found if BAD_CERTIFICATE.search(one.error)]
+    first = {one.address: one.last for one in refusals}
+    return tuple(
+        client
+        for client in _by_address(refusals)
+        if now - client.last < RECENT
+        and (client.last - first[client.address] >= LASTING or len(found) == MAX_LINES)
+    )
+
+
+def _refusals(host: Host, *matches: str, since: datetime) -> list[RefusedClient] | None:
+    """Return the failed handshakes, the newest first. None means that the journal is unreadable."""
     argv = (
-        *("journalctl", "--quiet", f"--unit={ETCD_UNIT}", "--reverse", f"--lines={MAX_LINES}"),
-        *(f"--since=@{int(record.time.timestamp())}", f"--grep={FAILED_HANDSHAKE}"),
+        *("journalctl", "--quiet", *matches, "--reverse", f"--lines={MAX_LINES}"),
+        *(f"--since=@{int(since.timestamp())}", f"--grep={FAILED_HANDSHAKE}"),
         *("--output=json", "--output-fields=MESSAGE"),
     )
     try:
         result = host.proc.run(argv, timeout_seconds=JOURNAL_SECONDS, check=False)
     except KeelError:
-        return RefusedAnswer()
+        return None
     if result.returncode and result.stderr:  # The status is also 1 if no line matches.
-        return RefusedAnswer()
+        return None
+    return list(filter(None, map(_parse, result.stdout.splitlines())))
+
+
+def _by_address(refusals: Sequence[RefusedClient]) -> tuple[RefusedClient, ...]:
     clients: dict[IPv6Address, RefusedClient] = {}
-    for client in filter(None, map(_parse, result.stdout.splitlines())):
+    for client in refusals:
         newer = clients.get(client.address)
         clients[client.address] = replace(newer, count=newer.count + 1) if newer else client
-    return RefusedAnswer(clients=tuple(clients.values())[:MAX_CLIENTS])
+    return tuple(clients.values())[:MAX_CLIENTS]
 
 
 def is_cut_short(clients: Sequence[RefusedClient]) -> bool:

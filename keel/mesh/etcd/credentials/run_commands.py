@@ -1,0 +1,159 @@
+"""Runs a program's command, which the operator has given with --run, after its files have changed.
+
+The command runs in a transient unit, outside the tend's sandbox. A restart can take minutes, so a
+later pass collects the result. Every function here needs the tend's lock.
+
+Invariants:
+* A command starts only in this member's turn (keel.mesh.etcd.credentials.turns).
+* The turn is saved before the unit starts. After a kill in between, the command is still due.
+* A success counts only for the files with which the command was started.
+* A failed command is repeated after RETRY_SECONDS, however often passes run.
+"""
+
+from keel.errors import KeelError, Refused
+from keel.mesh.etcd.credentials import programs, turns
+from keel.mesh.etcd.credentials.turns import COMMAND_SECONDS, SETTLE_SECONDS, Failure, Stage
+from keel.mesh.etcdstate.state import State
+from keel.mesh.node import launcher
+from keel.mesh.node.store import Node
+from keel.outcome import StepResult, Waiting, done, nothing, waits
+from keel.ports import Host, attempts
+from keel.record_types import replace
+
+PASS_SECONDS = 3.0  # A pass waits this long, which is enough for a reload.
+POLL_SECONDS = 0.25
+RETRY_SECONDS = 240.0  # less than the period of the tend's timer
+
+
+def maintain(state: State) -> StepResult:
+    """Update every program's files, and run the commands that are due. A step of the tend.
+
+    One failure stops no other work.
+    """
+    host = state.host
+    names = host.files.names(host.paths.credentials)
+    if not names and not is_under_way(host):
+        return nothing("this node keeps no certificates for programs")
+    errors: list[KeelError] = []
+    waiting = []
+    for name in names:
+        try:
+            if obstacle := programs.reconcile(host, state.node, name):
+                waiting.append(obstacle)
+        except KeelError as error:
+            errors.append(error)
+    pending = list(programs.pending_commands(host))
+    if obstacle := advance(host, state.node):
+        waiting.append(obstacle)
+    errors += failures(host).values()
+    if errors:
+        raise errors[0]
+    if waiting:
+        return waits(*waiting)
+    if pending:
+        return done(f"updated the files of {', '.join(pending)}")
+    return nothing(f"no files need to be updated for {', '.join(names) or 'any program'}")
+
+
+def is_under_way(host: Host) -> bool:
+    """Whether a command runs, or waits for its turn."""
+    return turns.load(host).stage is not Stage.IDLE
+
+
+def advance(host: Host, node: Node) -> Waiting | None:
+    """Run the commands that are due, for a few seconds. Return what the rest is waiting for."""
+    for _ in attempts(host.clock, PASS_SECONDS, pause=POLL_SECONDS):
+        if not _collect(host):
+            continue
+        if (name := _next_due(host)) is None:
+            if is_under_way(host):  # The program was revoked while it waited.
+                turns.save(host, replace(turns.load(host), stage=Stage.IDLE))
+            return None
+        if waiting := turns.request(host, node, name):
+            return waiting
+        _start(host, name)
+    name = turns.load(host).program
+    why = f"the --run command is still running. See `journalctl -u {unit_of(name)}`"
+    return Waiting(what=f"the renewal of {name}", waiting_for="the command's end", why=why)
+
+
+def failures(host: Host) -> dict[str, Refused]:
+    """A failure stays while its command is repeated, so that the alert does not end."""
+    return {
+        name: Refused(
+            "credential-command",
+            f"the --run command of {name} {failure.why}",
+            f"read the command's output with `journalctl -u {unit_of(name)}`, and fix the cause."
+            " keel retries every five minutes. To try a command now, run"
+            f" `keel mesh etcd credentials {name} --run COMMAND`",
+        )
+        for name, failure in turns.load(host).failures.items()
+        if name in programs.pending_commands(host)
+    }
+
+
+def forget_failure(host: Host, name: str) -> None:
+    turn = turns.load(host)
+    if name in turn.failures:
+        others = {other: one for other, one in turn.failures.items() if other != name}
+        turns.save(host, replace(turn, failures=others))
+
+
+def unit_of(name: str) -> str:
+    return f"keel-credential-{name}"
+
+
+def _next_due(host: Host) -> str | None:
+    """A program without a command needs no turn. A command that has never failed goes first."""
+    pending = programs.pending_commands(host)
+    for name in turns.load(host).failures.keys() - pending.keys():
+        forget_failure(host, name)
+    failed_at = {name: failure.last for name, failure in turns.load(host).failures.items()}
+    now = host.clock.monotonic()
+    due = []
+    for name, note in pending.items():
+        if not programs.load_command(host, name):
+            programs.mark_in_use(host, name, programs.digest(host, note))
+        elif name not in failed_at or now - failed_at[name] >= RETRY_SECONDS:
+            due.append(name)
+    return min(due, key=lambda name: failed_at.get(name, 0.0), default=None)
+
+
+def _start(host: Host, name: str) -> None:
+    digest = programs.digest(host, programs.pending_commands(host)[name])
+    now = host.clock.monotonic()
+    host.units.stop(f"{unit_of(name)}.service")  # A killed pass may have left the last run.
+    turn = replace(turns.load(host), stage=Stage.RUNNING, since=now, program=name, digest=digest)
+    turns.save(host, replace(turn, busy_until=now + COMMAND_SECONDS + SETTLE_SECONDS))
+    argv = launcher.background_line(
+        ("/bin/sh", "-c", programs.load_command(host, name)),
+        unit=unit_of(name),
+        description=f"Command after new etcd credentials for {name}",
+        seconds=COMMAND_SECONDS,
+    )
+    host.proc.run(argv)
+
+
+def _collect(host: Host) -> bool:
+    """Record the result of a command that has ended. Return False while one is running."""
+    turn = turns.load(host)
+    if turn.stage is not Stage.RUNNING:
+        return True
+    name, now = turn.program, host.clock.monotonic()
+    service = f"{unit_of(name)}.service"
+    unit = host.units.state(service)
+    if unit.comes_up or unit.active not in ("active", "failed", "inactive"):
+        return False
+    failed = dict(turn.failures)
+    if unit.active == "active":
+        programs.mark_in_use(host, name, turn.digest)
+        failed.pop(name, None)
+    elif unit.active == "failed":
+        is_late = now - turn.since >= COMMAND_SECONDS
+        why = f"timed out after {COMMAND_SECONDS / 60:.0f} minutes" if is_late else "has failed"
+        first = failed[name].first if name in failed else now
+        failed[name] = Failure(first=first, last=now, why=why)
+    ended = replace(turn, stage=Stage.IDLE, since=now, busy_until=now + SETTLE_SECONDS)
+    turns.save(host, replace(ended, failures=failed))
+    host.units.stop(service)
+    return True

@@ -1,0 +1,157 @@
+"""Lets the members run their programs' commands one at a time.
+
+A command usually restarts its program. A program that runs on several members would be down if
+they all did that at once. keel.mesh.etcd.credentials.run_commands runs the commands.
+
+Invariants:
+* A member saves its request before it asks, and starts only if no answer objects. So of two members
+  that ask at the same time, at most one starts. The member with the lower key keeps its request.
+* Members take turns even for different programs, because one program may have several names.
+* A turn lasts SETTLE_SECONDS beyond its command, because a restart may end before the program
+  serves.
+* (T1) A command that has failed on one member holds that program back on the others, because it may
+  fail there too. A member on which it has failed already waits for no other failure.
+* Every objection ends by itself, so a dead or hanging member delays the others for a bounded time.
+* The turn is stored in /run, and so ends with a boot, like the command's unit.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import StrEnum
+
+from msgspec import Struct
+
+from keel import codec
+from keel.mesh.channel import rpc
+from keel.mesh.etcd.credentials import programs
+from keel.mesh.etcdmsg import PROBE_SECONDS, Ask
+from keel.mesh.etcdstate import files
+from keel.mesh.membership.members import Member
+from keel.mesh.membership.records import COMMANDS
+from keel.mesh.node import store
+from keel.mesh.node.store import Node
+from keel.outcome import Waiting
+from keel.ports import Host
+from keel.record_types import replace
+from keel.types import NodeName, SigningKey
+
+COMMAND_SECONDS = 300.0
+"""By default systemd gives a unit 90 s to stop, as long again after SIGKILL, and 90 s to start."""
+SETTLE_SECONDS = 15.0
+SILENCE_SECONDS = 60.0  # A member that has not answered for this long is passed over.
+REQUEST_SECONDS = 60.0  # A request that no pass renews expires.
+HOLD_SECONDS = 600.0  # after a command's first failure (T1)
+
+
+class Stage(StrEnum):
+    IDLE = "idle"
+    WAITING = "waiting"
+    ASKING = "asking"
+    RUNNING = "running"
+
+
+class Failure(Struct, frozen=True, kw_only=True):
+    first: float
+    last: float
+    why: str
+
+
+class Turn(Struct, frozen=True, kw_only=True):
+    """The content of /run/keel/program-turn.json. All times are those of the monotonic clock."""
+
+    stage: Stage = Stage.IDLE
+    since: float = 0.0
+    program: str = ""  # whose command was started last
+    digest: str = ""  # of the files for which that command runs
+    busy_until: float = 0.0  # The other members wait until then, even if no pass ends the turn.
+    silent_since: Mapping[SigningKey, float] = {}
+    failures: Mapping[str, Failure] = {}  # by program
+
+    def is_recent(self, now: float) -> bool:
+        return now - self.since < REQUEST_SECONDS
+
+
+class CommandsAnswer(Struct, frozen=True, kw_only=True):
+    """The names of a member's installed programs. The commands themselves may be secret."""
+
+    with_command: tuple[NodeName, ...] = ()
+    without_command: tuple[NodeName, ...] = ()
+    is_asking: bool = False
+    running: NodeName | None = None
+    failed: tuple[NodeName, ...] = ()
+
+
+def load(host: Host) -> Turn:
+    return store.load_optional(host, Turn, host.paths.program_turn) or Turn()
+
+
+def save(host: Host, turn: Turn) -> None:
+    """A failed write is an error, because the other members would not see the turn."""
+    host.files.make_dir(host.paths.run)
+    host.files.write(host.paths.program_turn, codec.dumps(turn))
+
+
+def answer(host: Host) -> CommandsAnswer:
+    """Handle the message `commands`."""
+    turn, now = load(host), host.clock.monotonic()
+    notes = files.load_credentials(host).items()
+    installed = [NodeName(name) for name, note in notes if note.owner and not note.revoked]
+    with_command = tuple(name for name in installed if programs.load_command(host, name))
+    held = (name for name, failure in turn.failures.items() if now - failure.first < HOLD_SECONDS)
+    return CommandsAnswer(
+        with_command=with_command,
+        without_command=tuple(name for name in installed if name not in with_command),
+        is_asking=turn.stage is Stage.ASKING and turn.is_recent(now),
+        running=NodeName(turn.program) if now < turn.busy_until else None,
+        failed=tuple(map(NodeName, held)),
+    )
+
+
+def ask(
+    host: Host, node: Node, members: Iterable[Member], *, timeout_seconds: float = PROBE_SECONDS
+) -> dict[Member, CommandsAnswer]:
+    """Return the answers of these members, which may include this node."""
+    members = list(members)
+    others = [one for one in members if one.key != node.key and one.speaks(COMMANDS)]
+    answers = rpc.poll(
+        host, node, others, Ask(), COMMANDS, CommandsAnswer, timeout_seconds=timeout_seconds
+    )
+    return answers | {one: answer(host) for one in members if one.key == node.key}
+
+
+def request(host: Host, node: Node, name: str) -> Waiting | None:
+    """Return None if the caller may start the program's command now. Needs the tend's lock."""
+    before, now = load(host), host.clock.monotonic()
+    # After a pause in the requests, a silent member may have returned unseen.
+    was_silent = before.silent_since if before.is_recent(now) else {}
+    turn = replace(before, stage=Stage.ASKING, since=now)
+    save(host, turn)
+    members = [member for member in store.others(node) if member.speaks(COMMANDS)]
+    answers = ask(host, node, members)
+    silent = {one.key: was_silent.get(one.key, now) for one in members if one not in answers}
+    objections = {
+        member: why
+        for member, found in answers.items()
+        if (why := _objection(found, name, has_failed=name in turn.failures))
+    }
+    objections |= {
+        member: "that member does not respond, and is passed over after a minute"
+        for member in members
+        if member.key in silent and now - silent[member.key] < SILENCE_SECONDS
+    }
+    goes_first = all(
+        one in answers and answers[one].is_asking and node.key < one.key for one in objections
+    )
+    save(
+        host, replace(turn, stage=turn.stage if goes_first else Stage.WAITING, silent_since=silent)
+    )
+    for member, why in objections.items():
+        return Waiting(what=f"the --run command of {name}", waiting_for=member.display, why=why)
+    return None
+
+
+def _objection(found: CommandsAnswer, name: str, *, has_failed: bool) -> str | None:
+    if found.running:
+        return f"members take turns, and {found.running} has its turn there"
+    if name in found.failed and not has_failed:
+        return "the command has failed there. This node continues ten minutes after that failure"
+    return "members take turns, and that member has asked too" if found.is_asking else None
