@@ -24,6 +24,7 @@ from keel.mesh.channel.exchange import ROSTER
 from keel.mesh.channel.refusals import Refusal, parse_plain
 from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
+from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.types import MeshId, Nonce, SigningKey
 
 T = TypeVar("T")
@@ -106,7 +107,7 @@ def parse_body(message: Message, *, serves: Mapping[str, type], now: datetime) -
         raise Refused(
             "channel-stale",
             f"the clocks differ: the sender's shows {sent}, the receiver's shows {received}",
-            "run `timedatectl set-ntp true` on the machine whose clock is wrong, then retry",
+            f"{RESTART_NTP} on the machine whose clock is wrong, then retry",
         )
     body = serves.get(message.kind)
     if body is None:

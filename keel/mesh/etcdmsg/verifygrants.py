@@ -278,7 +278,7 @@ def _check_dates(record: ClusterRecord, now: datetime) -> None:
             "record-from-future",
             f"the signer's list of etcd members was signed at {codec.format_time(record.issued)},"
             f" but the receiver's clock shows {codec.format_time(now)}",
-            "check the clocks of the signer and the receiver with `timedatectl`, and correct them."
+            f"{clock_skew.RESTART_NTP} on the signer or the receiver, whichever has the wrong time."
             " The etcd timer retries automatically",
         )
     if record.expires <= now:

@@ -34,15 +34,17 @@ from keel.mesh.invite.token import InviteKeys
 from keel.mesh.membership import commands, dsse, ipv4_addresses
 from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.members import View
+from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.record_types import replace
 from keel.types import InviteId, MeshId, NodeName, SigningKey, parse_hex
 
 _RENAME = "set node.name in /etc/keel/spec.yaml to another name, then join again"
 NEW_INVITE = "run `keel mesh invite` on a member, and join with the new token"
 SET_CLOCK = (
-    "run `timedatectl set-ntp true` on the machine whose clock is wrong, then run the same command"
-    " again. This attempt has not used up the token"
+    f"{RESTART_NTP} on the machine whose clock is wrong, then run the same command again. This"
+    " attempt has not used up the token"
 )
+AFTER_EXPIRY = f"{NEW_INVITE}. If this node's clock is wrong, {RESTART_NTP} instead"
 
 
 def authenticate(

@@ -14,7 +14,7 @@ from keel.errors import PeerError
 from keel.mesh.channel.exchange import JOIN_PATH
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.invite import fallback, messages
-from keel.mesh.invite.checks import NEW_INVITE
+from keel.mesh.invite.checks import AFTER_EXPIRY
 from keel.mesh.invite.messages import Admitted
 from keel.mesh.invite.token import InviteKeys, Token
 from keel.mesh.membership import addressing
@@ -132,7 +132,7 @@ def _known_cause(
     if host.clock.now() - token.expires > MAX_CLOCK_SKEW:
         return (
             f"by this node's clock, the invite expired at {codec.time_text(token.expires)}",
-            f"{NEW_INVITE}. If this node's clock is wrong, run `timedatectl set-ntp true` instead",
+            AFTER_EXPIRY,
         )
     # An inviter with only private addresses needs `keel mesh accept`, and no route.
     is_public = bool(fallback.public(token.endpoints))

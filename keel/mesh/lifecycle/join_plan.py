@@ -9,7 +9,7 @@ from keel import codec, rule_names
 from keel.errors import Refused
 from keel.mesh.channel.messages import MAX_CLOCK_SKEW
 from keel.mesh.etcd.local import series
-from keel.mesh.invite.checks import NEW_INVITE, SET_CLOCK
+from keel.mesh.invite.checks import AFTER_EXPIRY, SET_CLOCK
 from keel.mesh.invite.files import load_pending_join
 from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.invite.token import EtcdHint, Token
@@ -129,7 +129,7 @@ def _refuse_by_clock(token: Token, now: datetime) -> None:
         raise Refused(
             "join-expired",
             f"the invite expired at {expires}, and this node's clock shows {own_time}",
-            f"{NEW_INVITE}. If this node's clock is wrong, run `timedatectl set-ntp true` instead",
+            AFTER_EXPIRY,
         )
     if token.expires - LIFE - now > MAX_CLOCK_SKEW:
         raise Refused(

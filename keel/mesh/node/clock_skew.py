@@ -16,11 +16,14 @@ LIMIT = timedelta(seconds=300)  # The channel refuses messages with a larger dif
 PROOF_SECONDS = 300.0
 """The operator may overrule older offsets, because they may come from members that have died."""
 
-CORRECT_CLOCK = "correct the clock with `timedatectl set-ntp true` or `timedatectl set-time`"
-ACCEPT = (
-    "if the clock is right, run `keel mesh doctor --accept-clock`. Otherwise correct it with"
-    " `timedatectl set-time`"
-)
+RESTART_NTP = "restart NTP with `timedatectl set-ntp false && timedatectl set-ntp true`"
+"""The advice of every hint about a wrong clock. It works whether NTP is on or off.
+
+`set-ntp true` alone does nothing to a running service. systemd-timesyncd may then take 34 minutes
+until its next query, and Debian's chrony steps the clock only in its first three updates.
+"""
+CORRECT_CLOCK = f"{RESTART_NTP}. Without an NTP server, see clock-off in docs/trouble.md"
+ACCEPT = f"if the clock is right, run `keel mesh doctor --accept-clock`. Otherwise {CORRECT_CLOCK}"
 
 
 class Offsets(StateRecord, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from keel.mesh.etcd.local.series import BESIDE, Version, version_text
 from keel.mesh.etcdmsg.formmessages import Link, Measured
+from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports.local_etcd import ForeignEtcd
 from keel.record_types import replace
@@ -39,7 +40,7 @@ REMEDIES = {
     "answer": "run `keel mesh status` to see why {0} does not respond. If full-size packets are"
     f" lost, set network.wireguard.mtu to {MIN_MTU} on both nodes. The network between the nodes"
     f" must carry packets of {FULL_PACKET} bytes",
-    "clock": "run `timedatectl set-ntp true` on {0} or on this node, whichever has the wrong time",
+    "clock": f"{RESTART_NTP} on {{0}} or on this node, whichever has the wrong time",
     "mtu": f"set network.wireguard.mtu to at least {MIN_MTU} on {{0}}, and run `keel spec apply`"
     " there",
     "disk-free": f"free at least {FREE_BYTES >> 20} MiB under /var/lib on {{0}}",

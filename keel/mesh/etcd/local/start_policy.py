@@ -39,6 +39,7 @@ from keel.mesh.etcdpki import Credential
 from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import CertificateKind
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, marker_for, matches
+from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.outcome import Waiting
 from keel.ports.local_etcd import DataIdentity, DataState
 
@@ -120,7 +121,7 @@ def judge_start(view: StartView, now: datetime) -> Allowed:
         raise Refused(
             "start-chain",
             f"cannot start etcd: this node's member certificate is not valid ({error.summary()})",
-            "check the clock with `timedatectl`. If the clock is correct, run `keel mesh etcd tend`"
+            f"if `date` shows a wrong time, {RESTART_NTP}. Otherwise run `keel mesh etcd tend`"
             " to renew the certificate",
         ) from error
     if (wait := view.clone_check) is not None:

@@ -59,4 +59,4 @@ def _describe(offset: timedelta) -> str:
 
 
 def _remedy(name: str) -> str:
-    return f"run `timedatectl set-ntp true` on {name}"
+    return f"{clock_skew.RESTART_NTP} on {name}"

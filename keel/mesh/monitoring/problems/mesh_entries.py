@@ -6,6 +6,7 @@ from keel.mesh.membership.records import LOWEST_VERSION
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
+from keel.mesh.node.clock_skew import RESTART_NTP
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
@@ -83,7 +84,7 @@ ENTRIES: Mapping[Code, Entry] = {
     ),
     Code.CLOCK_OFF: warning(
         "the clock of {subject} is {detail} this node's clock",
-        "run `timedatectl set-ntp true` on the machine whose clock is wrong",
+        f"{RESTART_NTP} on the machine whose clock is wrong",
         topic=Topic.CLOCK,
         explained_by={Code.CLOCK_WRONG: When.ALWAYS},
     ),
