@@ -21,11 +21,12 @@ class Processes(Protocol):
         stdin: bytes = b"",
         timeout_seconds: float = ...,
         check: bool = True,
+        with_proxy: bool = False,
     ) -> Completed:
         """Run a program without a shell. Secrets go into `stdin`, never into `argv`.
 
         Raises DeadlinePassed after the timeout. With `check`, raises ProcFailed for an exit status
-        other than 0.
+        other than 0. With `with_proxy`, the program gets keel's variables such as `http_proxy`.
         """
 
     def uninterrupted(self) -> AbstractContextManager[None]:

@@ -26,6 +26,7 @@ from keel.ports.packets import Count, Flow
 from keel.system import file_systems, packet_counters, sockets
 from keel.system.disk import open_descriptor
 from keel.system.files import disk_errors
+from keel.system.processes import own_proxies
 from keel.types import Endpoint
 
 TRY_SECONDS = 3.0  # enough for a SYN and its first retransmission on a slow link
@@ -165,11 +166,10 @@ class LinuxMachine:
         with contextlib.suppress(OSError):
             logins = (self._root / "etc/environment").read_bytes()
         services = self._proc.run(["systemctl", "show-environment"], check=False).stdout
-        own = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
         return {
             "/etc/environment": _proxy_assignments(logins),
             "systemd's environment": _proxy_assignments(services),
-            "this shell": own,
+            "this shell": own_proxies(),
         }
 
     def clock_synchronized(self) -> bool:

@@ -3,6 +3,8 @@
 Invariants:
 * A program runs without a shell, in a fixed environment. Its standard input is /dev/null unless the
   caller passes input.
+* A program gets the proxy variables only on request. A proxy's password is removed from that
+  program's output, which an error may quote.
 * A program's run time and captured output are limited.
 * When a program exits or times out, its whole process group is killed.
 * Standard input is never logged, so callers pass secrets there. Arguments are logged, and every
@@ -12,13 +14,14 @@ Invariants:
 """
 
 import os
+import re
 import select
 import shlex
 import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from keel.errors import DeadlinePassed, Internal, ProcFailed
@@ -52,12 +55,15 @@ class Programs:
         stdin: bytes = b"",
         timeout_seconds: float = 30.0,
         check: bool = True,
+        with_proxy: bool = False,
     ) -> Completed:
         """Run the program. As in a shell, a missing program has status 127."""
         if isinstance(argv, str) or not argv:
             raise Internal("a command line must be a non-empty list of arguments")
         self._trace(f"+ {shlex.join(argv)}{' < (hidden)' if stdin else ''}")
-        done = _run(argv, stdin, timeout_seconds)
+        proxies = own_proxies() if with_proxy else {}
+        done = _run(argv, stdin, timeout_seconds, ENVIRONMENT | proxies)
+        done = _without_passwords(done, proxies.values())
         if check and done.returncode != 0:
             tail = done.stderr[-TAIL_BYTES:].decode("utf-8", "replace").strip()
             raise ProcFailed(argv, done.returncode, tail)
@@ -80,14 +86,31 @@ class Programs:
                 signal.raise_signal(arrived)
 
 
-def _run(argv: Sequence[str], stdin: bytes, timeout_seconds: float) -> Completed:
+def own_proxies() -> dict[str, str]:
+    """Return this process's proxy variables, `no_proxy` included."""
+    return {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
+
+
+def _without_passwords(done: Completed, urls: Iterable[str]) -> Completed:
+    """apt leaves the password out of its own errors, but its hooks get the variables too."""
+    for url in urls:
+        if found := re.match(r"[^:]*:(.+)@", url.split("://", 1)[-1]):
+            password = os.fsencode(found[1])
+            stdout, stderr = (text.replace(password, b"***") for text in (done.stdout, done.stderr))
+            done = Completed(returncode=done.returncode, stdout=stdout, stderr=stderr)
+    return done
+
+
+def _run(
+    argv: Sequence[str], stdin: bytes, timeout_seconds: float, environment: Mapping[str, str]
+) -> Completed:
     try:
         process = subprocess.Popen(
             argv,
             stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            env=ENVIRONMENT,
+            env=environment,
             cwd="/",
             start_new_session=True,
         )

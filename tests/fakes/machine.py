@@ -25,6 +25,7 @@ class Call:
     argv: tuple[str, ...]
     stdin: bytes = b""
     timeout_seconds: float = field(default=0.0, compare=False)
+    with_proxy: bool = field(default=False, compare=False)
 
 
 class FakeProc:
@@ -45,9 +46,10 @@ class FakeProc:
         stdin: bytes = b"",
         timeout_seconds: float = 30.0,
         check: bool = True,
+        with_proxy: bool = False,
     ) -> Completed:
         self.effects.happen(f"run {' '.join(argv)}")
-        call = Call(tuple(argv), stdin, timeout_seconds)
+        call = Call(tuple(argv), stdin, timeout_seconds, with_proxy)
         self.calls.append(call)
         answer = self._answer(call)
         if check and answer.returncode != 0:

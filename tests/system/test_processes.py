@@ -23,6 +23,25 @@ def _shell(text):
     return ["sh", "-c", text]
 
 
+def test_the_proxy_variables_are_passed_only_on_request(programs, monkeypatch):
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:9")
+    monkeypatch.setenv("no_proxy", ".keel")
+    monkeypatch.setenv("OTHER", "set")
+    show = _shell("echo $http_proxy $no_proxy $OTHER")
+    assert programs.run(show).stdout == b"\n"
+    assert programs.run(show, with_proxy=True).stdout == b"http://127.0.0.1:9 .keel\n"
+
+
+@pytest.mark.parametrize("start", ["http://me:s3cret", "me:s3cret", "socks5h://me:p@:/s3cret"])
+def test_the_password_of_a_proxy_is_neither_traced_nor_quoted(monkeypatch, start):
+    monkeypatch.setenv("http_proxy", f"{start}@127.0.0.1:9")
+    traced = []
+    with pytest.raises(ProcFailed) as caught:
+        Programs(traced.append).run(_shell("echo $http_proxy >&2; exit 1"), with_proxy=True)
+    assert caught.value.summary().endswith("me:***@127.0.0.1:9")
+    assert "s3cret" not in f"{traced} {caught.value.stderr_tail} {caught.value.remedy()}"
+
+
 def test_output_and_status_come_back(programs):
     done = programs.run(_shell("echo out; echo err >&2; exit 3"), check=False)
     assert (done.returncode, done.stdout, done.stderr) == (3, b"out\n", b"err\n")

@@ -40,8 +40,9 @@ def upgrade(host: Host, *, packages: Sequence[str], dry_run: bool) -> Report:
     The command takes a snapshot, installs the packages with apt, and restarts etcd once the other
     voters agree. It refuses a version that cannot run beside the other members' versions.
 
-    The command waits up to ten minutes for another apt or dpkg. Ctrl-C takes effect only after dpkg
-    has finished. After any interruption, run the command again.
+    apt gets the shell's proxy variables, such as http_proxy. The command waits up to ten minutes
+    for another apt or dpkg. Ctrl-C takes effect only after dpkg has finished. After any
+    interruption, run the command again.
 
     The exit status is 4 if the packages are installed, but the new etcd is not serving yet. In that
     case, run the command again.

@@ -70,7 +70,8 @@ def install(host: Host, packages: Sequence[str], version: str) -> None:
     again = ("--reinstall",) if _is_broken(host) else ()
     arguments = (*UPGRADE, *UNATTENDED, *again, *packages)
     host.console.waiting(f"Downloading etcd {version} with apt")
-    host.proc.run(("apt-get", "--download-only", *arguments), timeout_seconds=APT_SECONDS)
+    download = ("apt-get", "--download-only", *arguments)
+    host.proc.run(download, timeout_seconds=APT_SECONDS, with_proxy=True)
     host.console.waiting(f"Installing etcd {version}. Ctrl-C takes effect afterwards")
     _run_dpkg(host, ("apt-get", *arguments))
     _require_complete(host)
@@ -89,7 +90,7 @@ def _require_complete(host: Host) -> None:
 
 
 def _run_dpkg(host: Host, argv: Sequence[str], *, check: bool = True) -> None:
-    """Run dpkg, or a program that runs dpkg (I1, I2, I3)."""
+    """Run dpkg, or a program that runs dpkg (I1, I2, I3). apt's hooks may need the proxy."""
     path = _record_path(host)
     holds = host.proc.run(("apt-mark", "showhold", *PACKAGES)).stdout.decode().split()
     if (earlier := store.load_optional(host, Installing, path)) is not None:
@@ -98,7 +99,9 @@ def _run_dpkg(host: Host, argv: Sequence[str], *, check: bool = True) -> None:
     with host.proc.uninterrupted():
         host.save(path, Installing(held=held))
         try:
-            host.proc.run((*OFFLINE, *argv), timeout_seconds=APT_SECONDS, check=check)
+            host.proc.run(
+                (*OFFLINE, *argv), timeout_seconds=APT_SECONDS, check=check, with_proxy=True
+            )
         finally:
             if held:
                 host.proc.run(("apt-mark", "hold", *held))

@@ -213,6 +213,15 @@ def test_a_security_revision_is_installed_on_one_member_after_the_other(world):
     assert starts(world) == [count + 1 for count in before]
 
 
+def test_only_the_download_and_the_installation_get_the_proxy(world):
+    upgrade(world, "b")
+    calls = world.net.nodes["b"].proc.calls
+    assert [call.argv[:2] for call in calls if call.with_proxy] == [
+        ("apt-get", "--download-only"),
+        ("env", "SYSTEMD_OFFLINE=1"),
+    ]
+
+
 def test_status_reports_what_the_last_pass_found_and_never_asks_apt(world):
     machine = world.net.nodes["b"].machine
     offer(world, "3.5.16", SECURITY)
