@@ -399,12 +399,16 @@ class LockHeld(KeelError):
     for_others = "another keel command is running"
     for_others_remedy = "try again in a moment"
 
-    def __init__(self, pid: int | None, what: str) -> None:
+    def __init__(self, pid: int | None, what: str, *, is_stopped: bool = False) -> None:
         owner = f"process {pid}" if pid else "another process"
-        super().__init__(
-            f"the lock for {what} is held by {owner}",
-            "wait until that process has finished, then run the same command again",
-        )
+        remedy = "wait until that process has finished, then run the same command again"
+        if is_stopped:
+            owner += ", which is stopped"
+            remedy = (
+                f"continue that process with `fg` in its shell, or end it with `kill {pid} && kill"
+                f" -CONT {pid}`. Then run the same command again"
+            )
+        super().__init__(f"the lock for {what} is held by {owner}", remedy)
 
 
 class DeadlinePassed(KeelError):

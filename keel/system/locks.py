@@ -2,11 +2,16 @@
 
 The kernel releases the lock when the process exits, so a killed keel never leaves a lock behind.
 The file is never removed. Otherwise two processes could lock two different files of the same name.
+
+A stopped process would keep its lock, and block every pass. So Ctrl-Z has no effect while the main
+thread holds a lock. If another signal has stopped the owner, LockHeld says so.
 """
 
 import contextlib
 import fcntl
 import os
+import signal
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,11 +39,30 @@ class Flocks:
             self._wait(descriptor, what, Deadline.after(self._clock, wait_seconds))
             _write_pid(descriptor, f"{os.getpid()}\n".encode())
             try:
-                yield
+                with self._without_suspension(what):
+                    yield
             finally:
                 _write_pid(descriptor, b"")
         finally:
             os.close(descriptor)
+
+    @contextmanager
+    def _without_suspension(self, what: str) -> Iterator[None]:
+        """The outermost lock installs a handler. Programs would inherit an ignored signal."""
+        is_main = threading.current_thread() is threading.main_thread()
+        if not is_main or signal.getsignal(signal.SIGTSTP) != signal.SIG_DFL:
+            yield
+            return
+
+        def explain(*_: object) -> None:
+            with contextlib.suppress(RuntimeError):  # The signal has interrupted another message.
+                self._console.say(f"Ctrl-Z has no effect while keel holds the lock for {what}.")
+
+        signal.signal(signal.SIGTSTP, explain)
+        try:
+            yield
+        finally:
+            signal.signal(signal.SIGTSTP, signal.SIG_DFL)
 
     def _wait(self, descriptor: int, what: str, deadline: Deadline) -> None:
         silent = Deadline.after(self._clock, SILENT_SECONDS)
@@ -46,10 +70,10 @@ class Flocks:
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError as error:
-                pid = os.pread(descriptor, 32, 0).strip()
-                held = LockHeld(int(pid) if pid.isdigit() else None, what)
                 if deadline.passed(self._clock):
-                    raise held from error
+                    text = os.pread(descriptor, 32, 0).strip()
+                    pid = int(text) if text.isdigit() else None
+                    raise LockHeld(pid, what, is_stopped=_is_stopped(pid)) from error
                 if silent.passed(self._clock):
                     self._console.waiting(
                         f"Waiting for another keel process, which is using {what}"
@@ -57,6 +81,12 @@ class Flocks:
                 self._clock.sleep(min(POLL_SECONDS, deadline.remaining(self._clock)))
             else:
                 return
+
+
+def _is_stopped(pid: int | None) -> bool:
+    with contextlib.suppress(OSError):
+        return b"\nState:\tT" in Path(f"/proc/{pid}/status").read_bytes()
+    return False
 
 
 def _write_pid(descriptor: int, text: bytes) -> None:
