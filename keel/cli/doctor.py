@@ -1,6 +1,6 @@
 """`keel mesh doctor`, and the text that it prints."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from keel import codec
 from keel.cli import render
@@ -8,7 +8,7 @@ from keel.cli.command_types import Report, changes, flag, report
 from keel.errors import Exit
 from keel.mesh.doctor import examination
 from keel.mesh.doctor.examination import Diagnosis
-from keel.mesh.doctor.findings import FROM_STATUS
+from keel.mesh.doctor.findings import FROM_STATUS, Check
 from keel.mesh.doctor.summary import Summary, summarize
 from keel.mesh.monitoring.deciding import stories
 from keel.mesh.monitoring.deciding.stories import Story
@@ -35,7 +35,8 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
     looks for another etcd. On a member, it also checks which members respond, whether full-size
     packets arrive, which kind of NAT the other members see, the recovery key, and the age of the
     last copy of etcd's data. Each problem has its evidence, its consequences and the next command.
-    Advice follows the problems. /usr/share/doc/keel/docs/doctor.md explains every finding.
+    Advice follows the problems. The last line counts the checks that keel could not judge.
+    /usr/share/doc/keel/docs/doctor.md explains every finding.
 
     The command contacts only members of the mesh. Without --accept-clock it changes nothing.
 
@@ -62,7 +63,7 @@ def doctor(host: Host, *, check: bool, accept_clock: bool) -> Report:
         in_mesh=diagnosis.in_mesh,
         nat=diagnosis.nat,
         checks=[
-            {"name": each.topic, "result": each.result, "detail": each.detail}
+            {"name": each.topic, "result": each.result, "detail": each.detail, "doubt": each.doubt}
             for each in diagnosis.checks
         ],
         findings=findings,
@@ -77,22 +78,34 @@ def _fields(finding: Problem) -> dict[str, object]:
 
 def diagnosis_text(diagnosis: Diagnosis, summary: Summary) -> str:
     problems = stories.group(summary.problems)
-    verdict = _verdict(len(problems), has_advice=bool(summary.advice))
+    unknown = [check for check in diagnosis.checks if check.result == "unknown"]
+    verdict = _verdict(len(problems), has_advice=bool(summary.advice), has_unknown=bool(unknown))
     if not diagnosis.in_mesh:
         verdict += f" {NOT_IN_MESH}"
     rows = [(check.topic, check.result_text, check.detail) for check in diagnosis.checks]
     table = render.table(("CHECK", "RESULT", "DETAIL"), rows)
     numbered = (_story_lines(f"{number}.", story) for number, story in enumerate(problems, 1))
     advice = (_story_lines("advice:", Story([finding], [])) for finding in summary.advice)
-    return "\n\n".join((verdict, table, *("\n".join(lines) for lines in (*numbered, *advice))))
+    parts = [verdict, table, *("\n".join(lines) for lines in (*numbered, *advice))]
+    if unknown:
+        parts.append(_unknown_line(unknown))
+    return "\n\n".join(parts)
 
 
-def _verdict(problems: int, *, has_advice: bool) -> str:
+def _verdict(problems: int, *, has_advice: bool, has_unknown: bool) -> str:
     if problems > 1:
         return f"Found {problems} problems. Start with the first."
     if problems:
         return "Found 1 problem."
-    return "Found no problem. See the advice below." if has_advice else "Found no problem."
+    scope = " in the checks that keel could judge" if has_unknown else ""
+    return f"Found no problem{scope}.{' See the advice below.' if has_advice else ''}"
+
+
+def _unknown_line(unknown: Sequence[Check]) -> str:
+    count = "1 check" if len(unknown) == 1 else f"{len(unknown)} checks"
+    names = ", ".join(check.topic for check in unknown)
+    doubts = (f"{check.doubt}." for check in unknown if check.doubt)
+    return " ".join((f"Could not judge {count}: {names}.", *doubts))
 
 
 def _story_lines(label: str, story: Story) -> Iterator[str]:

@@ -15,15 +15,16 @@ from pathlib import Path
 from netns import clock, inside
 from netns.images import image
 from netns.machines.lab import Lab
-from netns.network.topology import Name, names
+from netns.network.topology import INTERFACE, Name, names
 from netns.scenario import SHORT, Report
 from netns.scenarios.names import SSH
-from netns.steps import etcdcluster, hints, mesh
+from netns.steps import etcdcluster, hints, mesh, tunnels
 from netns.steps.diagnosis import (
     DOCTOR,
     SETTLE_SECONDS,
     add_key_and_copies,
     examine,
+    expect_doubt,
     expect_first,
     expect_none,
     expect_results,
@@ -61,6 +62,25 @@ table inet other {{
   chain outside {{ type filter hook {hook} priority filter; tcp sport 2379 drop; }}
 }}
 """
+FORWARD_ALL = """\
+table ip home {{
+  chain prerouting {{
+    type nat hook prerouting priority dstnat;
+    iifname {interface} udp dport 1-65535 dnat to 10.8.0.9
+  }}
+}}
+"""
+BLOCKLIST = """\
+table inet blocklist {{
+  set bad4 {{ type ipv4_addr; elements = {{ {0} }}; }}
+  set bad6 {{ type ipv6_addr; elements = {{ {1} }}; }}
+  chain input {{
+    type filter hook input priority filter - 5;
+    ip saddr @bad4 drop
+    ip6 saddr @bad6 drop
+  }}
+}}
+"""
 JAILS = "/etc/fail2ban/jail.local"
 
 
@@ -78,7 +98,7 @@ def run(lab: Lab, report: Report) -> None:
         lab,
         report,
         *(vpn_takes_the_mesh, vpn_takes_the_endpoints, nftables, blocked_loopback),
-        *(sshguard, fail2ban, redirected, other_hooks, iptables, ufw),
+        *(sshguard, fail2ban, redirected, other_hooks, forwarded_ports, blocklist, iptables, ufw),
         *(udp_is_blocked, narrow_path, units, full_disk, proxy, moved, failed_copy, wrong_clock),
         *(old_copy, unconfirmed_clock),
     )
@@ -235,6 +255,46 @@ def other_hooks(lab: Lab, report: Report) -> None:
         expect_results(lab, report, C, firewall="unknown")
         shell(lab, "nft delete table inet other")
         expect_results(lab, report, C, firewall="ok")
+
+
+def forwarded_ports(lab: Lab, report: Report) -> None:
+    """c forwards all UDP ports to a home server. The members' open connections keep working."""
+    shell(lab, VPN)
+    lab.exec(C, ["nft", "-f", "-"], input=FORWARD_ALL.format(interface=INTERFACE))
+    report.expect(not first_packet_arrives(lab), "a new peer's packet does not reach WireGuard")
+    expect_doubt(lab, report, C, "ip home prerouting").type("nft insert")
+    report.expect(first_packet_arrives(lab), "a new peer's packet reaches WireGuard")
+    expect_results(lab, report, C, firewall="ok")
+    shell(lab, "nft delete table ip home; ip link delete vpn0")
+
+
+def first_packet_arrives(lab: Lab) -> bool:
+    """Send from a new port of a to WireGuard's port on c, and count after c's firewall."""
+    chain = "type filter hook input priority 1000; udp dport 51820 udp length 12 counter;"
+    shell(lab, f"nft 'table ip probe {{ chain input {{ {chain} }}; }}'")
+    lab.exec(A, ["bash", "-c", f"printf keel >/dev/udp/{lab.address(C)}/51820; sleep 1"])
+    return "packets 0 " not in shell(lab, "nft list table ip probe; nft delete table ip probe")
+
+
+def blocklist(lab: Lab, report: Report) -> None:
+    """c drops the addresses of b, so the pair moves to a.
+
+    Only some runs of the doctor count one of b's probes, and then have a finding.
+    """
+    found = tunnels.Tunnels(lab, EVERYONE)
+    lab.exec(C, ["nft", "-f", "-"], input=BLOCKLIST.format(*lab.machine(B).node.hosts))
+    found.wait_for_path(B, C, A)
+    hint = ""
+    for _ in range(4):
+        shown = examine(lab, C)
+        (check,) = (one for one in shown["checks"] if one["name"] == "firewall")
+        hint = check["doubt"] or " ".join(one["remedy"] for one in shown["findings"])
+        is_named = check["result"] != "ok" and "inet blocklist input" in hint
+        report.expect(is_named, f"the firewall is not ok: {check['result']}: {hint}")
+    hints.Raised(lab=lab, report=report, name=C, code="firewall", hint=hint).type("nft insert")
+    found.wait_for_path(B, C, tunnels.DIRECT)
+    expect_results(lab, report, C, firewall="ok")
+    shell(lab, "nft delete table inet blocklist")
 
 
 def install_ufw(lab: Lab) -> None:

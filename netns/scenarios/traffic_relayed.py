@@ -15,7 +15,14 @@ from netns.network.topology import INTERFACE, Family, Name, Nat, names
 from netns.scenario import Report
 from netns.scenarios.doctor import install_ufw, shell
 from netns.steps import batches, etcdcluster, hints, mesh, tunnels
-from netns.steps.diagnosis import DOCTOR, add_key_and_copies, examine, expect_first, expect_results
+from netns.steps.diagnosis import (
+    DOCTOR,
+    add_key_and_copies,
+    examine,
+    expect_doubt,
+    expect_first,
+    expect_results,
+)
 from netns.steps.tunnels import Tunnels
 
 A, B, C = EVERYONE = names(3)
@@ -177,9 +184,15 @@ def port_on_one_interface(lab: Lab, report: Report) -> None:
 
 
 def port_for_one_address(lab: Lab, report: Report) -> None:
-    """The rules alone do not show that relayed packets have another source."""
+    """The rules alone do not show that relayed packets have another source.
+
+    After the fix, the port is still closed to a new peer.
+    """
     filter_input(lab, f"ip saddr {lab.address(A)} udp dport 51820 accept", STATEFUL, MESH_PORTS)
-    fix_by_hint(lab, report, "firewall-udp")
+    expect_first(lab, report, C, "firewall-udp").type("nft insert")
+    expect_doubt(lab, report, C, "inet filter input").type("nft insert")
+    expect_healthy(lab, report, C)
+    shell(lab, "nft delete table inet filter")
 
 
 def named_set(lab: Lab, report: Report) -> None:

@@ -57,6 +57,14 @@ def expect_results(lab: Lab, report: Report, name: Name, **wanted: str) -> None:
     report.note(f"{name}: {wanted}")
 
 
+def expect_doubt(lab: Lab, report: Report, name: Name, chain: str) -> hints.Raised:
+    """The last line of the doctor names the chain. Raises Failed."""
+    last = lab.exec(name, DOCTOR).stdout.splitlines()[-1]
+    is_named = last.startswith("Could not judge") and f"nftables chain {chain} (" in last
+    report.expect(is_named, f"{name}: the last line names {chain}: {last}")
+    return hints.Raised(lab=lab, report=report, name=name, code="firewall", hint=last)
+
+
 def add_key_and_copies(lab: Lab, report: Report, name: Name) -> None:
     """Follow the last two hints that a new cluster gets."""
     key = expect_first(lab, report, name, "recovery-key-missing")

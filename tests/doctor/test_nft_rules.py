@@ -1,8 +1,11 @@
 """A packet counts as dropped only if the rules leave no doubt."""
 
+from ipaddress import ip_address
+
 import pytest
 
-from keel.mesh.doctor.nft_rules import Packet, find_drop, parse, priorities
+from keel.mesh.doctor.nft_rules import Packet, find_drop, find_suspects, parse, priorities
+from keel.record_types import replace
 
 UDP = Packet(hook="input", version=4, protocol="udp", port=51820, not_interfaces=("lo", "keel0"))
 TCP = Packet(hook="input", version=6, protocol="tcp", port=4780, interface="keel0")
@@ -95,6 +98,62 @@ def test_jumps(rules, other, protocols):
 @pytest.mark.parametrize("name", ["log", "log-accept", "accept-and-log", "counter.in"])
 def test_the_name_of_a_chain_is_not_a_statement(name):
     assert dropped(ruleset(f"counter jump {name}", **{name: "log\naccept"})) == ""
+
+
+def suspects(text):
+    packet = replace(UDP, own_address=ip_address("203.0.113.1"))
+    return [drop.rule for drop in find_suspects(parse(text), packet)]
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_suspect"),
+    [
+        ("ip saddr @blocked counter drop", True),
+        ("ip saddr 198.51.100.2 reject", True),
+        ("limit rate over 10/second drop", True),
+        ("udp dport 1-65535 dnat to 10.8.0.9", True),
+        ("ip daddr 203.0.113.1 dnat ip to 10.8.0.9", True),
+        ("fib daddr type local udp dport != 53 redirect", True),
+        ('ip protocol udp xt target "DNAT"', True),
+        ("ip saddr vmap @verdicts", True),
+        ("udp dport != { 53, 51820 } dnat to 10.8.0.9", False),
+        ("tcp dport 1-65535 dnat to 10.8.0.9", False),
+        ('ip daddr 172.17.0.2 iifname != "docker0" drop', False),
+        ("ip6 saddr @blocked drop", False),
+        ("ct state vmap { invalid : drop, established : accept }", False),
+        ("ct status dnat accept", False),
+        ("fib daddr type broadcast drop", False),
+        ("fib saddr . mark oif missing drop", False),
+        ("rt type 0 drop", False),
+        ('counter comment "dnat to home"', False),
+    ],
+)
+def test_what_may_take_a_first_packet(rule, is_suspect):
+    assert suspects(ruleset(rule, "accept")) == [rule] * is_suspect
+
+
+@pytest.mark.parametrize(
+    ("rules", "other", "found"),
+    [
+        ("udp dport 51820 accept\ndrop", "", []),
+        ("ip saddr @friends udp dport 51820 accept", "", ["policy drop"]),
+        ("jump other", "accept", []),
+        ("meta mark 0x1 jump other", "accept", ["policy drop"]),
+        ("meta mark 0x1 jump other\naccept", "drop", ["drop"]),
+        ("jump other", "meta mark 0x1 return\naccept", ["policy drop"]),
+        ("jump other\naccept", "fib daddr type local return\ndrop", []),
+        ("goto other\naccept", "counter", ["policy drop"]),
+        ("meta mark 0x1 goto other\naccept", "accept", []),
+        ("jump other", "jump other", ["jump other"]),
+    ],
+)
+def test_a_first_packet_is_safe_only_if_it_is_certainly_accepted(rules, other, found):
+    assert suspects(ruleset(rules, other=other)) == found
+
+
+def test_a_chain_of_an_interface_may_take_a_first_packet():
+    text = ruleset("ip saddr @blocked drop", "accept", family="netdev")
+    assert suspects(text.replace("hook input", 'hook ingress device "eth0"'))
 
 
 def test_a_dormant_table_drops_nothing():

@@ -291,6 +291,12 @@ class _Examination:
         in_etcd = {member.key for member in etcd.members} if etcd else set()
         has_ipv4_loopback = self.spec.etcd.ipv4_loopback is Switch.ON
         loopbacks = (LOCALHOST, IPV4_LOCALHOST) if has_ipv4_loopback else (LOCALHOST,)
+        host = self.host
+        tables = firewall_tables.observe(host)
+        named = firewall_tables.named_links(host, tables)
+        interfaces = {address.ip: link.name for link in named for address in link.addresses}
+        underlay = host.machine.underlay_endpoints(wanted.port)
+        own = {at.host: interfaces.get(at.host) for at in underlay}
         needs = firewall_facts.Needs(
             interface=wanted.interface,
             udp_port=wanted.port,
@@ -302,11 +308,11 @@ class _Examination:
             ipv4_members=self._ipv4_members(),
             etcd_members={one.member.address for one in reports if one.member.key in in_etcd},
             is_etcd_member=bool(etcd and etcd.in_cluster),
+            own_addresses=own,
+            other_interfaces=tuple(link.name for link in named if link.name not in own.values()),
         )
-        host = self.host
         can_test = self.device and reports and not (self.mesh and self.mesh.removed)
         ufw = host.files.read_shared(host.paths.ufw_settings, max_bytes=MAX_SETTINGS_BYTES) or b""
-        tables = firewall_tables.observe(host)
         firewall = firewall_facts.Firewall(
             tables=tables,
             has_legacy=host.machine.has_legacy_firewall(),

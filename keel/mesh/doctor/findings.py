@@ -27,6 +27,7 @@ class Check(Struct, frozen=True):
     findings: tuple[Problem, ...] = ()
     is_known: bool = True  # False if there was nothing to observe.
     has_failed: bool = False  # An error has stopped the check.
+    doubt: str = ""  # For an unknown result: what may be wrong, and what to do in that case.
 
     @property
     def result(self) -> str:

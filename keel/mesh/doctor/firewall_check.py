@@ -5,7 +5,8 @@ only to name the chain for the remedy, and to find a certain drop of packets tha
 before a join. A drop before the hook `input` looks like a drop in a router.
 
 Invariants:
-* The result is "ok" only if keel.mesh.doctor.firewall_gaps finds no path without a packet.
+* The result is "ok" only if keel.mesh.doctor.firewall_gaps finds no path without a packet, and
+  no rule that may take a peer's first packet.
 * A finding rests on counted packets that were all lost in a chain of the firewall, or on a rule
   that certainly drops them. The kernel loses packets for other reasons too, such as a NAT rule. The
   result is then "unknown", unless the table for connection tracking is full.
@@ -70,13 +71,42 @@ def check(whole: Firewall, needs: Needs) -> Check:
         # One setting of ufw explains all these findings, so its hint is shown only once.
         repeated = [one for one in findings if one.remedy == firewall_remedies.ENABLE_IPV6][1:]
         return Check(Topic.FIREWALL, SEE_BELOW, tuple(f for f in findings if f not in repeated))
+    doubt = _doubt(whole, needs)
     if lost := {flow: count for flow, count in whole.counts.items() if count.is_dropped}:
         counted = next(_describe_counts(lost))
         detail = f"{counted}, but keel found no rule that drops them; {OTHER_CAUSES}"
-        return Check(Topic.FIREWALL, detail, is_known=False)
-    if gap := next(firewall_gaps.gaps(whole, needs), None):
-        return Check(Topic.FIREWALL, f"found nothing blocked, but {gap}", is_known=False)
-    return Check(Topic.FIREWALL, "packets to and from the other members have passed")
+    elif gap := next(firewall_gaps.gaps(whole, needs), None):
+        detail = f"found nothing blocked, but {gap}"
+    elif doubt:
+        detail = "a rule may take a peer's first packet; see below"
+    else:
+        return Check(Topic.FIREWALL, "packets to and from the other members have passed")
+    return Check(Topic.FIREWALL, detail, is_known=False, doubt=doubt)
+
+
+def _doubt(firewall: Firewall, needs: Needs) -> str:
+    drops = firewall_gaps.suspects(firewall, needs)
+    if not drops:
+        return ""
+    places = " or ".join(f"{drop.place} ({drop.rule})" for drop in drops)
+    match = _udp_match(needs.udp_port, "input")
+    # The setting IPV6 of ufw concerns the traffic inside the mesh, which has its own finding.
+    remedy = firewall_remedies.remedy(drops, match, ufw_drops_ipv6=False)
+    return (
+        f"The {places} may take a peer's first packet to UDP port {needs.udp_port}. If a join times"
+        f" out, or a member is relayed without need, {remedy}"
+    )
+
+
+def _udp_match(port: int, hook: str) -> Match:
+    is_input = hook == "input"
+    side = "dport" if is_input else "sport"
+    return Match(
+        nft=f"udp {side} {port}",
+        iptables=f"-p udp --{side} {port}",
+        ufw=f"{port}/udp" if is_input else f"out proto udp from any port {port}",
+        firewalld=f"--add-port={port}/udp" if is_input else "",
+    )
 
 
 def _full_table(tracked: TrackedConnections) -> Problem:
@@ -102,12 +132,7 @@ def _udp_findings(firewall: Firewall, needs: Needs, hook: str) -> Iterator[Probl
     side, end = ("dport", "to") if is_input else ("sport", "from")
     traffic = f"packets {end} UDP port {port}"
     if loss := _loss(firewall, [udp_kind(needs, hook, None)], direct):
-        match = Match(
-            nft=f"udp {side} {port}",
-            iptables=f"-p udp --{side} {port}",
-            ufw=f"{port}/udp" if is_input else f"out proto udp from any port {port}",
-            firewalld=f"--add-port={port}/udp" if is_input else "",
-        )
+        match = _udp_match(port, hook)
         yield _finding(firewall, Code.FIREWALL_UDP, f"{DIRECTIONS[hook]} {traffic}", loss, match)
         return  # The remedy accepts relayed packets too.
     relayed = [replace(first, interface=interface)]

@@ -30,6 +30,9 @@ class Needs(Struct, frozen=True, kw_only=True):
     ipv4_members: Mapping[str, IPv4Address] = {}  # those that share this node's IPv4 range
     etcd_members: Collection[IPv6Address] = ()  # the other members that should run etcd
     is_etcd_member: bool = False
+    own_addresses: Mapping[IPv4Address | IPv6Address, str | None] = {}
+    """The addresses to which a peer sends, each with its interface if the rules name that."""
+    other_interfaces: tuple[str, ...] = ()  # those that the rules name, and that have none of them
 
 
 class TrackedConnections(Struct, frozen=True, kw_only=True):

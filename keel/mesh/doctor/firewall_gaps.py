@@ -7,7 +7,8 @@ Invariants:
   connection, because it passes by another rule.
 * (P1) A path on which keel cannot send is a gap if a firewall may filter that path. The exception
   is a new peer's first packet to WireGuard's port, which no member can imitate through NAT. For
-  that packet, keel.mesh.doctor.firewall_check reads the rules of nftables instead.
+  that packet, keel.mesh.doctor.firewall_check reads the rules of nftables instead, and `suspects`
+  names those that leave a doubt.
 """
 
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from keel.mesh.doctor.firewall_facts import (
     tcp_kind,
     udp_kind,
 )
+from keel.mesh.doctor.nft_rules import Drop, Packet
 from keel.mesh.membership.members import join_names
 from keel.ports import CHANNEL_PORT
 from keel.ports.etcd import CLIENT_PORT
@@ -49,6 +51,24 @@ def gaps(firewall: Firewall, needs: Needs) -> Iterator[str]:
     if silent := [name for name, flow in replies if not firewall.has_passed(flow)]:
         yield f"saw no IPv4 packet from {join_names(silent)}"
     yield from _untestable(firewall, needs)
+
+
+def suspects(firewall: Firewall, needs: Needs) -> list[Drop]:
+    """Return the rules that may take a peer's first packet to WireGuard's port (P1).
+
+    Counted packets say nothing about that packet. They belong to open connections, which a new NAT
+    rule does not affect, or they come through a relay, which has another address.
+    """
+    others = ("lo", needs.interface, *needs.other_interfaces)
+    first = Packet(
+        hook="input", version=4, protocol="udp", port=needs.udp_port, not_interfaces=others
+    )
+    packets = [
+        replace(first, version=address.version, own_address=address, interface=interface)
+        for address, interface in needs.own_addresses.items()
+    ] or [replace(first, version=version) for version in sorted(needs.versions)]
+    found = (drop for each in packets for drop in nft_rules.find_suspects(firewall.tables, each))
+    return list({(drop.place, drop.rule): drop for drop in found}.values())
 
 
 def _between_members(needs: Needs) -> Iterator[tuple[str, Flow]]:

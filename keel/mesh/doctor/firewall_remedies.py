@@ -28,6 +28,8 @@ BANS = {
 """The remedies for the tables of programs that ban addresses, by the table's name."""
 SAVE_IPTABLES = "To keep the rule after a reboot, add it to the rules that are loaded at boot"
 IPTABLES = {"ip": "iptables", "ip6": "ip6tables"}
+IPTABLES_TABLES = ("filter", "mangle", "nat", "raw")
+IPTABLES_CHAINS = ("PREROUTING", "INPUT", "OUTPUT", "FORWARD")
 ENABLE_IPV6 = (
     "ufw drops all IPv6 packets unless /etc/default/ufw has IPV6=yes, and the mesh uses IPv6 inside"
     " its tunnel. Run `sed -i 's/^IPV6=.*/IPV6=yes/' /etc/default/ufw && ufw reload`. Then run"
@@ -79,7 +81,7 @@ def remedy(drops: Collection[Drop], match: Match, *, ufw_drops_ipv6: bool) -> st
     if all(map(_belongs_to_ufw, tables)):
         allow = "route allow" if match.back else "allow"
         return (
-            f"run `ufw {allow} {match.ufw}`. If the finding remains, look for an earlier rule that"
+            f"run `ufw {allow} {match.ufw}`. If that does not help, look for an earlier rule that"
             " denies the traffic in `ufw status numbered`"
         )
     if match.firewalld and all(table.name == "firewalld" for table in tables):
@@ -111,5 +113,5 @@ def _belongs_to_ufw(table: Table) -> bool:
 
 
 def _belongs_to_iptables(table: Table) -> bool:
-    has_its_chains = any(chain in table.chains for chain in ("INPUT", "OUTPUT", "FORWARD"))
-    return table.family in IPTABLES and table.name in ("filter", "mangle", "raw") and has_its_chains
+    has_its_chains = not table.chains.keys().isdisjoint(IPTABLES_CHAINS)
+    return table.family in IPTABLES and table.name in IPTABLES_TABLES and has_its_chains

@@ -1,6 +1,7 @@
 """Observes the nftables tables of other programs with their files, and the connection tracking."""
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from os.path import join, normpath
@@ -11,6 +12,7 @@ from keel.mesh.doctor.firewall_facts import TrackedConnections
 from keel.mesh.doctor.nft_rules import Table
 from keel.mesh.monitoring.observing.local_status import MAX_FIREWALL_BYTES
 from keel.ports import Host
+from keel.ports.links import Link
 from keel.record_types import replace
 
 OWN_TABLES = ("keel", "keel-counters")
@@ -27,6 +29,14 @@ def observe(host: Host) -> list[Table]:
         for table in nft_rules.parse(host.machine.firewall_rules())
         if table.name not in OWN_TABLES
     ]
+
+
+def named_links(host: Host, tables: Sequence[Table]) -> list[Link]:
+    """Return the interfaces that the rules name. A host of containers has hundreds of others."""
+    rules = "".join(rule for table in tables for rules in table.chains.values() for rule in rules)
+    links = host.links()
+    names = (name for name in links.interfaces() if f'"{name}"' in rules)
+    return [link for name in names if (link := links.link(name))]
 
 
 def tracked_connections(host: Host) -> TrackedConnections:

@@ -3,11 +3,12 @@
 Invariants:
 * A packet counts as dropped only if no unknown condition could change that. So a rule with an
   unknown condition is assumed to match if it can accept the packet, and not to match otherwise.
+* `find_suspects` assumes the opposite, so a packet is safe only if no unknown condition matters.
 """
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv6Address, ip_network
 
 from msgspec import Struct
 
@@ -17,7 +18,7 @@ _FAMILIES = {4: ("ip", "inet"), 6: ("ip6", "inet")}
 _VALUES = r"(?P<negated>!= )?(?P<values>\{[^}]*\}|\S+)"
 _CONDITION = re.compile(
     r"\b(?P<key>[io]if(?:name)?|ct state|ct status|meta l4proto|meta nfproto|ip protocol"
-    r"|(?<!original )(?<!reply )ip saddr"
+    r"|(?<!original )(?<!reply )(?:ip saddr|ip6? daddr)|fib daddr type|rt type"
     rf"|ip6 nexthdr|(?:tcp|udp|th) [sd]port) (?!vmap |set ){_VALUES}"
 )
 _HEADER = re.compile(r"(?<!\S)(?<!!= )(tcp|udp|icmp|icmpv6|igmp|ip|ip6) [a-z]")
@@ -33,6 +34,9 @@ _IMPLIED = {
 }
 """The conditions that nft adds to these verdicts, and does not always print."""
 _HOOK = re.compile(r"type filter hook (\w+) .*priority ([^;]+); policy (\w+);")
+_ON_ARRIVAL = re.compile(r"type \w+ hook (?:ingress|prerouting|input) .*; policy (\w+);")
+_DIVERTS = re.compile(r"(?<!\S)(?:(?:dnat|fwd|tproxy)(?: ip6?)?(?: prefix)? to|redirect)(?!\S)")
+_REVERSE_PATH = re.compile(r"\bfib saddr .* (?:missing|oif 0) drop$")  # A real peer has a route.
 _PRIORITIES = {"raw": -300, "mangle": -150, "dstnat": -100, "security": 50, "srcnat": 100}
 _MAY_DROP = re.compile(r"\b(drop|reject|queue|vmap|xt target|synproxy)\b")
 
@@ -40,7 +44,7 @@ _MAY_DROP = re.compile(r"\b(drop|reject|queue|vmap|xt target|synproxy)\b")
 class Packet(Struct, frozen=True, kw_only=True):
     """An `interface` of None is an unknown interface that is not in `not_interfaces`.
 
-    A port or a source of None is unknown too.
+    A port or an address of None is unknown too.
     """
 
     hook: str
@@ -52,6 +56,7 @@ class Packet(Struct, frozen=True, kw_only=True):
     not_interfaces: tuple[str, ...] = ()
     forwarded_to: str | None = None  # the outgoing interface, in the hook `forward`
     source: IPv4Address | None = None
+    own_address: IPv4Address | IPv6Address | None = None  # the destination of an incoming packet
     state: str = "new"  # `established` for a reply
 
 
@@ -107,6 +112,20 @@ def find_drop(tables: Sequence[Table], packet: Packet) -> Drop | None:
     return None
 
 
+def find_suspects(tables: Sequence[Table], packet: Packet) -> Iterator[Drop]:
+    """Yield the first rule that may drop or divert an incoming packet, for each base chain."""
+    for table in tables:
+        if table.family not in (*_FAMILIES[packet.version], "netdev"):
+            continue
+        for chain, rules in table.chains.items():
+            for base in filter(None, map(_ON_ARRIVAL.match, rules)):
+                fate = _suspect(table, chain, packet, MAX_DEPTH)
+                if isinstance(fate, Drop):
+                    yield fate
+                elif not fate and base[1] == "drop":
+                    yield Drop(table, chain, "policy drop")
+
+
 def possible_drops(tables: Sequence[Table], hook: str, version: int) -> list[Drop]:
     """Return the base chains that see such packets, except those that are empty and accept."""
     return [
@@ -145,16 +164,11 @@ def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool
     """Return the drop, True if the packet may be accepted, or None if the chain returns."""
     may_have_returned = False
     for rule in table.chains.get(chain, ()):
-        text = _NO_EFFECT.sub("", rule).strip()
-        verdict = _VERDICT.search(text)
-        printed = text[: verdict.start()] if verdict else text
-        implied = (condition for words, condition in _IMPLIED.items() if words in text)
-        matches = _matches(" ".join((printed.strip(), *implied)), packet)
+        text, matches, action, target = _read(rule, packet)
         if matches is False:
             continue
         if _is_opaque(text, packet) or not depth:
             return True
-        action, _, target = verdict[1].partition(" ") if verdict else ("", "", "")
         result = _follow(table, target, packet, depth - 1) if target else None
         if action in ("accept", "queue") or result is True:
             return True
@@ -166,6 +180,35 @@ def _follow(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool
             return None
         may_have_returned |= action in ("return", "goto")
     return None
+
+
+def _suspect(table: Table, chain: str, packet: Packet, depth: int) -> Drop | bool:
+    """Return a rule that may take the packet, or else whether the chain certainly accepts it."""
+    may_have_returned = False
+    for rule in table.chains.get(chain, ()):
+        text, matches, action, target = _read(rule, packet)
+        if matches is False or _REVERSE_PATH.search(text):
+            continue
+        takes = action in ("drop", "reject") or (not action and _DIVERTS.search(text))
+        if takes or _is_opaque(text, packet) or not depth:
+            return Drop(table, chain, rule)
+        fate = _suspect(table, target, packet, depth - 1) if target else action == "accept"
+        if isinstance(fate, Drop):
+            return fate
+        if matches and (fate or action in ("return", "goto")):
+            return fate and not may_have_returned
+        may_have_returned |= action in ("return", "goto") and not fate
+    return False
+
+
+def _read(rule: str, packet: Packet) -> tuple[str, bool | None, str, str]:
+    """Return the rule's effective text, whether it matches, its verdict, and a jump's target."""
+    text = _NO_EFFECT.sub("", rule).strip()
+    verdict = _VERDICT.search(text)
+    printed = text[: verdict.start()] if verdict else text
+    implied = (condition for words, condition in _IMPLIED.items() if words in text)
+    action, _, target = verdict[1].partition(" ") if verdict else ("", "", "")
+    return text, _matches(" ".join((printed.strip(), *implied)), packet), action, target
 
 
 def _is_opaque(text: str, packet: Packet) -> bool:
@@ -200,6 +243,12 @@ def _holds(condition: re.Match[str], packet: Packet) -> bool | None:
         result = _has_interface(values, outgoing or packet.interface, packet.not_interfaces)
     elif key == "ip saddr":
         result = _has_address(values, packet.source)
+    elif key.endswith("daddr"):
+        result = _has_address(values, packet.own_address)
+    elif key == "fib daddr type":
+        result = "local" in values if packet.own_address else None
+    elif key == "rt type":  # No packet of keel has an IPv6 routing header.
+        return False
     elif key == "ct status" and packet.state != "new":
         result = None
     else:
@@ -220,9 +269,9 @@ def _has_port(values: Sequence[str], port: int | None) -> bool | None:
     return any(int(ends[1]) <= port <= int(ends[2] or ends[1]) for ends in ranges if ends)
 
 
-def _has_address(values: Sequence[str], address: IPv4Address | None) -> bool | None:
+def _has_address(values: Sequence[str], address: IPv4Address | IPv6Address | None) -> bool | None:
     try:
-        networks = [IPv4Network(value) for value in values]
+        networks = [ip_network(value) for value in values]
     except ValueError:  # A named set, a range or a mask.
         return None
     return None if address is None else any(address in network for network in networks)

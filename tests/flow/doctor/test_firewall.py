@@ -1,10 +1,14 @@
 """The firewall check counts real packets. The scenario `traffic_relayed` has real firewalls."""
 
+from ipaddress import ip_interface
+
 import pytest
 
 from keel.mesh.membership.records import CALL_BACK
 from keel.mesh.reach import relay_addresses
+from keel.ports.links import Link
 from tests.flow.arranged import given
+from tests.flow.commands import typed
 from tests.flow.doctor.doctor_kit import codes, detail, diagnosis, first, healthy
 from tests.flow.held import codes as warning_codes
 from tests.flow.network.test_ipv4 import configure
@@ -27,8 +31,66 @@ def result(world, check="firewall"):
 
 
 def test_the_result_is_ok_when_all_packets_have_passed(world):
-    world.net.nodes["a"].machine.firewall += ruleset(OPAQUE)
+    world.net.nodes["a"].machine.firewall += ruleset(OPAQUE, "udp dport 51820 accept")
     assert (result(world), codes(world)) == ("ok", [])
+    assert "judge" not in typed(world, "a", "mesh doctor")[1]
+
+
+def forwarding(rule, table="ip home", chain="prerouting"):
+    text = ruleset(rule, table=table, hook="prerouting", chain=chain)
+    return text.replace("type filter", "type nat").replace("policy drop", "policy accept")
+
+
+@pytest.mark.parametrize(
+    ("table", "chain", "command"),
+    [
+        ("ip home", "pre", "nft insert rule ip home pre udp dport 51820 accept"),
+        ("ip nat", "PREROUTING", "iptables -t nat -I PREROUTING -p udp --dport 51820 -j ACCEPT"),
+    ],
+)
+def test_the_last_line_names_a_chain_that_forwards_all_udp_ports(world, table, chain, command):
+    rule = "meta l4proto udp dnat to 10.8.0.9"
+    world.net.nodes["a"].machine.firewall += forwarding(rule, table, chain)
+    assert (result(world), codes(world)) == ("unknown", [])
+    verdict, *_, last = typed(world, "a", "mesh doctor")[1].splitlines()
+    assert verdict.startswith("Found no problem in the checks that keel could judge.")
+    assert last.startswith(f"Could not judge 1 check: firewall. The nftables chain {table} {chain}")
+    assert f"({rule})" in last
+    assert f"`{command}`" in last
+
+
+def test_the_chain_is_named_on_an_inviter_without_other_members(fresh):
+    fresh.node("a").machine.firewall += forwarding("udp dport 1-65535 dnat to 10.8.0.9")
+    assert typed(fresh, "a", "mesh create")[0] == 0
+    assert "chain ip home prerouting" in typed(fresh, "a", "mesh doctor")[1].splitlines()[-1]
+
+
+def test_a_blocklist_is_named_although_the_relayed_packets_pass(world):
+    world.net.cut("a", "c")
+    world.find_paths(seconds=40)
+    rules = ruleset("ip saddr @bad drop", table="inet blocklist")
+    world.net.nodes["a"].machine.firewall += rules.replace("policy drop", "policy accept")
+    (check,) = (one for one in diagnosis(world)["checks"] if one["name"] == "firewall")
+    assert check["result"] == "unknown"
+    assert "inet blocklist input (ip saddr @bad drop)" in check["doubt"]
+
+
+@pytest.mark.parametrize(("interface", "wanted"), [("wan0", "unknown"), ("lan0", "ok")])
+def test_a_rule_for_an_interface_counts_only_if_peers_arrive_there(world, interface, wanted):
+    node = world.net.nodes["a"]
+    for name, address in (("wan0", node.machine.hosts[0].host), ("lan0", "10.8.0.1")):
+        addresses = (ip_interface(address),)
+        link = Link(name=name, kind="", up=True, mtu=1500, addresses=addresses, routes=())
+        node.links.links[name] = link
+    node.machine.firewall += forwarding(f'iifname "{interface}" dnat to 10.8.0.9')
+    assert result(world) == wanted
+
+
+def test_the_last_line_counts_all_unknown_checks(world):
+    for name in "bc":
+        world.net.cut("a", name)
+    last = typed(world, "a", "mesh doctor")[1].splitlines()[-1]
+    assert last == "Could not judge 3 checks: firewall, packet-size, nat."
 
 
 def test_a_connection_that_has_passed_overrules_the_rules(world):

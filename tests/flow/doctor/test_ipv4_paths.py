@@ -19,6 +19,7 @@ SHARED = IPv4Network("100.77.0.0/16")
 TAILSCALE = """table ip filter {
 \tchain INPUT {
 \t\ttype filter hook input priority filter; policy accept;
+\t\tudp dport 51820 accept
 \t\t%s
 \t\tcounter jump ts-input
 \t}

@@ -36,7 +36,7 @@ def assert_one_story(world, name):
     found = collect_status(host)
     problems = {one["code"] for one in diagnosis.document["findings"] if not one["is_advice"]}
     is_well = found.verdict.health is Health.OK
-    assert diagnosis.text.startswith("Found no problem.") == is_well == (not problems)
+    assert diagnosis.text.startswith("Found no problem") == is_well == (not problems)
     for problem in (*found.warnings, *found.problems_elsewhere):
         assert problems & (SILENCE if problem.code in SILENCE else {problem.code}), problem
     advised = {one["code"] for one in diagnosis.document["advice"]}
