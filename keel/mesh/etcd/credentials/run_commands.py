@@ -122,7 +122,7 @@ def _next_due(host: Host) -> str | None:
 def _start(host: Host, name: str) -> None:
     digest = programs.digest(host, programs.pending_commands(host)[name])
     now = host.clock.monotonic()
-    host.units.stop(f"{unit_of(name)}.service")  # A killed pass may have left the last run.
+    _unload(host, name)  # A killed pass may have left the last run.
     turn = replace(turns.load(host), stage=Stage.RUNNING, since=now, program=name, digest=digest)
     turns.save(host, replace(turn, busy_until=now + COMMAND_SECONDS + SETTLE_SECONDS))
     argv = launcher.background_line(
@@ -140,8 +140,7 @@ def _collect(host: Host) -> bool:
     if turn.stage is not Stage.RUNNING:
         return True
     name, now = turn.program, host.clock.monotonic()
-    service = f"{unit_of(name)}.service"
-    unit = host.units.state(service)
+    unit = host.units.state(f"{unit_of(name)}.service")
     if unit.comes_up or unit.active not in ("active", "failed", "inactive"):
         return False
     failed = dict(turn.failures)
@@ -155,5 +154,12 @@ def _collect(host: Host) -> bool:
         failed[name] = Failure(first=first, last=now, why=why)
     ended = replace(turn, stage=Stage.IDLE, since=now, busy_until=now + SETTLE_SECONDS)
     turns.save(host, replace(ended, failures=failed))
-    host.units.stop(service)
+    _unload(host, name)
     return True
+
+
+def _unload(host: Host, name: str) -> None:
+    """systemd keeps the unit until it is stopped, and refuses to stop a unit that it lacks."""
+    service = f"{unit_of(name)}.service"
+    if host.units.state(service).active != "inactive":
+        host.units.stop(service)
