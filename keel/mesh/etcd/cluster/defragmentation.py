@@ -197,7 +197,8 @@ def defragment_own(host: Host, node: Node, own: EtcdStatus | None) -> StepResult
     if waiting is not None:
         return waits(waiting)
     freed = own.db_size_bytes - own.db_used_bytes
-    return done(f"defragmented this member's database, which freed {freed >> 20} MB")
+    # The next round releases the old file (keel.mesh.etcd.local.database_link).
+    return done(f"defragmented this member's database, which freed {freed >> 20} MB", is_open=True)
 
 
 def _is_fragmented(status: EtcdStatus) -> bool:

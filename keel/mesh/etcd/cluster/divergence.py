@@ -66,7 +66,7 @@ from keel.types import LOCALHOST, EtcdClusterId
 from keel.unit_names import ETCD_UNIT
 
 TERMS_SECONDS = 120.0
-REST_SECONDS = 600.0  # The pause after a comparison of the logs that has found no difference.
+REST_SECONDS = 600.0  # The pause after a comparison of the logs that has decided nothing.
 START_SECONDS = 30.0  # An ordinary start is not compared.
 
 Verdicts = Mapping[IPv6Address, Verdict]
@@ -138,6 +138,7 @@ def _release(host: Host) -> None:
     held_copy.remove_partial(host)
     database_link.renew(host)
     host.files.remove(host.paths.held_witness)
+    host.files.remove(host.paths.logs_compared)  # The next copy is compared without a pause.
 
 
 def _compare_held(state: State, local: LocalStatus, held: Witness) -> StepResult:

@@ -326,6 +326,10 @@ def test_a_database_from_before_a_defragmentation_is_dropped_after_its_compariso
     healthy.tend("a")
     (link,) = links(healthy)
     assert link.samefile(paths.etcd_database)
+    paths.etcd_database.unlink()
+    healthy.etcd.write_logs()
+    healthy.tend("a")
+    assert leftovers(healthy) == []
     assert (codes(healthy, "a"), snapshots.stored(healthy.host("a"))) == ([], before)
 
 
