@@ -1,4 +1,4 @@
-"""etcd's gRPC proxy runs on three members, and keel restarts it after each change of its files.
+"""HAProxy passes clients to etcd on three members, and keel restarts it when its files change.
 
 A client of the three proxies is served throughout a renewal on all members and a whole rotation.
 One proxy takes 35 s to start. Two more programs have no --run command, and keep their first roots.
@@ -13,13 +13,14 @@ from functools import partial
 from itertools import pairwise
 
 from netns.machines.lab import Lab
-from netns.machines.process import PATIENCE_SECONDS
+from netns.machines.process import PATIENCE_SECONDS, SHORT_PATIENCE_SECONDS
 from netns.network.topology import Name, names
 from netns.scenario import Report
 from netns.steps import etcdcluster, hints
 
 NAME = "program_restarts"
 LINK = "5ms,0ms,0%"
+IMAGE = "database"
 JOINED = True
 
 A, B, C = EVERYONE = names(3)
@@ -28,11 +29,21 @@ RESTART = "systemctl try-restart proxy"
 START_SECONDS = {A: 35, B: 3, C: 3}
 PORT = 23790
 TLS = "--cacert={0}/ca.pem --cert={0}/cert.pem --key={0}/key.pem"
-PROXY = f"""\
+PROXY = """\
 [Service]
-ExecStartPre=/bin/sleep {{seconds}}
-ExecStart=/usr/bin/etcd grpc-proxy start --endpoints=https://[::1]:2379 --listen-addr=[::]:{PORT} \
---data-dir=/run/proxy {TLS.format("/etc/keel/credentials/proxy")}
+WorkingDirectory=/etc/keel/credentials/proxy
+RuntimeDirectory=proxy
+ExecStartPre=/bin/sleep {seconds}
+ExecStartPre=/bin/sh -c 'cat cert.pem key.pem >/run/proxy/client.pem'
+ExecStart=/usr/sbin/haproxy -db -f /etc/proxy.cfg
+"""
+CONFIG = f"""\
+listen etcd
+  bind :::{PORT}
+  timeout connect 5s
+  timeout client 1m
+  timeout server 1m
+  server local ::1:2379 ssl alpn h2 ca-file ca.pem crt /run/proxy/client.pem
 """
 CLIENT = """\
 while sleep 0.5; do
@@ -65,6 +76,8 @@ def run(lab: Lab, report: Report) -> None:
     try_commands(lab, report)
     proxies = ",".join(f"http://{name}.keel:{PORT}" for name in EVERYONE)
     serve(lab, C, "client", "sh", "-c", CLIENT, "client", proxies)
+    has_served = partial(lab.exec, C, ["test", "-s", "/run/served"], check=False)
+    lab.wait(lambda: has_served().returncode == 0, SHORT_PATIENCE_SECONDS, "the first write")
     begun = time.time()
     renew_everywhere(lab)
     rotate(lab, report)
@@ -82,6 +95,7 @@ def start_programs(lab: Lab) -> None:
         lab.put(
             name, "/etc/systemd/system/proxy.service", PROXY.format(seconds=START_SECONDS[name])
         )
+        lab.put(name, "/etc/proxy.cfg", CONFIG)
         lab.exec(name, ["systemctl", "start", "proxy"])
     for name, argv in {B: ("sh", "-c", WITH_GO), C: ("python3", "-c", WITH_OPENSSL)}.items():
         lab.exec(name, [*CREDENTIALS, "stale", "--owner", "root"])
