@@ -106,8 +106,6 @@ def new_root(lab: Lab, report: Report, programs: Programs) -> None:
     with without_restart(report, [vault]):
         phase = etcdcluster.rotate(lab, A, "drop-old", "--follow")["phase"]
         report.expect(phase == "idle", "etcd trusts only the new root")
-        for _ in range(2):  # Finish the restarts. One pass runs at most three commands.
-            lab.exec(A, etcdcluster.TEND)
         expect_working(report, programs, "new-root")
 
 

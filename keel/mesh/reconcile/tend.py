@@ -312,7 +312,7 @@ def _is_open(host: Host, node: Node) -> bool:
         return (
             bootstrap.is_under_way(host, removed)
             or enrol.retries_fast(State(host, node))
-            or run_commands.is_under_way(host)
+            or (not node.is_removed and run_commands.is_under_way(host))
         )
     except KeelError:
         return False  # The steps report the same error, and fast retries would not fix it.

@@ -141,33 +141,42 @@ def provide(
 def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
     """Store the command of an installed program, and run it in this member's next turn."""
     with store.between_passes(host):
-        note = files.load_credential(host, name)
-        if note is None or note.revoked or note.owner is None or note.certificate is None:
-            raise Refused(
-                "credential-not-installed",
-                f"keel has installed no certificate for {name} on this node",
-                f"run `keel mesh etcd credentials {name} --owner USER` first",
-            )
+        _require_installed(host, name)
         host.begin((True, "run", name, f"run `{run}` now, and after each renewal"))
         _store_command(host, name, run)
         credentials.mark_in_use(host, name, NO_FILES)
     host.units.start(FAST_TIMER, block=False)  # The passes continue after a Ctrl-C.
+    said = None
     while True:
         with store.between_passes(host):
+            _require_installed(host, name)
             waiting = run_commands.advance(host, node)
             if failure := run_commands.failures(host).get(name):
                 raise failure
             if name not in credentials.pending_commands(host):
                 return _local_row(host, node, name)
         if waiting is not None:
-            host.console.waiting(f"Running the command in turn, waiting for {waiting.waiting_for}")
+            if waiting != said:
+                host.console.say(f"Waiting for {waiting.waiting_for}: {waiting.why}")
+            said = waiting
+            host.console.waiting("Trying the command")
         host.clock.sleep(TRY_PAUSE_SECONDS)
+
+
+def _require_installed(host: Host, name: str) -> None:
+    note = files.load_credential(host, name)
+    if note is None or note.revoked or note.owner is None or note.certificate is None:
+        raise Refused(
+            "credential-not-installed",
+            f"keel has installed no certificate for {name} on this node",
+            f"run `keel mesh etcd credentials {name} --owner USER` first",
+        )
 
 
 def _store_command(host: Host, name: str, run: str) -> None:
     directory = credentials.make_directory(host, name)
     host.files.write(directory / credentials.COMMAND, os.fsencode(run), mode=credentials.MODE)
-    run_commands.forget_failure(host, name)
+    run_commands.forget(host, name)
 
 
 def export(host: Host, node: Node, name: str, to: Path, enrol: Enrol = None) -> ListedProgram:

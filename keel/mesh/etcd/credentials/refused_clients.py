@@ -40,7 +40,8 @@ of those two packages prove nothing."""
 BAD_CERTIFICATE = re.compile("(?<!didn't provide a )certificate|bad record MAC")
 """A port scan shows no certificate. A client with OpenSSL that distrusts etcd causes a bad MAC."""
 RECENT = timedelta(minutes=3)  # gRPC's clients retry every two minutes at the longest.
-LASTING = timedelta(minutes=1)  # A mistyped command, or a program that restarts, takes less time.
+LASTING = timedelta(minutes=1)  # A program that restarts takes less time.
+MIN_REFUSALS = 4  # more than a few mistyped commands
 
 
 class RefusedClient(Struct, frozen=True, kw_only=True):
@@ -89,13 +90,14 @@ def ongoing(host: Host, etcd: UnitState) -> tuple[RefusedClient, ...]:
         return ()
     now = host.clock.now()
     run = (f"_SYSTEMD_UNIT={ETCD_UNIT}", f"_SYSTEMD_INVOCATION_ID={etcd.invocation_id}")
-    found = _refusals(host, *run, since=now - 2 * RECENT) or ()
+    found = _refusals(host, *run, since=now - 4 * RECENT) or ()
     refusals = [one for one in found if BAD_CERTIFICATE.search(one.error)]
     first = {one.address: one.last for one in refusals}
     return tuple(
         client
         for client in _by_address(refusals)
         if now - client.last < RECENT
+        and client.count >= MIN_REFUSALS
         and (client.last - first[client.address] >= LASTING or len(found) == MAX_LINES)
     )
 

@@ -10,7 +10,7 @@ Invariants:
 * A failed command is repeated after RETRY_SECONDS, however often passes run.
 """
 
-from keel.errors import KeelError, Refused
+from keel.errors import DeadlinePassed, KeelError, Refused
 from keel.mesh.etcd.credentials import programs, turns
 from keel.mesh.etcd.credentials.turns import COMMAND_SECONDS, SETTLE_SECONDS, Failure, Stage
 from keel.mesh.etcdstate.state import State
@@ -72,6 +72,8 @@ def advance(host: Host, node: Node) -> Waiting | None:
         if waiting := turns.request(host, node, name):
             return waiting
         _start(host, name)
+    if not is_under_way(host):  # The last command could not be started.
+        return None
     name = turns.load(host).program
     why = f"the --run command is still running. See `journalctl -u {unit_of(name)}`"
     return Waiting(what=f"the renewal of {name}", waiting_for="the command's end", why=why)
@@ -92,7 +94,13 @@ def failures(host: Host) -> dict[str, Refused]:
     }
 
 
-def forget_failure(host: Host, name: str) -> None:
+def forget(host: Host, name: str) -> None:
+    """End the program's earlier command, so that its result does not count for a new command."""
+    _unload(host, name)
+    _forget_failure(host, name)
+
+
+def _forget_failure(host: Host, name: str) -> None:
     turn = turns.load(host)
     if name in turn.failures:
         others = {other: one for other, one in turn.failures.items() if other != name}
@@ -107,7 +115,7 @@ def _next_due(host: Host) -> str | None:
     """A program without a command needs no turn. A command that has never failed goes first."""
     pending = programs.pending_commands(host)
     for name in turns.load(host).failures.keys() - pending.keys():
-        forget_failure(host, name)
+        _forget_failure(host, name)
     failed_at = {name: failure.last for name, failure in turns.load(host).failures.items()}
     now = host.clock.monotonic()
     due = []
@@ -131,7 +139,14 @@ def _start(host: Host, name: str) -> None:
         description=f"Command after new etcd credentials for {name}",
         seconds=COMMAND_SECONDS,
     )
-    host.proc.run(argv)
+    try:  # An error of `run` would quote the command, which may be secret.
+        result = host.proc.run(argv, check=False)
+    except DeadlinePassed:
+        _end(host, "could not be started, because systemd did not respond")
+        return
+    if result.returncode:
+        said = " ".join(result.stderr.decode(errors="replace").split())
+        _end(host, f"could not be started: {said}")
 
 
 def _collect(host: Host) -> bool:
@@ -139,23 +154,29 @@ def _collect(host: Host) -> bool:
     turn = turns.load(host)
     if turn.stage is not Stage.RUNNING:
         return True
-    name, now = turn.program, host.clock.monotonic()
-    unit = host.units.state(f"{unit_of(name)}.service")
+    unit = host.units.state(f"{unit_of(turn.program)}.service")
     if unit.comes_up or unit.active not in ("active", "failed", "inactive"):
         return False
-    failed = dict(turn.failures)
+    failure = None
     if unit.active == "active":
-        programs.mark_in_use(host, name, turn.digest)
-        failed.pop(name, None)
+        programs.mark_in_use(host, turn.program, turn.digest)
+        _forget_failure(host, turn.program)
     elif unit.active == "failed":
-        is_late = now - turn.since >= COMMAND_SECONDS
-        why = f"timed out after {COMMAND_SECONDS / 60:.0f} minutes" if is_late else "has failed"
+        is_late = host.clock.monotonic() - turn.since >= COMMAND_SECONDS
+        failure = f"timed out after {COMMAND_SECONDS / 60:.0f} minutes" if is_late else "has failed"
+    _end(host, failure)
+    return True
+
+
+def _end(host: Host, failure: str | None) -> None:
+    turn, now = turns.load(host), host.clock.monotonic()
+    name, failed = turn.program, dict(turn.failures)
+    if failure:
         first = failed[name].first if name in failed else now
-        failed[name] = Failure(first=first, last=now, why=why)
+        failed[name] = Failure(first=first, last=now, why=failure)
     ended = replace(turn, stage=Stage.IDLE, since=now, busy_until=now + SETTLE_SECONDS)
     turns.save(host, replace(ended, failures=failed))
     _unload(host, name)
-    return True
 
 
 def _unload(host: Host, name: str) -> None:

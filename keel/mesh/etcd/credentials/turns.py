@@ -122,7 +122,8 @@ def request(host: Host, node: Node, name: str) -> Waiting | None:
     """Return None if the caller may start the program's command now. Needs the tend's lock."""
     before, now = load(host), host.clock.monotonic()
     # After a pause in the requests, a silent member may have returned unseen.
-    was_silent = before.silent_since if before.is_recent(now) else {}
+    has_paused = before.stage is Stage.IDLE and not before.is_recent(now)
+    was_silent = {} if has_paused else before.silent_since
     turn = replace(before, stage=Stage.ASKING, since=now)
     save(host, turn)
     members = [member for member in store.others(node) if member.speaks(COMMANDS)]

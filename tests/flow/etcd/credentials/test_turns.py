@@ -20,6 +20,7 @@ from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.outcome import Result
+from keel.ports import Completed
 from keel.unit_names import FAST_TIMER
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -157,6 +158,46 @@ def test_a_program_that_is_revoked_during_its_command_ends_the_turn(world):
     assert files.load_credentials(world.host("b")) == {}
 
 
+def test_a_command_that_cannot_be_started_stays_secret_and_ends_the_turn(world):
+    provide(world, "b", run="curl -u admin:SECRET api")
+    no_bus = Completed(returncode=1, stdout=b"", stderr=b"Failed to connect to bus\n")
+    world.net.nodes["b"].proc.answers[BACKGROUND] = no_bus
+    make_due(world, "b")
+    world.tend("b")
+    shown = typed(world, "b", "mesh status --long")[1]
+    assert ("not be started: Failed to connect" in shown, "SECRET" in shown) == (True, False)
+    assert not run_commands.is_under_way(world.host("b"))
+
+
+def test_a_new_command_replaces_one_that_hangs(world):
+    starts = provide(world, "b", seconds=10**6)
+    make_due(world, "b")
+    world.tend("b")
+    world.net.nodes["b"].units.background_seconds = 0
+    assert typed(world, "b", "mesh etcd credentials api --run corrected")[0] == Exit.DONE
+    assert starts[1][0] - starts[0][0] < turns.COMMAND_SECONDS
+
+
+def test_slow_passes_pass_over_a_dead_member_too(world):
+    starts = provide(world, "a")
+    world.net.nodes["c"].power_off()
+    make_due(world, "a")
+    for _ in range(2):
+        steps(world, "a", 5)
+        world.net.clock.sleep(2 * turns.REQUEST_SECONDS)
+    assert len(starts) == 1
+
+
+def test_a_member_that_is_removed_during_a_command_stops_its_fast_timer(world):
+    provide(world, "b", seconds=100)
+    make_due(world, "b")
+    world.tend("b")
+    world.host("b").paths.told_removed.write_text("a")
+    assert world.loaded("b").is_removed
+    world.tend("b")
+    assert not world.net.nodes["b"].units.unit(FAST_TIMER).active
+
+
 def test_certificates_of_one_date_are_renewed_at_different_times(world):
     provide(world)
     leaves = {name: files.load_credential(world.host(name), "api").leaf for name in "abc"}
@@ -248,7 +289,7 @@ def refuse(world, error, *seconds_ago, address="::1"):
     ],
 )
 def test_the_status_names_a_client_that_etcd_keeps_refusing(world, error):
-    refuse(world, error, 100, 220, address=world.loaded("c").address)
+    refuse(world, error, 100, 220, 340, 460, address=world.loaded("c").address)
     (warning,) = warned(world, "b")
     assert (warning["code"], "a client on c," in warning["text"]) == ("client-refused", True)
     assert error in warning["text"]
@@ -262,9 +303,10 @@ def test_the_status_names_a_client_that_etcd_keeps_refusing(world, error):
 @pytest.mark.parametrize(
     ("error", "seconds_ago"),
     [
-        ("tls: client didn't provide a certificate", (1, 100, 200)),
-        ("tls: first record does not look like a TLS handshake", (1, 100, 200)),
-        ("remote error: tls: bad certificate", (1, 2, 30)),
+        ("tls: client didn't provide a certificate", (1, 100, 200, 300)),
+        ("tls: first record does not look like a TLS handshake", (1, 100, 200, 300)),
+        ("remote error: tls: bad certificate", (1, 2, 3, 30)),
+        ("remote error: tls: bad certificate", (10, 200)),
     ],
 )
 def test_a_port_scan_or_a_single_mistake_is_no_warning(world, error, seconds_ago):
