@@ -29,7 +29,7 @@ from keel.mesh.invite.token import MAX_ENDPOINTS, EtcdHint, Token, encode_token
 from keel.mesh.lifecycle import create
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import ADMISSION, Admission
-from keel.mesh.node import catch_up, clock_check, removed, self_record, store, units
+from keel.mesh.node import catch_up, clock_check, clone_watch, removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.ports import Deadline, Host
@@ -95,6 +95,17 @@ def check_may_invite(host: Host, spec: Spec, *, count: int) -> None:
     invite_state.refuse_too_many(files.load_invites(host), host.clock.now(), count=count)
 
 
+def _refuse_cloned(host: Host, node: Node) -> None:
+    """The copy's next self record would cancel the invite (keel.mesh.reconcile.received)."""
+    if clone_watch.is_cloned(host, node):
+        raise Refused(
+            "invite-cloned",
+            "cannot invite: a second machine runs with this node's keys",
+            "run `keel mesh invite` on another member. Or shut down the copy, and wait five"
+            " minutes",
+        )
+
+
 def make_invite(
     host: Host,
     spec: Spec,
@@ -109,6 +120,8 @@ def make_invite(
     check_may_invite(host, spec, count=1)
     with commit_confirm.changing(host) as node:
         removed.refuse_removed(host, node)
+        if successor is None and member is None:  # A repair must not wait.
+            _refuse_cloned(host, node)
         state = invite_state.new_invite(
             files.load_invites(host),
             invite=InviteId(host.random.bytes(16).hex()),

@@ -10,6 +10,7 @@ import pytest
 
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
+from tests.flow.commands import document
 from tests.flow.etcd.cluster.member_replacement_kit import recover, refused, whole_again
 from tests.flow.growing import FOUNDERS, three_voters
 from tests.flow.held import codes, warned
@@ -61,6 +62,13 @@ def reboot(world, name):
     world.off(name, seconds=10.0)
     world.boot(name)
     world.settle()
+
+
+def test_a_copied_member_creates_no_invite_because_its_copy_would_cancel_that(world):
+    boot_copy(world, "b")
+    take_turns(world, "b", 1)
+    assert document(world, "b", "mesh invite")[1]["rule"] == "invite-cloned"
+    assert document(world, "a", "mesh invite")[0] == 0
 
 
 @pytest.mark.parametrize("name", ["b", "a"], ids=["a voter", "the signer"])
