@@ -135,7 +135,7 @@ def rotate(lab: Lab, report: Report) -> None:
     for step in ("start", "drop-old"):
         argv = ["keel", "mesh", "etcd", "rotate-ca", step, "--follow"]
         said = lab.exec(A, argv, timeout=3 * PATIENCE_SECONDS).stderr
-        report.expect("the command of proxy runs on a" in said, f"{step} names the slow command")
+        report.expect("proxy has its turn on a" in said, f"{step} names the slow command")
     report.note(f"the rotation took {time.monotonic() - begun:.0f} s")
 
 

@@ -55,7 +55,7 @@ def running(host: Host, node: Node) -> str | None:
     """Describe the command that has its turn now, or that has just failed."""
     answers = turns.ask(host, node, _programs(host, node)).items()
     failed = (f"{one.failed[0]} has failed on {at.display}" for at, one in answers if one.failed)
-    runs = (f"{one.running} runs on {at.display}" for at, one in answers if one.running)
+    runs = (f"{one.running} has its turn on {at.display}" for at, one in answers if one.running)
     return next((f"the command of {text}" for text in (*failed, *runs)), None)
 
 

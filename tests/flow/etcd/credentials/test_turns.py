@@ -265,7 +265,7 @@ def test_following_a_rotation_names_the_command_that_it_waits_for(world):
     world.timers(seconds=5.0)
     host, node = world.host("a"), world.loaded("a")
     line = progress.line(signer.fetch_status(host, node), restarts.running(host, node))
-    assert line == "Distributing new root: the command of api runs on a"
+    assert line == "Distributing new root: the command of api has its turn on a"
 
 
 def refuse(world, error, *seconds_ago, address="::1"):
