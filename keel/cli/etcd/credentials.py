@@ -32,6 +32,14 @@ from keel.unit_names import ETCD_UNIT
 ACTS = ("owner", "run", "out", "bundle", "revoke", "acknowledge")
 
 
+def _read_command(text: str) -> str:
+    try:
+        text.encode()
+    except UnicodeEncodeError as error:
+        raise UsageError("the COMMAND is not valid UTF-8, which systemd requires") from error
+    return text
+
+
 @changes(
     "keel mesh etcd credentials patroni --owner postgres",
     argument("name", "NAME", "a name of your choice for the program", nargs="?"),
@@ -44,6 +52,7 @@ ACTS = ("owner", "run", "out", "bundle", "revoke", "acknowledge")
         "--run",
         "COMMAND",
         "run this command as root after each renewal. Without --owner, also run it now",
+        type=_read_command,
     ),
     argument(
         "--out", "DIR", "write the files to a new directory, for use elsewhere", type=absolute

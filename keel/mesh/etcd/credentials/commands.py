@@ -159,7 +159,9 @@ def try_command(host: Host, node: Node, name: str, run: str) -> ListedProgram:
             if waiting != said:
                 host.console.say(f"Waiting for {waiting.waiting_for}: {waiting.why}")
             said = waiting
-            host.console.waiting("Trying the command")
+            host.console.waiting(
+                "Waiting for the result. After Ctrl-C, keel runs the command anyway"
+            )
         host.clock.sleep(TRY_PAUSE_SECONDS)
 
 

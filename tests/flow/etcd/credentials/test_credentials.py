@@ -494,6 +494,7 @@ def test_invalid_options_are_refused_with_the_reason(world):
     for line, expected in {
         "--revoke": "the NAME of the program is missing",
         "patroni --owner postgres --revoke": "use only one of",
+        "patroni --owner postgres --run \udcff": "not valid UTF-8",
         "patroni --revoke --run true": "use --run with --owner",
         "patroni --revoke --passphrase-file words": "can only be used with --bundle",
         "Patroni! --owner postgres": "a name must have 1 to 63",
