@@ -59,6 +59,7 @@ def test_the_programs_of_a_silent_member_are_named_with_a_doubt(world):
     assert states(world, "a") == {"copies": "valid", "patroni": "unknown"}
 
 
+@pytest.mark.lives
 def test_every_member_lists_the_certificate_as_ended_until_the_hint_is_typed(world):
     for _ in range(2):  # A repeated command continues, and repeats the hint.
         assert HINT in typed(world, "a", f"{REPLACE} --confirm a")[2]
