@@ -64,7 +64,8 @@ TEND = {
     "the cluster record must carry the envelope of the signer's statement": "holder",
     "the newest snapshot's note has its cluster, and whether it is readable": "snapshot-note",
     "twice, the newest snapshot must be from this mesh": "snapshot-note cluster.json " * 2,
-    "the name of the link to the database has the cluster's attempt": "cluster.json",
+    "the link to the database, which is checked and renewed, has the attempt": "cluster.json " * 2,
+    "a program's command that this pass has begun needs the fast timer": "program-turn.json",
     "the installed quota determines the wanted drop-in": "50-keel.conf",
 }
 STATUS = {

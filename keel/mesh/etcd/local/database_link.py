@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from keel.errors import DiskTrouble
-from keel.mesh.etcdstate import Stage, files
+from keel.mesh.etcdstate import Cluster, Stage, files
 from keel.ports import Host
 
 PREFIX = "linked-db."
@@ -30,17 +30,16 @@ def create(host: Host) -> None:
 
 def replaced(host: Host) -> Path | None:
     """Return the link if etcd has replaced the database since."""
-    link, database = _path(host), host.paths.etcd_database
-    if not (host.files.exists(link) and host.files.exists(database)):
-        return None
-    return None if host.snapshots.is_same_file(link, database) else link
+    link = _path(host, files.load_cluster(host))
+    return link if _is_replaced(host, link) else None
 
 
 def renew(host: Host) -> None:
     """Drop the links to earlier databases, and link the present one."""
-    link, database = _path(host), host.paths.etcd_database
-    is_due = files.load_cluster(host).stage is Stage.FORMED and host.files.exists(database)
-    kept = link.name if is_due and not replaced(host) else None
+    cluster, database = files.load_cluster(host), host.paths.etcd_database
+    link = _path(host, cluster)
+    is_due = cluster.stage is Stage.FORMED and host.files.exists(database)
+    kept = link.name if is_due and not _is_replaced(host, link) else None
     for name in host.files.names(link.parent):
         if name.startswith(PREFIX) and name != kept:
             host.files.remove(link.with_name(name))
@@ -49,6 +48,11 @@ def renew(host: Host) -> None:
             host.snapshots.link(database, link)
 
 
-def _path(host: Host) -> Path:
-    cluster = files.load_cluster(host)
+def _is_replaced(host: Host, link: Path) -> bool:
+    database = host.paths.etcd_database
+    both_exist = host.files.exists(link) and host.files.exists(database)
+    return both_exist and not host.snapshots.is_same_file(link, database)
+
+
+def _path(host: Host, cluster: Cluster) -> Path:
     return host.paths.etcd_data.with_name(f"{PREFIX}{cluster.formation}-{cluster.attempt}")
