@@ -94,3 +94,23 @@ def test_a_voter_that_stops_asking_loses_its_turn():
     queue = queued(queued([turn(1, 0)], turn(2, 1)), turn(2, TURN_SECONDS - 1))
     assert queue == (turn(1, 0), turn(2, TURN_SECONDS - 1))
     assert queued(queue, turn(2, TURN_SECONDS)) == (turn(2, TURN_SECONDS),)
+
+
+def earlier_for_voter_3(*, asked_end, later=()):
+    """Voter 2 is silent. It has asked voter 1, but not the witness before voter 3 did."""
+    first = Gap(member_id=1, end=50, commit=COMMIT)
+    witness = LogReport(commit=COMMIT, voters=(0, 1, 2, 3), earlier=(first,), later=later)
+    asked = LogReport(member_id=1, end=asked_end, earlier=(Gap(member_id=2, end=40, commit=30),))
+    return find_earlier(AskLogEnd(member_id=3, end=50), witness, {1: asked})
+
+
+def test_a_voter_counts_that_has_reached_only_another_member():
+    assert earlier_for_voter_3(asked_end=50) == {1, 2}
+
+
+def test_it_does_not_count_once_that_member_has_the_entries():
+    assert not earlier_for_voter_3(asked_end=COMMIT)
+
+
+def test_the_order_of_the_witness_comes_before_that_of_another_member():
+    assert not earlier_for_voter_3(asked_end=50, later=(2,))

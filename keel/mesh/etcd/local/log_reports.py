@@ -17,7 +17,6 @@ Invariants:
 import threading
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from itertools import takewhile
 
 from msgspec import Struct
 
@@ -51,7 +50,7 @@ _QUEUE_LOCK = threading.Lock()  # The channel serves each request in a thread.
 
 
 class Queue(Struct, frozen=True, kw_only=True):
-    """The voters that have asked this node while they lacked entries, the earliest first."""
+    """The voters that have asked this node, the earliest first."""
 
     turns: tuple[Turn, ...] = ()
 
@@ -62,7 +61,7 @@ def refuse_out_of_turn(
     """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
     asked = [member for member in responding if member.speaks(LOG_END)]
     responding = {**dict.fromkeys(hanging), **responding}
-    if all(one and one.commit <= data.applied for one in responding.values()):
+    if all(one and one.leader and one.commit <= data.applied for one in responding.values()):
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end, end_term=data.end_term)
     reports = _collect(host, _ask_members(host, own, asked), responding)
@@ -75,9 +74,24 @@ def refuse_out_of_turn(
     if not newest.voters:
         newest = _in_place_of_queue(host, witness, reports)
     by_id = {report.member_id: report for report in reports.values()}
+    by_id[own.member_id] = _own_report(host, own)
     if earlier := start_order.find_earlier(own, newest, by_id):
         names = list_names(one for one in reports if reports[one].member_id in earlier)
         raise _out_of_turn(witness.display, names or "another voter")
+
+
+def _own_report(host: Host, own: AskLogEnd) -> LogReport:
+    turns = start_order.current(_load_queue(host), host.clock.monotonic())
+    return LogReport(
+        member_id=own.member_id,
+        end=own.end,
+        end_term=own.end_term,
+        earlier=tuple(turn.gap for turn in turns),
+    )
+
+
+def _load_queue(host: Host) -> tuple[Turn, ...]:
+    return (store.load_optional(host, Queue, host.paths.start_queue) or Queue()).turns
 
 
 def _out_of_turn(witness: str, earlier: str) -> Refused:
@@ -153,24 +167,27 @@ def _in_place_of_queue(
     if behind:
         with suppress(EtcdError):
             newest = replace(newest, voters=_voters(host.etcd_at(witness.address)))
-    return replace(newest, earlier=tuple(gap for one, gap in behind.items() if one.address < me))
+    return replace(
+        newest,
+        earlier=tuple(gap for one, gap in behind.items() if one.address < me),
+        later=tuple(gap.member_id for one, gap in behind.items() if one.address > me),
+    )
 
 
 def answer(request: Request) -> LogReport:
-    """Report this node's log, and queue the sender if it lacks a committed entry."""
+    """Report this node's log, and queue the sender."""
     host, asked = request.host, request.body
     report = _report_own(host, request)
     end = start_order.useful_end(asked.end, asked.end_term, report)
-    if end >= report.commit:
-        return report
-    gap = Gap(member_id=asked.member_id, end=end, commit=report.commit)
+    gap = Gap(member_id=asked.member_id, end=end, commit=report.commit, end_term=asked.end_term)
     with _QUEUE_LOCK:
-        stored = store.load_optional(host, Queue, host.paths.start_queue) or Queue()
         new = Turn(gap=gap, asked_at=host.clock.monotonic())
-        turns = start_order.queued(stored.turns, new)[-MAX_QUEUED:]
+        turns = start_order.queued(_load_queue(host), new)[-MAX_QUEUED:]
         store.save_optional(host, host.paths.start_queue, Queue(turns=turns))
-    gaps = (turn.gap for turn in turns)
-    return replace(report, earlier=tuple(takewhile(lambda one: one != gap, gaps)))
+    gaps = tuple(turn.gap for turn in turns)
+    place = gaps.index(gap)
+    later = tuple(one.member_id for one in gaps[place + 1 :])
+    return replace(report, earlier=gaps[:place], later=later)
 
 
 def _report_own(host: Host, request: Request) -> LogReport:

@@ -7,8 +7,9 @@ entry, and only such a member can be elected. The waiting voters start when the 
 up. keel.mesh.etcd.local.log_reports collects the facts.
 
 Invariants:
-* A voter waits only if a majority of the voters lack one and the same committed entry, or have
-  lacked it after its commit. That never happens while every disk keeps what it has acknowledged.
+* Except for O3, a voter waits only if a majority of the voters lack one and the same committed
+  entry, or have lacked it after its commit. That never happens while every disk keeps what it has
+  acknowledged.
 * (O2) A log whose last term is older than a committed entry lacks that entry, however long it is. A
   deposed leader has such a log.
 * The rule compares no times, so the age of a snapshot does not matter.
@@ -17,10 +18,12 @@ Invariants:
 * (O1) The witness decides the order: a voter waits for those that have asked the witness earlier.
   So two voters that boot together agree, even if they cannot reach each other.
 * A voter that already runs counts as earlier, because it may have started without the witness.
+* (O3) So does a voter that has asked another member, but not the witness. Its log may have grown
+  since then. So this counts only for entries that the member which it has asked lacks too.
 * A voter that neither runs nor asks again loses its turn. So its death keeps no other voter down.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
@@ -34,18 +37,19 @@ LogIndex = int
 
 
 class Gap(Struct, frozen=True, kw_only=True):
-    """A voter's log ended at `end`, although the entries up to `commit` were committed."""
+    """A voter's log ended at `end` when the entries up to `commit` were committed."""
 
     member_id: EtcdMemberId
     end: LogIndex
     commit: LogIndex
+    end_term: int | None = None
 
 
 class Turn(Struct, frozen=True, kw_only=True):
-    """An entry of the witness's queue."""
+    """An entry of a member's queue."""
 
     gap: Gap
-    asked_at: float  # by the witness's monotonic clock
+    asked_at: float  # by that member's monotonic clock
 
 
 class AskLogEnd(Struct, frozen=True, kw_only=True):
@@ -73,15 +77,19 @@ class LogReport(Struct, frozen=True, kw_only=True):
     is_running: bool = False
     is_restored: bool = False  # The start guard refuses this disk.
     earlier: tuple[Gap, ...] = ()  # the voters that have asked this member before the sender (O1)
+    later: tuple[EtcdMemberId, ...] = ()  # those that have asked after the sender
+
+
+def current(queue: Collection[Turn], now: float) -> list[Turn]:
+    return [turn for turn in queue if now - turn.asked_at < TURN_SECONDS]
 
 
 def queued(queue: Collection[Turn], new: Turn) -> tuple[Turn, ...]:
-    """Return the witness's queue with this voter. A voter whose log is unchanged keeps its turn."""
-    voter = new.gap.member_id
-    current = [turn for turn in queue if new.asked_at - turn.asked_at < TURN_SECONDS]
-    if any((turn.gap.member_id, turn.gap.end) == (voter, new.gap.end) for turn in current):
-        return tuple(new if turn.gap.member_id == voter else turn for turn in current)
-    return (*(turn for turn in current if turn.gap.member_id != voter), new)
+    """Return the queue with this voter. A voter whose gap is unchanged keeps its turn."""
+    turns = current(queue, new.asked_at)
+    if any(turn.gap == new.gap for turn in turns):
+        return tuple(new if turn.gap == new.gap else turn for turn in turns)
+    return (*(turn for turn in turns if turn.gap.member_id != new.gap.member_id), new)
 
 
 def useful_end(end: LogIndex, term: int | None, witness: LogReport) -> LogIndex:
@@ -93,7 +101,10 @@ def useful_end(end: LogIndex, term: int | None, witness: LogReport) -> LogIndex:
 def find_earlier(
     own: AskLogEnd, witness: LogReport, reports: Mapping[EtcdMemberId, LogReport]
 ) -> frozenset[EtcdMemberId]:
-    """Return the voters that must catch up before this one starts. Empty if this one may start."""
+    """Return the voters that must catch up before this one starts. Empty if this one may start.
+
+    `reports` may include this voter's own report, with all the voters that have asked it.
+    """
     if own.member_id not in witness.voters:
         return frozenset()
     own_end = useful_end(own.end, own.end_term, witness)
@@ -104,7 +115,7 @@ def find_earlier(
     }
     gaps = [
         gap
-        for gap in witness.earlier
+        for gap in (*witness.earlier, *_unknown_to(witness, reports, ends))
         if _still_counts(gap, reports.get(gap.member_id), ends.get(gap.member_id, 0))
     ]
     gaps += [
@@ -118,6 +129,20 @@ def find_earlier(
         if own_end < entry and is_majority(len(others) + 1, of=len(witness.voters)):
             return frozenset(others)
     return frozenset()
+
+
+def _unknown_to(
+    witness: LogReport,
+    reports: Mapping[EtcdMemberId, LogReport],
+    ends: Mapping[EtcdMemberId, LogIndex],
+) -> Iterator[Gap]:
+    """Yield the voters that may be starting without an answer from the witness (O3)."""
+    known = {*(gap.member_id for gap in witness.earlier), *witness.later}
+    for asked, end in ends.items():
+        for gap in reports[asked].earlier:
+            if gap.member_id not in known:
+                both = max(useful_end(gap.end, gap.end_term, witness), end)
+                yield Gap(member_id=gap.member_id, end=both, commit=witness.commit)
 
 
 def _still_counts(gap: Gap, report: LogReport | None, end: LogIndex) -> bool:

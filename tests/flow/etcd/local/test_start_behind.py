@@ -93,6 +93,17 @@ def test_they_agree_although_they_cannot_reach_each_other(gone_back):
     assert gone_back.etcd.processes.keys() == {"a", "b"}
 
 
+def test_a_voter_remembers_the_one_that_has_started_without_the_witness(gone_back):
+    gone_back.net.nodes["c"].units.disable(UNIT)
+    gone_back.boot("c")
+    gone_back.net.cut("a", "b")
+    gone_back.boot("b")
+    gone_back.net.cut("b", "c")
+    gone_back.net.nodes["c"].units.start(UNIT, block=False)
+    assert gone_back.etcd.processes.keys() == {"a", "b"}
+    assert refusals(gone_back, "c")[-1].rule == "start-behind"
+
+
 def test_the_second_starts_when_the_first_has_caught_up(gone_back):
     boot_both(gone_back)
     gone_back.etcd.write_logs()
