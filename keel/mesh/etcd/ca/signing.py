@@ -7,7 +7,7 @@ Invariants:
 (S2) The signer grants nothing while its clock differs from most members' clocks, or while it has to
      catch up with what was signed before (keel.mesh.etcd.signer.catch_up).
 (S3) A grant is in the ledger before the grant is sent. So every grant can be revoked, and the same
-     key gets the same grant again after a lost answer.
+     key gets the same grant again after a lost answer, as long as that grant is valid.
 (S4) Only a member, or a node with an open claim on one of the signer's invites, gets a grant. The
      grant is for that node's own address. A removed key gets no grant.
 (S5) The number of unexpired grants is limited for each member and for each branch of admissions,
@@ -174,7 +174,8 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
     address, key = enrolment.address, enrolment.ed25519
     line = live_grant(ledger, key)
     generation = certs.generation_of(authority.certificate)
-    if line is None or (line.csr_key, line.generation) != (request.key, generation):
+    is_same = line and (line.csr_key, line.generation) == (request.key, generation)
+    if line is None or not (is_same and _is_valid(line, now)):
         _refuse_full_branch(node, key, ledger, now)
         number = 1 + len(granted_to(ledger, key))
         serial = host.random.bytes(etcdpki.SERIAL_BYTES)
@@ -193,6 +194,12 @@ def grant(host: Host, node: Node, raw: bytes) -> Grant:
         crl=files.load_crl(host) or b"",
         holder=files.load_statement_envelope(host) or b"",
     )
+
+
+def _is_valid(line: GrantLine, now: datetime) -> bool:
+    """The clock may have been wrong when the grant was signed."""
+    certificate = certs.parse_certificate(line.intermediate or b"")
+    return certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
 
 
 def check_enrolment(
