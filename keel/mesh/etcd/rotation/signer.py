@@ -280,7 +280,17 @@ def replace_now(
         # The old CRL can be verified only until the record is written.
         revocation.issue(host, node, root=root)
         decide(host, node, signs=generation_of(new), roots=(new,), direction=Direction.NOW)
+    _announce(host, node)
     return ending
+
+
+def _announce(host: Host, before: Node) -> None:
+    """Send the new records beside the sync. A member that misses them prolongs the outage."""
+    node = store.require(host)
+    new = node.roster.entries.keys() - before.roster.entries.keys()
+    records = tuple(node.roster.raws[record] for record in sorted(new))
+    members = health_probe.capable_others(node)
+    broadcast.push_records(host, node, members, records, timeout_seconds=PROBE_SECONDS)
 
 
 def _was_just_replaced(host: Host, node: Node, record: SigningRecord) -> bool:
