@@ -8,7 +8,7 @@ from functools import partial
 
 from keel.majority import is_majority
 from keel.mesh.etcdstate.remedies import switch_off
-from keel.mesh.invite.fallback import public
+from keel.mesh.invite.fallback import public, reachable
 from keel.mesh.membership import commands, record_builder
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.succession import has_left
@@ -155,6 +155,18 @@ def if_moved(mesh: MeshReport) -> Remedy:
     return when(Case.MOVED, [name or Place.REACHABLE], sync)
 
 
+def _if_this_node_moved(seen: Situation) -> Remedy:
+    """This node cannot tell its new address to a member behind NAT."""
+    name, members = seen.node.name, seen.node.view.members
+    public_members = reachable(members)
+    if seen.node.me not in public_members or len(public_members) == len(members):
+        return Remedy()
+    if path_warnings.only_way_in(seen.mesh) is None:  # `if_moved` covers every public member.
+        return Remedy()
+    sync = run(f"keel mesh sync --at {name}=ADDRESS:PORT", on=Place.EVERY_OTHER)
+    return when(Case.MOVED, [name], sync)
+
+
 # --- this node
 
 
@@ -243,6 +255,7 @@ def ask_if_forgotten(seen: Situation) -> Remedy:
         f"check this node's network first: {path_warnings.needs(seen.mesh)}",
         _rejoin_if_outdated(),
         if_moved(seen.mesh),
+        _if_this_node_moved(seen),
         _if_all_behind_nat(seen.mesh),
         replace_if_lost(seen),
     )
