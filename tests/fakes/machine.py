@@ -265,12 +265,12 @@ class FakeUnits:
             raise ProcFailed(["systemctl", "start", unit], 1, f"Unit {unit} is masked.")
         found.starts += 1
         found.active, found.failed = True, False
-        found.starting = True
+        found.starting, number = True, found.starts
         try:
             went = self.on_start.get(unit, lambda: True)()
         finally:
             found.starting = False
-        if not went:
+        if not went and found.starts == number:  # A later start may have replaced this one.
             # A pass may have stopped and masked the unit during its start.
             found.active, found.failed = False, went is False and not found.masked
 

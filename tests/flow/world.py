@@ -11,7 +11,7 @@ from typing import cast
 
 from keel.entrypoints.command import plan_command
 from keel.entrypoints.etcdguard import LEADER_SECONDS
-from keel.errors import EtcdError, KeelError
+from keel.errors import EtcdError, KeelError, Refused
 from keel.mesh import etcd, etcd_hooks
 from keel.mesh.etcd.backup import copies, daily, held_copy
 from keel.mesh.etcd.cluster.quorum_policy import Override
@@ -92,7 +92,12 @@ class Asks:
         return leaders
 
     def report(self, *, patient: bool) -> start_guard.PeerReport:
-        return start_query.ask_members(self.host, patient=patient)
+        """A pass may restart the unit during this wait. systemd then ends the first guard."""
+        invocation = self.host.units.state(ETCD_UNIT).invocation_id
+        report = start_query.ask_members(self.host, patient=patient)
+        if self.host.units.state(ETCD_UNIT).invocation_id not in ("", invocation):
+            raise Refused("start-replaced", "systemd has ended this start", "")
+        return report
 
     def _saw_leader(self, address: IPv6Address) -> bool:
         try:

@@ -173,7 +173,7 @@ class Operator:
         """That section applies if the test of the key finds its file on no member."""
         members, test = self._site.running_members(), "mesh recovery-key --check {key}"
         with suppress(Missing):
-            if all(self._vault.type(one, test).rule == "recovery-file-missing" for one in members):
+            if {self._vault.type(one, test).rule for one in members} == {"recovery-file-missing"}:
                 self._follower.type(members[0], "mesh recovery-key {new} --replace")
 
     def _rejoin_after_new_keys(self, machine):
