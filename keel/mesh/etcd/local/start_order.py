@@ -7,9 +7,9 @@ entry, and only such a member can be elected. The waiting voters start when the 
 up. keel.mesh.etcd.local.log_reports collects the facts.
 
 Invariants:
-* Except for O3, a voter waits only if a majority of the voters lack one and the same committed
-  entry, or have lacked it after its commit. That never happens while every disk keeps what it has
-  acknowledged.
+* A voter waits only if a majority of the voters lack one and the same committed entry, or have
+  lacked it after its commit. That never happens while every disk keeps what it has acknowledged.
+  One kind of silent voter is only presumed to lack the entry (O3).
 * (O2) A log whose last term is older than a committed entry lacks that entry, however long it is. A
   deposed leader has such a log.
 * The rule compares no times, so the age of a snapshot does not matter.
