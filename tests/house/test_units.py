@@ -321,3 +321,9 @@ def test_every_unit_that_the_help_names_exists():
     texts = [parser.build(*item).description for item in TREE.paths().items()]
     named = {word for text in texts for word in re.findall(r"\bkeel-[a-z.-]*[a-z]", text)}
     assert named - {"keel-overlay-etcd"} <= {unit.name for unit in UNITS}  # that one is a package
+
+
+def test_no_unit_needs_user_namespaces_which_a_hardened_host_switches_off():
+    drop_in = render_drop_in(IPv6Network("fd00:1:2:3::/64")).decode()
+    for text in (drop_in, *(unit.read_text() for unit in SERVICES)):
+        assert "PrivateUsers=" not in text
