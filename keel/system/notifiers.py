@@ -19,7 +19,7 @@ from pathlib import Path
 
 from keel import VERSION
 from keel.errors import AlertFailed, DeadlinePassed, ProcFailed
-from keel.mesh.node.launcher import command_line, is_missing_program
+from keel.mesh.node.launcher import command_line, is_missing_program, why_not_started
 from keel.ports import Processes
 from keel.ports.alerts import News
 
@@ -121,7 +121,8 @@ class Notifiers:
         try:
             done = self._proc.run(launched, stdin=request, timeout_seconds=timeout_seconds)
         except ProcFailed as error:
-            raise AlertFailed(f"Apprise failed with status {error.returncode}") from error
+            why = why_not_started(error.returncode, error.stderr_tail, "Apprise")
+            raise AlertFailed(why or f"Apprise failed with status {error.returncode}") from error
         except DeadlinePassed as error:
             raise AlertFailed(_no_answer(timeout_seconds)) from error
         if done.stdout:
@@ -138,6 +139,8 @@ class Notifiers:
                 is_mail = argv[0] == self._sendmail
                 fix = MAIL_SERVER if is_mail else "Check the path and the permissions"
                 raise AlertFailed(f"{argv[0]} is missing or not executable. {fix}") from error
+            if why := why_not_started(error.returncode, error.stderr_tail, argv[0]):
+                raise AlertFailed(why) from error
             raise AlertFailed(
                 f"{argv[0]} failed with status {error.returncode}."
                 " Run the program in a shell to see its output"

@@ -20,6 +20,7 @@ from keel.ports import Completed
 from keel.ports.alerts import News
 from keel.system.notifiers import MAIL_SERVER, SENDMAIL, Notifiers
 from keel.system.processes import Programs
+from tests.fakes.machine import FakeProc
 
 SINK = """#!/bin/sh
 printf '%s\\n' "$@" > {out}.argv
@@ -232,6 +233,20 @@ def test_programs_run_outside_keels_sandbox_and_mail_delivery_may_outlive_them()
     assert set(mail[: mail.index("--")]) - set(command) == {"--property=KillMode=process"}
     assert mail[mail.index("--") :] == ["--", SENDMAIL, "-i", "--", "root@localhost"]
     assert command[command.index("--") :] == ["--", "/usr/bin/page", "$${m}", "$$5"]
+
+
+def test_a_command_that_systemd_could_not_start_is_not_blamed():
+    proc = FakeProc()
+    error = b"Failed to connect to system scope bus via local transport: No such file or directory"
+    proc.answers["systemd-run",] = Completed(returncode=1, stdout=b"", stderr=error)
+    found = Notifiers(proc)
+    for send in (
+        partial(found.command, ["/usr/bin/page"], b""),
+        partial(found.mail, "root@localhost", "subject", "text"),
+        partial(found.apprise, "json://example.org", "title", "body", "failure"),
+    ):
+        with pytest.raises(AlertFailed, match=r"systemd could not start.*systemctl start dbus"):
+            send(timeout_seconds=10.0)
 
 
 def test_a_failing_command_fails_the_alert(tmp_path):

@@ -13,12 +13,16 @@ Invariants:
 from collections.abc import Sequence
 
 from keel.errors import ProcFailed
+from keel.foreign_text import as_text
 
 GRACE_SECONDS = 5.0
 NOT_EXECUTED = 203
 _NO_PROGRAM = (126, 127, NOT_EXECUTED)
 """The exit statuses of shells and of systemd for a program that cannot be executed."""
 _NOT_FOUND = "Failed to find executable"  # systemd-run's message for such a program.
+_NO_BUS = ("Failed to connect to bus", "Failed to connect to system scope bus")  # Debian 12, 13
+_NOT_STARTED = ("Failed to start transient", _NOT_FOUND, *_NO_BUS)
+"""systemd-run's own errors. They come with exit status 1, which a command may use too."""
 _PROPERTIES = (
     "User=root",  # systemd sets HOME, USER, LOGNAME and SHELL only if a user is named.
     "UMask=0077",
@@ -72,3 +76,13 @@ def _common(argv: Sequence[str], description: str) -> tuple[str, ...]:
 
 def is_missing_program(error: ProcFailed) -> bool:
     return error.returncode in _NO_PROGRAM or _NOT_FOUND in error.stderr_tail
+
+
+def why_not_started(status: int, stderr: str, what: str = "the command") -> str | None:
+    """Return the error if systemd-run has failed before the command could run."""
+    if status != 1 or not stderr.startswith(_NOT_STARTED):
+        return None
+    error = f"systemd could not start {what}: {as_text(stderr.splitlines()[0])}"
+    if stderr.startswith(_NO_BUS):
+        return f"{error}. Install the package dbus, and run `systemctl start dbus`"
+    return error

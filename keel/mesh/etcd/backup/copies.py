@@ -309,6 +309,9 @@ def _to_directory(host: Host, request: DirectoryRequest) -> DirectoryResult:
         return codec.loads(DirectoryResult, output, max_bytes=MAX_RESULT_BYTES)
     except DeadlinePassed:
         return DirectoryResult(problem=_timed_out())
+    except ProcFailed as error:
+        not_started = launcher.why_not_started(error.returncode, error.stderr_tail, "the copy")
+        return DirectoryResult(problem=not_started or error.summary())
     except KeelError as error:
         return DirectoryResult(problem=error.summary())
 
@@ -328,7 +331,8 @@ def _to_command(host: Host, target: CommandTarget, file: Path, name: str) -> str
     except ProcFailed as error:
         if launcher.is_missing_program(error):
             return "the command needs a program that is missing or not executable"
-        return f"the command failed with status {error.returncode}"
+        not_started = launcher.why_not_started(error.returncode, error.stderr_tail)
+        return not_started or f"the command failed with status {error.returncode}"
     except DeadlinePassed:
         return _timed_out()
     return ""

@@ -46,13 +46,6 @@ _START = ("/bin/sh", "-c", 'IFS= read -r path && exec "$path" </dev/null', _STAR
 """Reads the check's path from standard input (R2). The shell's own errors begin with _STARTER."""
 _PROGRAM_STARTS = (b"#!", b"\x7fELF")
 _NOT_A_PROGRAM = "the file cannot be executed. A script needs a valid #! line"
-_NOT_STARTED = (
-    b"Failed to start transient",
-    b"Failed to find executable",
-    b"Failed to connect to bus",  # Debian 12
-    b"Failed to connect to system scope bus",  # Debian 13
-)
-"""systemd-run's own errors. They come with exit status 1, like the warning of a check."""
 
 
 def run(host: Host, only: Collection[str] = ()) -> tuple[CheckResult, ...]:
@@ -148,8 +141,9 @@ def _read_result(name: str, done: Completed) -> CheckResult:
     text = as_text(line.decode(errors="replace")) or "no output"
     if done.returncode == launcher.NOT_EXECUTED or done.stderr.startswith(f"{_STARTER}: ".encode()):
         return unknown(name, _NOT_A_PROGRAM)
-    if done.returncode == 1 and not done.stdout and done.stderr.startswith(_NOT_STARTED):
-        return unknown(name, f"systemd could not start the check: {text}")
+    errors = "" if done.stdout else done.stderr.decode(errors="replace")
+    if why := launcher.why_not_started(done.returncode, errors, "the check"):
+        return unknown(name, why)
     if done.returncode not in _STATES:
         return unknown(name, f"the check failed with status {done.returncode}: {text}")
     return CheckResult(name=name, state=_STATES[done.returncode], text=text)

@@ -159,6 +159,16 @@ def test_a_snapshot_dated_in_the_future_does_not_block_later_copies(world, far):
     assert list(far.files()) == [f"{series(world)}-{file.name}"]
 
 
+@pytest.mark.parametrize("target", [COMMAND, "{type: directory, path: /mnt/copies}"])
+def test_a_copy_that_systemd_could_not_start_blames_no_command(world, target):
+    wants(world, f"{{copies: [{target}]}}")
+    failure = Completed(returncode=1, stdout=b"", stderr=b"Failed to connect to bus: No such file")
+    world.net.nodes["a"].proc.answers["systemd-run",] = failure
+    step(world)
+    with pytest.raises(Refused, match=r"systemd could not start.*systemctl start dbus"):
+        step(world)
+
+
 def test_a_failed_copy_is_reported_and_retried_by_the_next_run_of_the_timer(world, far):
     wants(world, f"{{copies: [{COMMAND}, {far.spec}]}}")
     far.status = 1
