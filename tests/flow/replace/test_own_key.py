@@ -7,7 +7,7 @@ import pytest
 from keel.mesh.etcd.signer import record as signer_record, state as signer_state
 from keel.mesh.etcdstate.state import State
 from tests.flow.arranged import given
-from tests.flow.commands import document
+from tests.flow.commands import document, typed
 from tests.flow.etcd.signer.move_and_replace_kit import WORDS, export, rounds, signs_for_all
 from tests.flow.held import status_json
 from tests.flow.replace.replace_kit import (
@@ -118,6 +118,13 @@ def test_a_revocation_from_the_signers_own_ledger_needs_no_new_root(world):
     replace(world, "a", "c")
     assert serial in State(world.host("a")).ledger.revoked
     assert not advises_new_root(world)
+
+
+def test_the_plan_says_that_a_new_credential_needs_its_command_again(world):
+    run(world, "c", f"mesh etcd credentials app --out {world.net.nodes['c'].root / 'app'}")
+    die(world, "c")
+    plan = typed(world, "a", f"mesh replace c --key {key(world)} --dry-run")[1]
+    assert "--owner USER --run COMMAND" in plan
 
 
 def test_a_line_that_cannot_be_read_makes_the_ledger_doubtful(world):
