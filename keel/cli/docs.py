@@ -6,19 +6,20 @@ import keel
 
 PACKAGED = "/usr/share/doc/keel/docs/"
 """Texts are written with the Debian package's directory, because they are also its man pages."""
+PACKAGE = Path(keel.__file__).parent
 
 
-def localize(text: str, package: Path = Path(keel.__file__).parent) -> str:
-    """Replace the Debian package's directory of the manual with that of this installation.
+def directory(package: Path = PACKAGE) -> Path:
+    """Both dpkg and pip install the manual in PREFIX/share, and the code below PREFIX/lib."""
+    if (package.parent / "docs/mesh.md").exists():  # keel runs from a clone
+        return package.parent / "docs"
+    installed = (prefix / "share/doc/keel/docs" for prefix in package.parents)
+    return next(filter(Path.is_dir, installed), Path(PACKAGED))
 
-    Both dpkg and pip install the manual in PREFIX/share, and the code below PREFIX/lib.
-    """
+
+def localize(text: str, package: Path = PACKAGE) -> str:
+    """Replace the Debian package's directory of the manual with that of this installation."""
     if PACKAGED not in text:
         return text
-    if (package.parent / "docs/mesh.md").exists():  # keel runs from a clone
-        return text.replace(PACKAGED, "docs/")
-    for prefix in package.parents:
-        manual = prefix / "share/doc/keel/docs"
-        if manual.is_dir():
-            return text.replace(PACKAGED, f"{manual}/")
-    return text
+    manual = directory(package)
+    return text.replace(PACKAGED, "docs/" if manual.parent == package.parent else f"{manual}/")

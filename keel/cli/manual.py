@@ -1,4 +1,4 @@
-"""Generates the man pages and the shell completions for the Debian package.
+"""Generates the man pages and the shell completions.
 
 argparse-manpage 4.5 is not used, because it leaves out the commands' synopses and examples.
 
@@ -12,10 +12,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import keel
-from keel.cli import command_tree, completion, help_text, parser
+from keel.cli import command_tree, completion, docs, help_text, parser
 from keel.cli.command_types import Command, Group
 
-DOCS = Path(keel.__file__).parent.parent / "docs"
 PAGES = ("keel", "keel mesh", "keel mesh etcd")
 """The groups that have a man page. A command is on the page of its innermost group in this list."""
 
@@ -125,7 +124,7 @@ def _page(name: str, number: int, summary: str, sections: dict[str, list[str]]) 
 
 def _manual_table(page: str, heading: str) -> Iterator[tuple[str, ...]]:
     """Yield the rows of the first table below this heading of a page, without links."""
-    chapter = (DOCS / page).read_text().partition(f"# {heading}\n")[2]
+    chapter = (docs.directory() / page).read_text().partition(f"# {heading}\n")[2]
     table = chapter[chapter.index("\n|") :].partition("\n\n")[0]
     for row in re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", table).split("\n")[3:]:
         yield tuple(row.strip("| ").split(" | "))

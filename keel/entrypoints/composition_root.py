@@ -82,7 +82,9 @@ def compose(
         proc=proc,
         wireguard=WireGuardTools(proc, units, clock),
         units=units,
-        installation=LocalInstallation(paths, files=files, units=units, proc=proc, console=console),
+        installation=LocalInstallation(
+            paths, files=files, units=units, proc=proc, console=console, help_files=_help_files
+        ),
         machine=machine,
         links=links,
         console=console,
@@ -107,3 +109,9 @@ def newest_client_files(host: Host) -> ClientFiles:
         member=host.paths.member_credential(number),
         trust=host.paths.etcd_trust,
     )
+
+
+def _help_files() -> dict[str, str]:
+    from keel.cli import docs, manual  # Slow to import.
+
+    return {name: docs.localize(text) for name, text in manual.everything().items()}

@@ -123,6 +123,9 @@ class Installation(Protocol):
     def complete(self, *, etcd: bool) -> None:
         """Install the files unless the package has them. `etcd` includes the files for etcd."""
 
+    def is_current(self, *, etcd: bool) -> bool:
+        """Whether `complete` would change no file."""
+
     def would_stop_etcd(self) -> bool:
         """Whether `complete` would stop the empty etcd that Debian's package has started."""
 

@@ -1,4 +1,4 @@
-"""Image layers of other systems, on which the commands of docs/install.md have installed keel.
+"""Image layers of other systems, on which the commands of the manual have installed keel.
 
 `past` has the software that an administrator has added to a server (netns.steps.past).
 
@@ -20,6 +20,7 @@ from netns.images.image import say
 from netns.images.sandbox import run_in_layers
 
 MANUAL = sources.CHECKOUT / "docs/install.md"
+PIP_MANUAL = sources.CHECKOUT / "docs/pip.md"
 PYTHON_OF_DEBIAN_12 = "3.11"
 ANSWER_YES = """\
 echo 'APT::Get::Assume-Yes "true";' > /tmp/apt.conf
@@ -35,9 +36,9 @@ rm -rf /var/lib/apt/lists/*
 """
 
 
-def commands(heading: str) -> str:
+def commands(heading: str, page: Path = MANUAL) -> str:
     """Return the first block of commands below a heading of the manual."""
-    return MANUAL.read_text().split(f"# {heading}\n")[1].split("```\n")[1]
+    return page.read_text().split(f"# {heading}\n")[1].split("```\n")[1]
 
 
 def debian_12() -> list[Path]:
@@ -45,7 +46,7 @@ def debian_12() -> list[Path]:
 
     def install(scratch: Path) -> None:
         script = "export PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/work/wheels\ncd /run/work/keel\n"
-        script += commands("Debian 12") + commands("Without the packages")
+        script += commands("Debian 12", PIP_MANUAL) + commands("Installing with pip", PIP_MANUAL)
         with tempfile.TemporaryDirectory() as work:
             _copy_sources(Path(work, "keel"))
             wheels.download(Path(work, "wheels"), PYTHON_OF_DEBIAN_12)

@@ -544,10 +544,14 @@ class FakeInstallation:
         self.effects = effects
         self.laid: bool | None = None
         self.has_empty_etcd = False
+        self.is_outdated = False
 
     def complete(self, *, etcd: bool) -> None:
         self.effects.happen("lay units")
-        self.laid = etcd
+        self.laid, self.is_outdated = etcd, False
+
+    def is_current(self, *, etcd: bool) -> bool:
+        return not self.is_outdated
 
     def would_stop_etcd(self) -> bool:
         return self.has_empty_etcd

@@ -1,12 +1,15 @@
 """The units and scripts that keel installs when it was not installed as a package."""
 
+import os
 import subprocess
+import sys
 from ipaddress import IPv6Network
 from pathlib import Path
 
 import pytest
 
 import keel
+from keel.cli import manual
 from keel.mesh import etcdconf
 from keel.paths import Paths
 from keel.ports import Completed
@@ -35,6 +38,7 @@ class Machine:
             units=self.units,
             proc=self.proc,
             console=self.console,
+            help_files=manual.everything,
         )
 
     def laid(self):
@@ -80,7 +84,7 @@ def test_an_interpreter_may_have_any_path(tmp_path):
     script.write_text(program(str(odd / "python"), "entry()"))
     done = subprocess.run(["sh", script, "mesh", "up"], capture_output=True, text=True)
     assert done.stdout.startswith("-P -c ")
-    assert done.stdout.endswith("entry() mesh up\n")
+    assert done.stdout.endswith("\nentry() mesh up\n")
 
 
 def test_etcds_files_are_installed_only_on_a_node_that_can_run_etcd(machine):
@@ -124,6 +128,61 @@ def test_with_the_package_present_the_local_files_are_removed(machine):
     packaged.write_text("")
     machine.installation.complete(etcd=True)
     assert list(machine.laid()) == [str(packaged.relative_to(machine.root))]
+
+
+def link_command(machine, *, is_environment=True):
+    environment = machine.root / "opt/keel"
+    (environment / "bin").mkdir(parents=True)
+    if is_environment:
+        (environment / "pyvenv.cfg").touch()
+    command = machine.root / "usr/local/bin/keel"
+    command.parent.mkdir(parents=True)
+    command.symlink_to(environment / "bin/keel")
+    return command
+
+
+@pytest.mark.parametrize("is_environment", [True, False])
+def test_only_keels_own_command_gives_way_to_the_package(machine, is_environment):
+    command = link_command(machine, is_environment=is_environment)
+    machine.installation.complete(etcd=True)
+    assert command.is_symlink() != is_environment
+    packaged = Paths(machine.root).packaged
+    packaged.parent.mkdir(parents=True)
+    packaged.touch()
+    assert not machine.installation.is_current(etcd=True)
+    machine.installation.complete(etcd=True)
+    assert machine.installation.is_current(etcd=True)
+    assert os.path.lexists(command) != is_environment
+
+
+def test_the_launcher_names_the_way_back_if_python_has_changed(tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "empty"], check=True)
+    script = tmp_path / "script"
+    script.write_text(program(str(tmp_path / "empty/bin/python3"), "entry()"))
+    done = subprocess.run(["sh", script], capture_output=True, text=True, env={})
+    heading, page = done.stderr.split('"')[1], done.stderr.split("share/doc/keel/")[1].strip()
+    assert (done.returncode, f"# {heading}\n" in (REPOSITORY / page).read_text()) == (70, True)
+
+
+def test_another_version_makes_the_files_outdated_and_restarts_the_channel(machine, monkeypatch):
+    machine.installation.complete(etcd=False)
+    assert machine.installation.is_current(etcd=False)
+    assert not machine.installation.is_current(etcd=True)
+    monkeypatch.setattr(keel, "VERSION", "99.0.0")
+    assert not machine.installation.is_current(etcd=False)
+    machine.installation.complete(etcd=False)
+    assert [call.argv[1] for call in machine.proc.calls] == ["try-restart"]
+    assert machine.installation.is_current(etcd=False)
+
+
+def test_the_settings_and_the_help_of_the_packages_are_installed(machine):
+    machine.installation.complete(etcd=True)
+    texts = machine.laid().values()
+    debian = REPOSITORY / "debian"
+    for source in (*(debian / "overlay/apt").iterdir(), debian / "needrestart/keel.conf"):
+        assert source.read_text() in texts
+    assert set(manual.everything().values()) <= set(texts)
+    assert "usr/local/share/man/man8/keel.8" in machine.laid()
 
 
 def test_clear_removes_all_installed_files(machine):

@@ -90,11 +90,16 @@ def apply(host: Host) -> Done[Applied]:
         return Done(value=Applied())
     found = check(host, spec)
     host.begin(found.plan)
-    network = _change_network(host, spec)
+    installed = tuple(step for step in found.plan.steps if step.action == Action.INSTALL_UNITS)
+    if installed:
+        with store.locked(host):
+            host.installation.complete(etcd=self_record.is_capable(host, spec))
+    with after_change(changed=bool(installed)):
+        network = _change_network(host, spec)
     if isinstance(network, Incomplete):
         return Done(value=Applied(waiting=network))
-    with after_change(changed=bool(network)):
-        steps = tuple(dict.fromkeys((*network, *_apply_mesh(host, spec))))
+    with after_change(changed=bool(installed or network)):
+        steps = tuple(dict.fromkeys((*installed, *network, *_apply_mesh(host, spec))))
     if not spec_plan.manages_etcd(spec, node):
         return _done(Applied(steps=steps, settings=found.settings))
     with after_change(changed=bool(steps)), store.between_passes(host):

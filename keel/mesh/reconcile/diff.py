@@ -24,6 +24,7 @@ from keel.spec.model import Spec, Switch, TcpBound
 from keel.types import Capability
 
 ABSENT = "-"
+UNITS = "units"
 CERTIFICATES = "etcd.certificates"
 
 ETCD_NOW: Mapping[str, str] = {
@@ -43,6 +44,7 @@ ETCD_NOW: Mapping[str, str] = {
 class Action(StrEnum):
     """The steps of apply's Plan, in the order in which they are taken."""
 
+    INSTALL_UNITS = "lay-units"
     RESET = "change-network"  # Starts a pending change. Unrelated to a reset of etcd.
     WRITE_CHANNEL = "write-channel-address"
     RAISE = "raise-interface"  # Brings up the interface, or corrects its settings.
@@ -52,6 +54,16 @@ class Action(StrEnum):
     KEEP_CHANNELS = "keep-channels"  # Saves a copy of the alert channels.
     WRITE_HOSTS = "write-hosts"
     ANNOUNCE = "publish-site"  # The value is a part of the JSON output.
+
+
+FIXED_STEPS: Mapping[Action | None, str] = {
+    Action.INSTALL_UNITS: "update keel's systemd units in /usr/local, and restart the channel",
+    Action.BOUND_TCP: "limit this host's TCP retransmissions",
+    Action.UNBOUND_TCP: "remove the limit on this host's TCP retransmissions",
+    Action.KEEP_CHANNELS: (
+        "keep the alert channels as a fallback, in case the spec becomes unreadable"
+    ),
+}
 
 
 class NodeView(Struct, frozen=True, kw_only=True):
@@ -65,6 +77,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     in_force: Settings | None = None  # None before the interface was first brought up.
     channels_kept: bool = True  # The saved copy of monitor.channels matches the spec.
     awaits_confirmation: bool = False  # A network change is pending.
+    units_outdated: bool = False  # The files in /usr/local are not those of this installation.
     hosts_outdated: bool = False  # keel's block in /etc/hosts does not match the members.
     words: tuple[str, ...] | None = None
     """The settings that this node has announced (keel.mesh.membership.announced). None if this node
@@ -97,16 +110,12 @@ def decide(spec: Spec, view: NodeView) -> Plan:
 def _describe_step(change: Difference) -> str:
     """Return the step that removes a difference, in the imperative."""
     match change.action:
+        case action if action in FIXED_STEPS:
+            return FIXED_STEPS[action]
         case Action.WRITE_CHANNEL:
             return f"set the channel's address to {change.wanted}"
-        case Action.BOUND_TCP:
-            return "limit this host's TCP retransmissions"
-        case Action.UNBOUND_TCP:
-            return "remove the limit on this host's TCP retransmissions"
         case Action.ENABLE:
             return f"enable and start {change.name.removeprefix('unit.')}"
-        case Action.KEEP_CHANNELS:
-            return "keep the alert channels as a fallback, in case the spec becomes unreadable"
         case Action.WRITE_HOSTS if change.wanted == Switch.OFF:
             return "remove the members' names from /etc/hosts"
         case Action.WRITE_HOSTS:
@@ -181,6 +190,8 @@ def _machine(spec: Spec, view: NodeView) -> Iterator[Difference]:
         wanted = spec.network.hosts_file
         block = "missing or outdated" if wanted is Switch.ON else Switch.ON.value
         yield Difference("hosts_file", block, wanted=wanted.value, action=Action.WRITE_HOSTS)
+    if view.units_outdated:
+        yield Difference(UNITS, "outdated", "those of this keel", Action.INSTALL_UNITS)
     for unit, state in view.units.items():
         now = f"{state.enabled}, {state.active}"
         yield Difference(f"unit.{unit}", now, wanted="enabled, active", action=Action.ENABLE)

@@ -100,8 +100,13 @@ def observe(host: Host, spec: Spec, node: Node) -> NodeView:
         awaits_confirmation=store.change_is_pending(host),
         channels_kept=bool(spec.unread) or spec_file.cached_monitor(host) == spec.monitor,
         words=words_of(node.me) if node.me else None,
+        units_outdated=_are_units_outdated(host, spec),
         hosts_outdated=hosts_file.is_outdated(host, spec, node),
     )
+
+
+def _are_units_outdated(host: Host, spec: Spec) -> bool:
+    return not host.installation.is_current(etcd=self_record.is_capable(host, spec))
 
 
 def with_unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> MeshReport:
@@ -124,6 +129,8 @@ def _unapplied(state: State, mesh: MeshReport, etcd: EtcdReport) -> tuple[str, .
         in_force=settings_of(state.spec),
     )
     names = [one.name for one in settings_table.of_node(state, spec, view)]
+    if _are_units_outdated(state.host, spec):
+        names.append(diff.UNITS)
     if spec.etcd_enabled:
         of_etcd = settings_table.of_etcd(state, etcd.status, mesh.units.etcd)
         names += [one.name for one in of_etcd if one.obstacle]
