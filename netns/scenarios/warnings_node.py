@@ -22,6 +22,7 @@ FAMILY = Family.IPV4
 
 A, B = EVERYONE = names(2)
 SPEC = "/etc/keel/spec.yaml"
+CHECKS = "/etc/keel/checks.d"
 OTHER_SERVER = ["python3", "-m", "http.server", "--bind", "::", "--directory", "/mnt", "4780"]
 """Another program that uses the channel's TCP port."""
 
@@ -38,6 +39,9 @@ def run(lab: Lab, report: Report) -> None:
         unit_disabled,
         unit_masked,
         spec_mistyped,
+        spec_of_a_login_user,
+        settings_of_a_login_user,
+        without_dbus,
         directory_opened,
     )
     mesh.wait_until_whole(lab, EVERYONE)
@@ -150,6 +154,48 @@ def spec_mistyped(lab: Lab, report: Report) -> None:
     lab.put(B, SPEC, spec)
     warning.type("keel spec check")
     warning.expect_cleared()
+
+
+def spec_of_a_login_user(lab: Lab, report: Report) -> None:
+    """This is the result of `scp` and `sudo mv`."""
+    lab.exec(B, ["sh", "-ec", f"chown nobody: {SPEC}; chmod 600 {SPEC}"])
+    for _ in ("with the running channel", "after a reboot"):
+        lab.exec(A, ["keel", "mesh", "sync"])
+        lab.exec(A, ["keel", "spec", "copy", B, "--dry-run"])
+        report.expect(not hints.codes(lab, B), "b serves with a login user's private spec")
+        lab.reboot(B)
+        mesh.wait_until_whole(lab, EVERYONE)
+
+
+def settings_of_a_login_user(lab: Lab, report: Report) -> None:
+    """The channel first refuses each request, and after a restart it exits at once."""
+    for then in ("true", "systemctl restart keel-channel"):
+        lab.exec(B, ["sh", "-ec", f"chown nobody: /etc/keel; chmod 700 /etc/keel; {then}"])
+        warning = hints.expect_raised(lab, report, B, "channel-fails")
+        said = lab.exec(B, ["keel", "mesh", "status"], check=False).stdout
+        report.expect("/etc/keel/" in said and "denied" in said, f"it names the cause: {said}")
+        report.expect("denied" in warning.type("journalctl"), "so does the hint's command")
+        warning.type("chown")
+        warning.type("systemctl restart")
+        warning.expect_cleared()
+
+
+def without_dbus(lab: Lab, report: Report) -> None:
+    """The package needs D-Bus, so only its service can be missing."""
+    lab.exec(B, ["mkdir", "-p", CHECKS])
+    lab.exec(B, ["ln", "-s", "/usr/bin/true", f"{CHECKS}/nothing"])
+    spec = lab.exec(B, ["cat", SPEC]).stdout
+    lab.put(B, SPEC, spec + "monitor: {channels: [{type: command, argv: [/usr/bin/true]}]}\n")
+    lab.exec(B, ["systemctl", "stop", "dbus.socket", "dbus.service"])
+    for command in ("keel mesh checks", "keel mesh etcd alert --test"):
+        done = lab.exec(B, command.split(), check=False)
+        said = " ".join((done.stdout + done.stderr).split())
+        report.expect("systemctl start dbus" in said, f"{command} names D-Bus: {said}")
+    lab.exec(B, ["systemctl", "start", "dbus"])
+    lab.exec(B, ["keel", "mesh", "checks"])
+    lab.exec(B, ["keel", "mesh", "etcd", "alert", "--test"])
+    lab.put(B, SPEC, spec)
+    lab.exec(B, ["rm", "-r", CHECKS])
 
 
 def directory_opened(lab: Lab, report: Report) -> None:

@@ -18,6 +18,7 @@ CAUSES = {
     "bridge-missing": ("network/test_ipv4", "a listed bridge gets another name"),
     "certificate-ends": ("warnings_leaves", "no timer runs for 25 days"),
     "channel-down": ("warnings_node", "another program listens on the port"),
+    "channel-fails": ("warnings_node", "/etc/keel belongs to a login user"),
     "check-failed": ("service_checks", "a service that a plugin checks is stopped"),
     "client-refused": ("etcd/credentials/test_turns", "etcd logs refusals for two minutes"),
     "clock-off": ("monitoring/test_warning_causes", "a clock is two minutes ahead"),

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from keel import old_formats
-from keel.errors import SpecError, StateCorrupt
+from keel.errors import DiskTrouble, SpecError, StateCorrupt
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
 from keel.record_types import replace
@@ -83,7 +83,13 @@ def _from_state(host: Host, error: SpecError) -> Spec:
 def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -> Spec:
     """Read the operator's spec. A missing file means the defaults, unless it is `needed`."""
     file = path or host.paths.spec
-    raw = _read(host, file) if file == host.paths.spec else _read_named(file)
+    try:
+        raw = _read(host, file) if file == host.paths.spec else _read_named(file)
+    except DiskTrouble as trouble:
+        # The channel cannot read another user's private file. The sync can, and updates the cache.
+        if trouble.error_number == errno.EACCES and path is None and (last := _load_cached(host)):
+            return last
+        raise
     if raw is None and needed:
         remedy = "create the file, or run `keel spec check FILE` with the path of an existing file"
         raise SpecError("", NO_SUCH_FILE, file=file, remedy=remedy)

@@ -37,7 +37,7 @@ def _reload_if_stale(host: Host) -> None:
 
 
 def inspect_units(host: Host) -> OwnUnits:
-    names = (*unit_names.ENABLED_UNITS, *unit_names.PASSES)
+    names = (*unit_names.ENABLED_UNITS, *unit_names.PASSES, *unit_names.PULLED_IN)
     etcd, *own = host.units.states(unit_names.ETCD_UNIT, *names)
     states = dict(zip(names, own, strict=True))
     faults = {unit: _fault(unit, state) for unit, state in states.items()}
@@ -52,11 +52,13 @@ def inspect_units(host: Host) -> OwnUnits:
 def _fault(unit: str, state: UnitState) -> str:
     """Return the unit's problem as the predicate of a sentence, or "" if there is none.
 
-    keel-mesh.service does not have to be active, because every sync does the same work.
+    keel-mesh.service does not have to be active, because every sync does the same work. A channel
+    that has failed has a warning of its own.
     """
     if state.enabled.startswith("masked"):
         return MASKED
-    if state.active == "failed" and unit != unit_names.CHANNEL_SOCKET:
+    has_failed = state.active == "failed" or state.sub.startswith("auto-restart")
+    if has_failed and unit not in (unit_names.CHANNEL_SOCKET, unit_names.CHANNEL_UNIT):
         return "has failed"
     if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled, so it will not start at boot"

@@ -401,8 +401,9 @@ def test_accept_clock_has_a_dry_run(fresh):
     now = codec.format_time(fresh.host("a").clock.now().replace(microsecond=0))
     assert shown(fresh, "a", line) == [("accept-clock", now)]
     assert typed(fresh, "a", line)[1].startswith(f"Accepted {now} as the correct time.")
-    with nothing_happens(fresh):
-        assert typed(fresh, "a", "mesh doctor --dry-run") == typed(fresh, "a", "mesh doctor")
+    before = disks(fresh)  # The doctor sends a request to this node's own channel.
+    assert typed(fresh, "a", "mesh doctor --dry-run") == typed(fresh, "a", "mesh doctor")
+    assert disks(fresh) == before
 
 
 def test_accept_clock_and_its_dry_run_are_refused_if_other_members_disagree(world):

@@ -3,16 +3,23 @@
 The status reports each change until the next sync or `keel spec apply` repairs it.
 """
 
+import errno
+
 import pytest
 
-from keel.errors import ProcFailed
+from keel.errors import DiskTrouble, ProcFailed
+from keel.mesh.channel.refusals import plain
 from keel.mesh.etcdstate.state import State
+from keel.mesh.handlers import dispatch
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing.status import collect_all
+from keel.mesh.node import spec_file
 from keel.mesh.reconcile import apply
+from keel.ports.units import UnitFailure
 from keel.types import Secret
-from keel.unit_names import CHANNEL_SOCKET, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
+from keel.unit_names import CHANNEL_SOCKET, CHANNEL_UNIT, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
 from tests.cases import cases
+from tests.flow.commands import document
 from tests.flow.network.peers_kit import device, hears
 from tests.flow.world import World
 
@@ -39,6 +46,42 @@ def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
     assert codes(world, "a") == ["channel-down"]
     world.sync("a")
     assert codes(world, "a") == []
+
+
+def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world, monkeypatch):
+    monkeypatch.setattr(dispatch, "receive", lambda *_: (503, plain("disk-trouble", "not now")))
+    unit = world.net.nodes["a"].units.unit(CHANNEL_UNIT)
+    unit.restarts = 1
+    unit.failure = UnitFailure(result="exit-code", invocation_id="last", seconds_ago=1.0)
+    unit.output = ("keel: error: /etc/keel/spec.yaml: permission denied", "Main process exited")
+    told = next(one for one in warnings(world, "a") if one.code == "channel-fails")
+    assert told.text.endswith('it reports "/etc/keel/spec.yaml: permission denied"')
+
+
+def test_a_spec_that_only_a_login_user_can_read_is_taken_from_the_cache(world, monkeypatch):
+    world.sync("a")
+    host = world.host("a")
+    spec, read = spec_file.read_strict(host), host.files.read
+
+    def read_without_privileges(path, **options):
+        if path == host.paths.spec:
+            raise DiskTrouble(path, errno.EACCES)
+        return read(path, **options)
+
+    monkeypatch.setattr(host.files, "read", read_without_privileges)
+    assert spec_file.read_strict(host) == spec
+    host.paths.spec_cache.unlink()
+    with pytest.raises(DiskTrouble):
+        spec_file.read_strict(host)
+
+
+def test_outdated_units_of_an_installation_with_pip_are_updated_by_apply(world):
+    host = world.host("a")
+    host.installation.is_outdated = True
+    assert [one.name for one in apply.compare(host).differences] == ["units"]
+    assert "units" in str(document(world, "a", "mesh status")[1]["advice"])
+    assert [step.action for step in apply.apply(host).value.steps] == ["lay-units"]
+    assert apply.compare(host).differences == ()
 
 
 @cases(

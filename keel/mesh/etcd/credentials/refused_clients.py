@@ -84,13 +84,18 @@ def read(host: Host) -> RefusedAnswer:
     return RefusedAnswer(clients=None if refusals is None else _by_address(refusals))
 
 
-def ongoing(host: Host, etcd: UnitState) -> tuple[RefusedClient, ...]:
-    """Return the clients that the running etcd keeps refusing because of a certificate."""
+def ongoing(host: Host, etcd: UnitState) -> tuple[RefusedClient, ...] | None:
+    """Return the clients that the running etcd keeps refusing because of a certificate.
+
+    None means that the journal is unreadable.
+    """
     if not etcd.main_pid:
         return ()
     now = host.clock.now()
     run = (f"_SYSTEMD_UNIT={ETCD_UNIT}", f"_SYSTEMD_INVOCATION_ID={etcd.invocation_id}")
-    found = _refusals(host, *run, since=now - 4 * RECENT) or ()
+    found = _refusals(host, *run, since=now - 4 * RECENT)
+    if found is None:
+        return None
     refusals = [one for one in found if BAD_CERTIFICATE.search(one.error)]
     first = {one.address: one.last for one in refusals}
     return tuple(

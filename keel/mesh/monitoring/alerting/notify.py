@@ -216,6 +216,8 @@ def _follows_from_removal(warning: Problem) -> bool:
 def _unmeasured(mesh: MeshReport, etcd: EtcdReport) -> Iterator[tuple[Code, str]]:
     if etcd.in_cluster and not etcd_space.is_measured(etcd, mesh.node.name):
         yield Code.ETCD_FILLS, ""
+    if etcd.refused_clients is None:
+        yield from ((Code.CLIENT_REFUSED, member.display) for member in mesh.node.view.members)
     for report in mesh.members:
         if report.member.speaks(LOW_DISK):
             yield Code.DISK_LOW, report.member.display

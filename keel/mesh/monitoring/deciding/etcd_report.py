@@ -91,7 +91,7 @@ class EtcdReport(Struct, frozen=True, kw_only=True):
     rotation: RotationSummary | None = None
     certificates: tuple[tuple[str, x509.Certificate], ...] = ()
     programs: tuple[Program, ...] = ()
-    refused_clients: tuple[tuple[str, datetime, str], ...] = ()
+    refused_clients: tuple[tuple[str, datetime, str], ...] | None = ()  # None if not known
     """For each client that etcd keeps refusing: its machine, the last time, and etcd's reason."""
     crl_number: int = 0
     crl_next_update: datetime | None = None

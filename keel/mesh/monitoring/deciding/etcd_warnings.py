@@ -96,7 +96,7 @@ def _etcd_warnings(mesh: MeshReport, etcd: EtcdReport, now: datetime) -> Iterato
         reported.add(Code.NODE_REMOVED)
     yield from (of_failure(failure) for failure in etcd.failures if failure.code not in reported)
     yield from _certificates(etcd, now)
-    for machine, last, error in etcd.refused_clients:
+    for machine, last, error in etcd.refused_clients or ():
         detail = f"last at {codec.time_text(last)}: {error}"
         yield warn(Code.CLIENT_REFUSED, subject=machine, detail=detail)
     if etcd.rotation is not None and etcd.signer == mesh.node.name:  # One alert is enough.

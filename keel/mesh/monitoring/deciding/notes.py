@@ -31,6 +31,8 @@ def detect(mesh: MeshReport, etcd: EtcdReport, warnings: Collection[Problem]) ->
     yield from _problems_elsewhere(mesh, etcd, warnings)
     if mesh.unapplied:
         yield note(Code.SPEC_NOT_APPLIED, detail=join_names(mesh.unapplied))
+    if etcd.refused_clients is None:
+        yield note(Code.JOURNAL_UNREADABLE)
     yield from _exposed_root(etcd)
     yield from _incomplete_revocation(etcd)
     limited_by = fault_tolerance(mesh, etcd).limited_by

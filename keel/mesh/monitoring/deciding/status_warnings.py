@@ -79,6 +79,8 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
         )
     if mesh.device is not None and not mesh.units.listens:
         found.append(warn(Code.CHANNEL_DOWN))
+    if mesh.channel_fault:
+        found.append(warn(Code.CHANNEL_FAILS, detail=mesh.channel_fault))
     if removed := mesh.removed:
         found.append(warn(Code.NODE_REMOVED, detail=removed.summary()))
     found += silent_members.all_silent(mesh, now)

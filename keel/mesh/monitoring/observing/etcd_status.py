@@ -190,7 +190,7 @@ def _collect(
         rotation=_rotation(state, roles),
         certificates=tuple(certificates(state)),
         programs=credentials.report_programs(host).programs,
-        refused_clients=tuple(_refused_clients(state, unit)) if in_cluster else (),
+        refused_clients=_refused_clients(state, unit) if in_cluster else (),
         crl_number=crl.number if crl else 0,
         crl_next_update=crl.next_update if crl else None,
         status=local.status,
@@ -216,11 +216,13 @@ def _collect(
     )
 
 
-def _refused_clients(state: State, unit: UnitState) -> Iterator[tuple[str, datetime, str]]:
+def _refused_clients(state: State, unit: UnitState) -> tuple[tuple[str, datetime, str], ...] | None:
     names = {member.address: member.display for member in state.node.view.members}
     names[LOCALHOST] = state.node.name
-    for client in refused_clients.ongoing(state.host, unit):
-        yield names.get(client.address, str(client.address)), client.last, client.error
+    clients = refused_clients.ongoing(state.host, unit)
+    if clients is None:
+        return None
+    return tuple((names.get(one.address, str(one.address)), one.last, one.error) for one in clients)
 
 
 def _diverged_copy(host: Host) -> str | None:

@@ -8,6 +8,7 @@ class Code(StrEnum):
     ALL_SILENT = "all-silent"
     BRIDGE_MISSING = "bridge-missing"
     CHANNEL_DOWN = "channel-down"
+    CHANNEL_FAILS = "channel-fails"
     CHECK_FAILED = "check-failed"
     CLOCK_OFF = "clock-off"
     CLONE = "clone"
@@ -109,6 +110,7 @@ class Code(StrEnum):
     REVOCATION_INCOMPLETE = "revocation-incomplete"
     ROOT_KEY_EXPOSED = "root-key-exposed"
     SITE_STOPS_ETCD = "site-stops-etcd"
+    JOURNAL_UNREADABLE = "journal-unreadable"
     SPEC_NOT_APPLIED = "spec-not-applied"
 
     # Findings of the doctor

@@ -193,6 +193,14 @@ ENTRIES: Mapping[Code, Entry] = {
         topic=Topic.UNITS,
         explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
+    Code.CHANNEL_FAILS: critical(
+        "keel-channel.service cannot serve the requests of other members: {detail}",
+        "fix the cause that `journalctl -u keel-channel -n 20` shows. If it is the permission for"
+        " a file in /etc/keel, run `chown -R root: /etc/keel`. Then run"
+        " `systemctl restart keel-channel`",
+        topic=Topic.UNITS,
+        explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
+    ),
     Code.UNIT_IDLE: critical(
         "the unit {subject} {detail}",
         "run `keel spec apply` to enable and start keel's units. `journalctl -u {subject}` shows"

@@ -51,6 +51,11 @@ ENTRIES: Mapping[Code, Entry] = {
     Code.QUOTA_DIFFERS: advice(
         "the smallest of etcd's quotas limits the whole cluster, and the quotas differ: {detail}"
     ),
+    Code.JOURNAL_UNREADABLE: advice(
+        "keel cannot tell whether etcd refuses a client, because etcd's journal could not be read"
+        " in time",
+        "run `journalctl -u etcd -n 5`, and fix the error that it shows",
+    ),
     Code.SPEC_NOT_APPLIED: advice(
         "a change is not in force on this node: {detail}",
         "run `keel diff` to see the change, and `keel spec apply` to apply it",

@@ -300,6 +300,13 @@ def test_the_status_names_a_client_that_etcd_keeps_refusing(world, error):
     assert codes(world, "b") == []
 
 
+def test_an_unreadable_journal_is_no_proof_that_etcd_refuses_nobody(world):
+    failure = Completed(returncode=1, stdout=b"", stderr=b"Failed to open files")
+    query = ("journalctl", "--quiet", "_SYSTEMD_UNIT=etcd.service")
+    world.net.nodes["b"].proc.answers[query] = failure
+    assert "cannot tell whether etcd refuses" in typed(world, "b", "mesh status")[1]
+
+
 @pytest.mark.parametrize(
     ("error", "seconds_ago"),
     [
