@@ -151,7 +151,7 @@ class LocalInstallation:
             return
         self._remove_all()
         # The links that enable the units have pointed to the local files.
-        self._proc.run(["systemctl", "reenable", "--quiet", *unit_names.ENABLED_UNITS])
+        self._proc.run(["systemctl", "enable", "--force", "--quiet", *unit_names.ENABLED_UNITS])
         self._restart_services()
         self._units.start(unit_names.TEND_UNIT, block=False)  # etcd needs the packaged guard.
 
