@@ -249,8 +249,10 @@ class Paths:
         """The time since which this node has been asking for permission to restart etcd."""
         self.program_turn = self.run / "program-turn.json"
         """Whether this node runs a program's command (keel.mesh.etcd.credentials.turns)."""
+        self.start_witness = self.run / "start-witness.json"
+        """The member that had entries which this voter lacked at its last start."""
         self.start_queue = self.run / "start-queue.json"
-        """The voters that lacked committed entries of this node when they asked to start."""
+        """The voters that have asked this node before their start, with the ends of their logs."""
         self.disk_age_counted = self.run / "lived-counted"
         """The time when `disk_age` was last increased, and for which start of etcd."""
 

@@ -114,3 +114,12 @@ def test_it_does_not_count_once_that_member_has_the_entries():
 
 def test_the_order_of_the_witness_comes_before_that_of_another_member():
     assert not earlier_for_voter_3(asked_end=50, later=(2,))
+
+
+def test_a_voter_counts_that_has_asked_only_another_member_with_the_entries():
+    def gap(voter):
+        return (Gap(member_id=voter, end=50, commit=COMMIT),)
+
+    witness = LogReport(commit=COMMIT, voters=tuple(range(5)), earlier=gap(3))
+    other = LogReport(member_id=1, commit=COMMIT, end=COMMIT, earlier=gap(2))
+    assert find_earlier(AskLogEnd(member_id=4, end=50), witness, {1: other}) == {2, 3}

@@ -15,7 +15,7 @@ Invariants:
 """
 
 import threading
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 
 from msgspec import Struct
@@ -25,7 +25,7 @@ from keel.errors import EtcdError, KeelError, PeerError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
-from keel.mesh.etcd.local import disk_age, start_order, status as local_status
+from keel.mesh.etcd.local import disk_age, start_order, status as local_status, witness_memory
 from keel.mesh.etcd.local.start_order import AskLogEnd, Gap, LogReport, Turn
 from keel.mesh.etcdmsg import PROBE_SECONDS
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
@@ -37,7 +37,7 @@ from keel.ports import Host, attempts
 from keel.ports.etcd import EtcdApi
 from keel.ports.local_etcd import DataProgress
 from keel.record_types import replace
-from keel.types import EtcdMemberId
+from keel.types import EtcdMemberId, SigningKey
 from keel.unit_names import ETCD_UNIT
 
 ASK_SECONDS = 60.0  # A slow machine must first start its worker.
@@ -65,19 +65,40 @@ def refuse_out_of_turn(
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end, end_term=data.end_term)
     reports = _collect(host, _ask_members(host, own, asked), responding)
-    # A member that lists other voters may have the data of a cluster from before a reset.
-    related = [m for m, one in reports.items() if own.member_id in one.voters or not one.voters]
-    if not related:
-        return
-    witness = max(related, key=lambda member: (reports[member].commit, member.address))
-    newest = reports[witness]
-    if not newest.voters:
-        newest = _in_place_of_queue(host, witness, reports)
     by_id = {report.member_id: report for report in reports.values()}
     by_id[own.member_id] = _own_report(host, own)
-    if earlier := start_order.find_earlier(own, newest, by_id):
-        names = list_names(one for one in reports if reports[one].member_id in earlier)
-        raise _out_of_turn(witness.display, names or "another voter")
+    for key, witness in _witnesses(host, data, reports, by_id.values()):
+        if earlier := start_order.find_earlier(own, witness, by_id):
+            names = list_names(one for one in reports if reports[one].member_id in earlier)
+            raise _out_of_turn(store.require(host).name_of(key), names or "another voter")
+
+
+def _witnesses(
+    host: Host,
+    data: DataProgress,
+    reports: Mapping[Member, LogReport],
+    with_own: Collection[LogReport],
+) -> Iterator[tuple[SigningKey, LogReport]]:
+    """Yield the responding witness, and then the silent ones that have had later entries."""
+    commit = 0
+    # A member that lists other voters may have the data of a cluster from before a reset.
+    if related := [
+        m for m, one in reports.items() if data.member_id in one.voters or not one.voters
+    ]:
+        member = max(related, key=lambda member: (reports[member].commit, member.address))
+        newest = reports[member]
+        if not newest.voters:
+            is_asked = any(one.earlier for one in with_own)
+            newest = _in_place_of_queue(host, member, reports, is_asked=is_asked)
+        if start_order.useful_end(data.end, data.end_term, newest) < newest.commit:
+            witness_memory.save(host, member.key, newest)
+        commit = newest.commit
+        yield member.key, newest
+    responding = {member.key for member in reports} | {store.require(host).key}
+    for told in filter(None, (one.witness for one in with_own)):
+        is_of_this_cluster = set(told.voters) == set(data.voters)
+        if is_of_this_cluster and told.commit > commit and told.key not in responding:
+            yield told.key, told.as_report()
 
 
 def _own_report(host: Host, own: AskLogEnd) -> LogReport:
@@ -87,6 +108,7 @@ def _own_report(host: Host, own: AskLogEnd) -> LogReport:
         end=own.end,
         end_term=own.end_term,
         earlier=tuple(turn.gap for turn in turns),
+        witness=witness_memory.load(host),
     )
 
 
@@ -97,8 +119,8 @@ def _load_queue(host: Host) -> tuple[Turn, ...]:
 def _out_of_turn(witness: str, earlier: str) -> Refused:
     return Refused(
         "start-behind",
-        f"cannot start etcd yet: most voters lack writes that {witness} has, so a disk was"
-        f" restored. This node waits until {earlier} has these writes again",
+        f"cannot start etcd yet: most voters lack writes that {witness} has, as after a"
+        f" restore. This node waits until {earlier} has these writes again",
         f"etcd starts automatically once etcd runs on {witness} and {earlier}. If that takes more"
         f" than a few minutes, run `keel mesh status` there. If etcd cannot run on {earlier},"
         f" switch that machine off. Keep {witness} running",
@@ -155,16 +177,19 @@ def _ask_etcd(host: Host, member: Member, health: EtcdHealth | None) -> LogRepor
 
 
 def _in_place_of_queue(
-    host: Host, witness: Member, reports: Mapping[Member, LogReport]
+    host: Host, witness: Member, reports: Mapping[Member, LogReport], *, is_asked: bool
 ) -> LogReport:
-    """Complete the report of a witness that keeps no queue. The lower address goes first."""
+    """Complete the report of a witness that keeps no queue. The lower address goes first.
+
+    `is_asked` says that another member's queue has a voter, which may be silent now.
+    """
     newest, me = reports[witness], store.require(host).address
     behind = {
         member: Gap(member_id=report.member_id, end=report.end, commit=newest.commit)
         for member, report in reports.items()
         if report.end is not None and report.end < newest.commit
     }
-    if behind:
+    if behind or is_asked:
         with suppress(EtcdError):
             newest = replace(newest, voters=_voters(host.etcd_at(witness.address)))
     return replace(
@@ -187,7 +212,7 @@ def answer(request: Request) -> LogReport:
     gaps = tuple(turn.gap for turn in turns)
     place = gaps.index(gap)
     later = tuple(one.member_id for one in gaps[place + 1 :])
-    return replace(report, earlier=gaps[:place], later=later)
+    return replace(report, earlier=gaps[:place], later=later, witness=witness_memory.load(host))
 
 
 def _report_own(host: Host, request: Request) -> LogReport:

@@ -18,8 +18,10 @@ Invariants:
 * (O1) The witness decides the order: a voter waits for those that have asked the witness earlier.
   So two voters that boot together agree, even if they cannot reach each other.
 * A voter that already runs counts as earlier, because it may have started without the witness.
-* (O3) So does a voter that has asked another member, but not the witness. Its log may have grown
-  since then. So this counts only for entries that the member which it has asked lacks too.
+* (O3) So does a voter that has asked another member, but not the witness. It lacks what it lacked
+  then. Of the later entries, it is presumed to lack those that the member which it asked lacks.
+* (O4) A voter that lacks entries remembers its witness for WITNESS_SECONDS, and tells those that
+  ask. So a witness counts while it reboots, and for the voters that cannot reach it.
 * A voter that neither runs nor asks again loses its turn. So its death keeps no other voter down.
 """
 
@@ -28,10 +30,12 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 
 from keel.majority import is_majority
-from keel.types import EtcdMemberId
+from keel.types import EtcdMemberId, SigningKey
 
 TURN_SECONDS = 120.0
 """A voter's etcd runs within this time after its last request, and then reports that itself."""
+
+WITNESS_SECONDS = 600.0  # After that, a silent witness may be dead, and must keep no voter down.
 
 LogIndex = int
 
@@ -64,6 +68,24 @@ class AskLogEnd(Struct, frozen=True, kw_only=True):
             raise ValueError("etcd's IDs and indexes must be unsigned 64-bit numbers")
 
 
+class Witness(Struct, frozen=True, kw_only=True):
+    """What a witness has reported earlier, or to another voter (O4)."""
+
+    key: SigningKey
+    commit: LogIndex
+    applied: LogIndex
+    applied_term: int
+    voters: tuple[EtcdMemberId, ...]
+
+    def as_report(self) -> "LogReport":
+        return LogReport(
+            commit=self.commit,
+            applied=self.applied,
+            applied_term=self.applied_term,
+            voters=self.voters,
+        )
+
+
 class LogReport(Struct, frozen=True, kw_only=True):
     """How far a member's log goes. A member without data has the ID 0."""
 
@@ -78,6 +100,7 @@ class LogReport(Struct, frozen=True, kw_only=True):
     is_restored: bool = False  # The start guard refuses this disk.
     earlier: tuple[Gap, ...] = ()  # the voters that have asked this member before the sender (O1)
     later: tuple[EtcdMemberId, ...] = ()  # those that have asked after the sender
+    witness: Witness | None = None  # It had entries that this member lacked at its start (O4).
 
 
 def current(queue: Collection[Turn], now: float) -> list[Turn]:
@@ -138,10 +161,14 @@ def _unknown_to(
 ) -> Iterator[Gap]:
     """Yield the voters that may be starting without an answer from the witness (O3)."""
     known = {*(gap.member_id for gap in witness.earlier), *witness.later}
-    for asked, end in ends.items():
-        for gap in reports[asked].earlier:
-            if gap.member_id not in known:
-                both = max(useful_end(gap.end, gap.end_term, witness), end)
+    for asked, report in reports.items():
+        if asked not in witness.voters:  # It may have the data of a cluster from before a reset.
+            continue
+        for gap in (gap for gap in report.earlier if gap.member_id not in known):
+            if gap.commit <= witness.commit:
+                yield gap
+            if asked in ends:
+                both = max(useful_end(gap.end, gap.end_term, witness), ends[asked])
                 yield Gap(member_id=gap.member_id, end=both, commit=witness.commit)
 
 

@@ -9,7 +9,7 @@ import pytest
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import log_reports
-from keel.mesh.etcd.local.start_order import TURN_SECONDS
+from keel.mesh.etcd.local.start_order import TURN_SECONDS, WITNESS_SECONDS
 from keel.mesh.membership.records import LOG_END, VERSIONS
 from keel.mesh.node import store
 from keel.types import LOCALHOST
@@ -104,6 +104,25 @@ def test_a_voter_remembers_the_one_that_has_started_without_the_witness(gone_bac
     assert refusals(gone_back, "c")[-1].rule == "start-behind"
 
 
+@pytest.mark.parametrize("is_heard_first", [True, False], ids=["remembered", "told by b"])
+def test_a_witness_counts_for_some_minutes_although_it_is_out_of_reach(gone_back, is_heard_first):
+    gone_back.net.nodes["a"].units.stop(UNIT)
+    gone_back.boot("b")
+    if is_heard_first:
+        gone_back.boot("c")
+        gone_back.host("b").paths.start_witness.unlink()
+        gone_back.net.nodes["a"].power_off()
+        gone_back.net.nodes["c"].units.restart(UNIT)
+    else:
+        gone_back.net.nodes["a"].power_off()
+        gone_back.boot("c")
+    assert gone_back.etcd.processes.keys() == {"b"}
+    assert "lack writes that a has" in refusals(gone_back, "c")[-1].summary()
+    gone_back.net.clock.leap(WITNESS_SECONDS)
+    gone_back.net.nodes["c"].units.restart(UNIT)
+    assert gone_back.etcd.processes.keys() == {"b", "c"}
+
+
 def test_the_second_starts_when_the_first_has_caught_up(gone_back):
     boot_both(gone_back)
     gone_back.etcd.write_logs()
@@ -119,7 +138,8 @@ def test_the_second_starts_when_the_first_has_died(gone_back):
     assert gone_back.etcd.processes.keys() == {"a", "c"}
 
 
-def test_a_member_of_the_previous_release_is_a_witness_too(gone_back):
+def boot_beside_the_previous_release(gone_back):
+    """b and c boot without etcd, and a does not know the message."""
     node = gone_back.loaded("a")
     record = gone_back.member("a", "a").self_record
     versions = tuple(one for one in VERSIONS if not one.startswith(LOG_END))
@@ -129,6 +149,19 @@ def test_a_member_of_the_previous_release_is_a_witness_too(gone_back):
         gone_back.boot(name)
         store.merge_into(gone_back.host(name), gone_back.loaded(name), [sealed])
     assert not gone_back.member("b", "a").speaks(LOG_END)
+
+
+def test_beside_the_previous_release_a_voter_remembers_the_one_that_has_asked(gone_back):
+    boot_beside_the_previous_release(gone_back)
+    gone_back.net.cut("a", "b")
+    gone_back.net.nodes["b"].units.start(UNIT, block=False)
+    gone_back.net.cut("b", "c")
+    gone_back.net.nodes["c"].units.start(UNIT, block=False)
+    assert gone_back.etcd.processes.keys() == {"a", "b"}
+
+
+def test_a_member_of_the_previous_release_is_a_witness_too(gone_back):
+    boot_beside_the_previous_release(gone_back)
     for name in "bc":
         gone_back.net.nodes[name].units.start(UNIT, block=False)
     assert len(gone_back.etcd.processes.keys() & {"b", "c"}) == 1
