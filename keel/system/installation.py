@@ -4,6 +4,9 @@ The files are those of the packages, changed to start the running Python interpr
 
 Invariants:
 * No file here has the path of a packaged file. So the packages can be installed over them.
+* UNFINISHED exists from the first change until systemd has loaded it. So an interrupted run is
+  repeated.
+* Only files with a fixed name, or with keel's mark, are removed.
 * Once the package keel is installed, `complete` removes these files, which would hide its own.
 """
 
@@ -25,6 +28,7 @@ COMMAND = LOCAL / "bin/keel"
 UNITS = LOCAL / "lib/systemd/system"
 LIBEXEC = LOCAL / "libexec/keel"
 PREPARE_ETCD = LIBEXEC / "prepare-etcd"
+UNFINISHED = LIBEXEC / "unfinished"
 PREPARE_SECONDS = 60.0  # the script queries etcd twice, for up to ten seconds each
 ETCD_CONDITION = UNITS / "etcd.service.d/10-keel.conf"
 NO_UNITS = (
@@ -52,7 +56,8 @@ HELP_FILES = {
     "_keel": SHARE / "zsh/site-functions/_keel",
 }
 MANUAL = b"\nDocumentation=man:keel-mesh"  # marks a unit as keel's
-HEADER = "#!/bin/sh\n# Installed by keel"
+HEADER = "#!/bin/sh\n# Laid by keel"  # marks a program as keel's
+NOTICE = "# Written by keel. `keel spec apply` undoes every change to this file.\n"
 PROGRAMS = {
     "keel": "entry()",
     "channel": 'guarded("keel.entrypoints.channel")',
@@ -109,13 +114,15 @@ class LocalInstallation:
             self._files.make_dir(self._paths.spec.parent, mode=0o755)
         if not self.is_current(etcd=etcd):
             help_files = self._help_files()
-            was_installed = self._files.exists(self._root / LIBEXEC)
+            was_installed = any(self._installed())
+            self._write({UNFINISHED: b""})
             self._write({HELP_FILES[name]: text.encode() for name, text in help_files.items()})
             if self._has_own_command():
                 self._write({COMMAND: program(sys.executable, PROGRAMS["keel"]).encode()})
             self._reconcile(_wanted(etcd=etcd))
             if was_installed:
-                self._restart_services()
+                self._restart_channel()
+            self._files.remove(self._root / UNFINISHED)
         if etcd:
             done = self._proc.run([f"/{PREPARE_ETCD}"], timeout_seconds=PREPARE_SECONDS)
             for line in done.stderr.decode("utf-8", "replace").splitlines():
@@ -139,7 +146,9 @@ class LocalInstallation:
             sockets = (paths.channel_drop_in.parent, paths.etcd_proxy_drop_in.parent)
             for drop_in in (paths.etcd_drop_in, *sockets):
                 self._files.remove(drop_in)
-        self._remove_all()
+        if any(self._installed()):
+            self._begin_removal()
+            self._end_removal()
 
     def _is_packaged(self) -> bool:
         return self._files.exists(self._paths.packaged)
@@ -149,36 +158,37 @@ class LocalInstallation:
             self._files.remove(self._root / COMMAND)
         if not any(self._installed()):
             return
-        self._remove_all()
+        self._write({UNFINISHED: b""})
+        self._begin_removal()
         # The links that enable the units have pointed to the local files.
         self._proc.run(["systemctl", "enable", "--force", "--quiet", *unit_names.ENABLED_UNITS])
-        self._restart_services()
+        self._restart_channel()
         self._units.start(unit_names.TEND_UNIT, block=False)  # etcd needs the packaged guard.
+        self._end_removal()
 
-    def _remove_all(self) -> None:
-        if any(self._installed()):
-            for place in HELP_FILES.values():
-                self._files.remove(self._root / place)
+    def _begin_removal(self) -> None:
+        for place in HELP_FILES.values():
+            self._files.remove(self._root / place)
         self._reconcile({})
-        self._files.remove(self._root / LIBEXEC)
 
-    def _restart_services(self) -> None:
-        """The worker restarts with the channel. The other services end by themselves."""
+    def _end_removal(self) -> None:
+        self._files.remove(self._root / UNFINISHED)
+        if not self._files.names(self._root / LIBEXEC):
+            self._files.remove(self._root / LIBEXEC)
+
+    def _restart_channel(self) -> None:
+        """The worker restarts with the channel. As with the packages, no other service does."""
         self._proc.run(["systemctl", "try-restart", "--no-block", unit_names.CHANNEL_UNIT])
 
     def _reconcile(self, wanted: Mapping[Path, bytes]) -> None:
-        """Install exactly these files, and reload systemd after a change."""
-        obsolete = [place for place in self._installed() if place not in wanted]
-        for place in obsolete:
+        """Install exactly these files, and reload systemd."""
+        for place in set(self._installed()) - {UNFINISHED, *wanted}:
             self._files.remove(self._root / place)
-        new = self._differing(wanted)
-        self._write(new)
-        if obsolete or new:
-            self._units.reload_configuration()
+        self._write(self._differing(wanted))
+        self._units.reload_configuration()
 
     def _differing(self, wanted: Mapping[Path, bytes]) -> dict[Path, bytes]:
-        read = self._files.read
-        return {place: text for place, text in wanted.items() if read(self._root / place) != text}
+        return {place: text for place, text in wanted.items() if self._content(place) != text}
 
     def _write(self, contents: Mapping[Path, bytes]) -> None:
         for place, content in contents.items():
@@ -192,8 +202,8 @@ class LocalInstallation:
         """The files that this or another version of keel installed, except for HELP_FILES."""
         units, programs = (self._files.names(self._root / place) for place in (UNITS, LIBEXEC))
         yield from (UNITS / name for name in units if self._is_own_unit(name))
-        yield from (LIBEXEC / name for name in programs if LIBEXEC / name not in NO_UNITS)
-        fixed = (*NO_UNITS, *APT_SETTINGS, *OTHER_SETTINGS)
+        yield from filter(self._is_launcher, (LIBEXEC / name for name in programs))
+        fixed = (UNFINISHED, *NO_UNITS, *APT_SETTINGS, *OTHER_SETTINGS)
         yield from (place for place in fixed if self._files.exists(self._root / place))
 
     def _is_own_unit(self, unit: str) -> bool:
@@ -204,7 +214,10 @@ class LocalInstallation:
         """Whether the command is a launcher, or the manual's link into a virtual environment."""
         if target := self._files.link_target(self._root / COMMAND):
             return self._files.exists(target.parent.parent / "pyvenv.cfg")
-        return self._content(COMMAND).startswith(HEADER.encode())
+        return self._is_launcher(COMMAND)
+
+    def _is_launcher(self, place: Path) -> bool:
+        return self._content(place).startswith(HEADER.encode())
 
     def _content(self, place: Path) -> bytes:
         try:
@@ -223,7 +236,7 @@ def _wanted(*, etcd: bool) -> dict[Path, bytes]:
     }
     texts |= {LIBEXEC / name: program(sys.executable, call) for name, call in PROGRAMS.items()}
     for place, source in (APT_SETTINGS | OTHER_SETTINGS).items():
-        texts[place] = (SETTINGS / source).read_text()
+        texts[place] = NOTICE + (SETTINGS / source).read_text()
     return {place: text.encode() for place, text in texts.items() if etcd or place not in FOR_ETCD}
 
 

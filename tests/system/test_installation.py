@@ -10,12 +10,13 @@ import pytest
 
 import keel
 from keel.cli import manual
+from keel.errors import ProcFailed
 from keel.mesh import etcdconf
 from keel.paths import Paths
 from keel.ports import Completed
 from keel.spec.etcd_overrides import GUARD, LOCAL_GUARD
 from keel.system.files import DurableFiles
-from keel.system.installation import LocalInstallation, local_unit, program
+from keel.system.installation import NOTICE, LocalInstallation, local_unit, program
 from tests.cases import cases
 from tests.fakes.effects import Effects
 from tests.fakes.machine import FakeProc, FakeUnits, RecordingConsole
@@ -105,9 +106,7 @@ def test_only_without_the_package_the_script_is_asked_about_an_empty_etcd(machin
     assert machine.installation.would_stop_etcd()
     _, script, option = machine.proc.calls[-1].argv
     assert (Path(script).is_file(), option, machine.laid()) == (True, "--check", {})
-    packaged = Paths(machine.root).packaged
-    packaged.parent.mkdir(parents=True)
-    packaged.touch()
+    install_package(machine)
     assert not machine.installation.would_stop_etcd()
 
 
@@ -146,9 +145,7 @@ def test_only_keels_own_command_gives_way_to_the_package(machine, is_environment
     command = link_command(machine, is_environment=is_environment)
     machine.installation.complete(etcd=True)
     assert command.is_symlink() != is_environment
-    packaged = Paths(machine.root).packaged
-    packaged.parent.mkdir(parents=True)
-    packaged.touch()
+    install_package(machine)
     assert not machine.installation.is_current(etcd=True)
     machine.installation.complete(etcd=True)
     assert machine.installation.is_current(etcd=True)
@@ -180,9 +177,40 @@ def test_the_settings_and_the_help_of_the_packages_are_installed(machine):
     texts = machine.laid().values()
     debian = REPOSITORY / "debian"
     for source in (*(debian / "overlay/apt").iterdir(), debian / "needrestart/keel.conf"):
-        assert source.read_text() in texts
+        assert NOTICE + source.read_text() in texts
     assert set(manual.everything().values()) <= set(texts)
     assert "usr/local/share/man/man8/keel.8" in machine.laid()
+
+
+def install_package(machine):
+    packaged = Paths(machine.root).packaged
+    packaged.parent.mkdir(parents=True)
+    packaged.touch()
+
+
+@pytest.mark.parametrize("change", [install_package, lambda _: None], ids=["package", "upgrade"])
+def test_an_interrupted_change_is_repeated(machine, monkeypatch, change):
+    machine.installation.complete(etcd=False)
+    monkeypatch.setattr(keel, "VERSION", "99.0.0")
+    change(machine)
+    restart = ("systemctl", "try-restart")
+    machine.proc.answers[restart] = Completed(returncode=1, stdout=b"", stderr=b"")
+    with pytest.raises(ProcFailed):
+        machine.installation.complete(etcd=False)
+    assert not machine.installation.is_current(etcd=False)
+    del machine.proc.answers[restart]
+    machine.installation.complete(etcd=False)
+    assert machine.installation.is_current(etcd=False)
+    assert [call.argv[:2] for call in machine.proc.calls].count(restart) == 2
+
+
+def test_the_package_leaves_an_operators_program_alone(machine):
+    install_package(machine)
+    own = machine.root / "usr/local/libexec/keel/page"
+    own.parent.mkdir(parents=True)
+    own.write_text("#!/bin/sh\n")
+    machine.installation.complete(etcd=False)
+    assert (own.exists(), machine.proc.calls) == (True, [])
 
 
 def test_clear_removes_all_installed_files(machine):

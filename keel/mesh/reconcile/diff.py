@@ -57,7 +57,7 @@ class Action(StrEnum):
 
 
 FIXED_STEPS: Mapping[Action | None, str] = {
-    Action.INSTALL_UNITS: "update keel's systemd units in /usr/local, and restart the channel",
+    Action.INSTALL_UNITS: "update keel's files that are from no package, and restart the channel",
     Action.BOUND_TCP: "limit this host's TCP retransmissions",
     Action.UNBOUND_TCP: "remove the limit on this host's TCP retransmissions",
     Action.KEEP_CHANNELS: (
