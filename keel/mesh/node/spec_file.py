@@ -39,6 +39,7 @@ NEW_SPEC = b"# This node's spec; keel.spec(5) describes it. Check it with `keel 
 class CachedSpec(Struct, frozen=True, kw_only=True):
     hash: str
     values: object = None
+    broken: str = ""  # The error of the present spec. Then the values are those of an earlier one.
 
 
 def load(host: Host) -> Spec:
@@ -86,9 +87,8 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
     try:
         raw = _read(host, file) if file == host.paths.spec else _read_named(file)
     except DiskTrouble as trouble:
-        # The channel cannot read another user's private file. The sync can, and updates the cache.
-        if trouble.error_number == errno.EACCES and path is None and (last := _load_cached(host)):
-            return last
+        if trouble.error_number == errno.EACCES and path is None and (seen := _as_sync_saw(host)):
+            return seen
         raise
     if raw is None and needed:
         remedy = "create the file, or run `keel spec check FILE` with the path of an existing file"
@@ -100,21 +100,39 @@ def read_strict(host: Host, path: Path | None = None, *, needed: bool = False) -
     return spec
 
 
+def _as_sync_saw(host: Host) -> Spec | None:
+    """Some units cannot read another user's private file. The sync can, and updates the cache."""
+    cached = store.load_optional(host, CachedSpec, host.paths.spec_cache)
+    if cached is not None and cached.broken:
+        raise SpecError("", cached.broken)
+    return _load_cached(host)
+
+
 def update_cache(host: Host) -> None:
     """Update the cache. If the spec is broken, the cache keeps the last valid spec."""
     for file in old_formats.obsolete_files(host.paths):
         host.files.remove(file)
-    with contextlib.suppress(SpecError):
-        raw = _read(host, host.paths.spec)
-        if raw is not None and _load_cached(host, raw) is not None:
-            return
-        read_strict(host)
-        if raw is None:
-            return host.files.remove(host.paths.spec_cache)  # The cache may contain a secret.
-        from keel.spec import yaml_text  # Slow to import.
-
-        cached = CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yaml_text.load(raw))
+    before = store.load_optional(host, CachedSpec, host.paths.spec_cache)
+    try:
+        cached = _to_cache(host, before)
+    except SpecError as error:
+        cached = replace(before, broken=error.summary()) if before else None
+    if cached is None:
+        host.files.remove(host.paths.spec_cache)  # The cache may contain a secret.
+    elif cached != before:
         store.save_optional(host, host.paths.spec_cache, cached)
+
+
+def _to_cache(host: Host, before: CachedSpec | None) -> CachedSpec | None:
+    raw = _read(host, host.paths.spec)
+    if before is not None and raw is not None and _load_cached(host, raw) is not None:
+        return replace(before, broken="")
+    read_strict(host)
+    if raw is None:
+        return None
+    from keel.spec import yaml_text  # Slow to import.
+
+    return CachedSpec(hash=hashlib.sha256(raw).hexdigest(), values=yaml_text.load(raw))
 
 
 def make_durable(host: Host) -> None:

@@ -51,11 +51,19 @@ def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
 def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world, monkeypatch):
     monkeypatch.setattr(dispatch, "receive", lambda *_: (503, plain("disk-trouble", "not now")))
     unit = world.net.nodes["a"].units.unit(CHANNEL_UNIT)
-    unit.restarts = 1
-    unit.failure = UnitFailure(result="exit-code", invocation_id="last", seconds_ago=1.0)
-    unit.output = ("keel: error: /etc/keel/spec.yaml: permission denied", "Main process exited")
+    unit.starts = 1
+    unit.failure = UnitFailure(result="exit-code", invocation_id=f"{1:032x}", seconds_ago=1.0)
+    unit.output = ("the request for /v1/hello failed: /etc/keel/spec.yaml: permission denied", "")
     told = next(one for one in warnings(world, "a") if one.code == "channel-fails")
     assert told.text.endswith('it reports "/etc/keel/spec.yaml: permission denied"')
+
+
+def test_a_signed_refusal_of_the_own_channel_is_a_fault_too(world, monkeypatch):
+    def fail(*_):
+        raise DiskTrouble(world.host("a").paths.mesh, errno.EACCES)
+
+    monkeypatch.setattr(dispatch, "_hello", fail)
+    assert "channel-fails" in codes(world, "a")
 
 
 def test_a_spec_that_only_a_login_user_can_read_is_taken_from_the_cache(world, monkeypatch):
@@ -70,6 +78,13 @@ def test_a_spec_that_only_a_login_user_can_read_is_taken_from_the_cache(world, m
 
     monkeypatch.setattr(host.files, "read", read_without_privileges)
     assert spec_file.read_strict(host) == spec
+    for text, is_broken in ((b"backup: {keep: 90", True), (read(host.paths.spec), False)):
+        with monkeypatch.context() as privileged:
+            privileged.setattr(host.files, "read", read)
+            host.paths.spec.write_bytes(text)
+            spec_file.update_cache(host)
+        loaded = spec_file.load(host)
+        assert (bool(loaded.unread), loaded.backup.keep > spec.backup.keep) == (is_broken,) * 2
     host.paths.spec_cache.unlink()
     with pytest.raises(DiskTrouble):
         spec_file.read_strict(host)
