@@ -110,6 +110,10 @@ class Conduct:
             if changes := [one for one in self._changes(command, records) if cache not in one]:
                 raise command.fault("apply has changed what diff did not show", "\n".join(changes))
 
+    def is_in_command(self):
+        """False while a unit runs in the meantime, such as etcd's start guard."""
+        return self._actor is not None
+
     def _with_pending_change(self):
         nodes = self._site.nodes
         return {machine for machine in nodes if nodes[machine].paths.pending_change.exists()}

@@ -369,7 +369,8 @@ class Site:
     def _sleep_in_command(self, node, interrupt_at, seconds):
         """The timers of all machines run while a command waits."""
         self.clock.sleep(seconds)
-        if not self._is_in_pass and self.clock.monotonic() > interrupt_at:
+        is_on_terminal = not self._is_in_pass and self.conduct.is_in_command()
+        if is_on_terminal and self.clock.monotonic() > interrupt_at:
             raise KeyboardInterrupt
         holds_state = node.paths.lock in node.locks.held  # No request to this node would succeed.
         if self._is_in_pass or holds_state or seconds < 0.5:
