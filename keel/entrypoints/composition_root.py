@@ -52,6 +52,11 @@ def compose(
 
         return worker.answer(host, request)
 
+    def ping_worker() -> None:
+        from keel.system import worker_server
+
+        worker_server.ping(paths.passes_socket)
+
     def links() -> Links:
         from keel.system.links import NetlinkLinks
 
@@ -96,6 +101,7 @@ def compose(
         open_member=private_etcd.open_member,
         overlay=EtcdUnit(paths, files=files, units=units, proc=proc),
         worker=run_here,
+        ping_worker=ping_worker,
         serve_page=serve_page,
     )
     return host

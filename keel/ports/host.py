@@ -54,6 +54,8 @@ class Host(Struct, frozen=True, kw_only=True):
     open_member: OpenMember  # Runs a temporary etcd on a copy of a member's data.
     alerts: Alerts
     worker: WorkerCall
+    ping_worker: Callable[[], None]
+    """Raises KeelError unless keel-passes.service responds."""
     serve_page: Callable[[int, "Page"], AbstractContextManager["PageServer"]]
     dry_run: bool = False
     on_begin: Callable[[], None] = lambda: None  # Tells the entry point that changes begin.

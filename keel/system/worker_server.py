@@ -31,6 +31,7 @@ REQUEST_SECONDS = 1.0
 """The time allowed between connection and request. A busy machine may preempt the client there."""
 MAX_ANSWERING = 4
 SEND_SECONDS = 1.0
+PING_SECONDS = 10.0
 ANSWER_SECONDS = 300.0  # the slowest request reads all of etcd's data, which can take minutes
 
 
@@ -68,8 +69,8 @@ class WorkerServer:
             now = self._clock.monotonic()
             with contextlib.suppress(OSError):  # a timeout, or the client has disconnected
                 sock, _ = self._listening.accept()
-                since = now
-                self._handle(sock)
+                if self._handle(sock) is not worker_api.WorkerRequest.PING:
+                    since = now
             if now - since >= IDLE_SECONDS:
                 if not self._needed():
                     return
@@ -78,7 +79,7 @@ class WorkerServer:
     def stop(self) -> None:
         self._stopped.set()
 
-    def _handle(self, sock: socket.socket) -> None:
+    def _handle(self, sock: socket.socket) -> worker_api.WorkerRequest | None:
         sock.settimeout(REQUEST_SECONDS)
         try:
             request = worker_api.WorkerRequest(sock.recv(worker_api.MAX_REQUEST_BYTES + 1).decode())
@@ -86,7 +87,7 @@ class WorkerServer:
             request = None
         if request in worker_api.ANSWERED and self._slots.acquire(blocking=False):
             threading.Thread(target=self._reply, args=(request, sock), daemon=True).start()
-            return
+            return request
         sock.close()
         if request is None:
             log.warning("dropped an invalid or incomplete request")
@@ -95,6 +96,7 @@ class WorkerServer:
                 self._answer(request)
             except KeelError as error:
                 log.warning("the request %s failed: %s", request, error.summary())
+        return request
 
     def _reply(self, request: worker_api.WorkerRequest, sock: socket.socket) -> None:
         with sock, contextlib.suppress(OSError):  # the client may have disconnected
@@ -141,6 +143,11 @@ class WorkerClient:
                 return b""
             sock.settimeout(self._answer_seconds)
             return sock.recv(worker_api.MAX_ANSWER_BYTES)
+
+
+def ping(path: Path) -> None:
+    """Raise KeelError unless the worker responds. A busy worker closes the connection."""
+    WorkerClient(path, answer_seconds=PING_SECONDS)(worker_api.WorkerRequest.PING)
 
 
 class WorkerUnits:

@@ -23,6 +23,19 @@ FAMILY = Family.IPV4
 A, B = EVERYONE = names(2)
 SPEC = "/etc/keel/spec.yaml"
 CHECKS = "/etc/keel/checks.d"
+WORKER_DROP_IN = "/etc/systemd/system/keel-passes.service.d/broken.conf"
+BREAK_WORKER = f"""\
+mkdir -p $(dirname {WORKER_DROP_IN})
+printf '[Service]\\nReadWritePaths=/nonexistent\\n' > {WORKER_DROP_IN}
+systemctl daemon-reload
+systemctl restart keel-passes || true
+"""
+WORKER_FAULTS = {
+    "systemctl stop keel-passes.socket": "cannot connect to keel-passes.socket",
+    "systemctl kill --signal=STOP keel-passes": "timed out",
+    "rm /run/keel/passes.sock": "cannot connect to keel-passes.socket",
+    BREAK_WORKER: "/nonexistent",
+}
 OTHER_SERVER = ["python3", "-m", "http.server", "--bind", "::", "--directory", "/mnt", "4780"]
 """Another program that uses the channel's TCP port."""
 
@@ -41,6 +54,8 @@ def run(lab: Lab, report: Report) -> None:
         spec_mistyped,
         spec_of_a_login_user,
         settings_of_a_login_user,
+        state_of_a_login_user,
+        worker_broken,
         without_dbus,
         directory_opened,
     )
@@ -174,10 +189,33 @@ def settings_of_a_login_user(lab: Lab, report: Report) -> None:
         warning = hints.expect_raised(lab, report, B, "channel-fails")
         said = lab.exec(B, ["keel", "mesh", "status"], check=False).stdout
         report.expect("/etc/keel/" in said and "denied" in said, f"it names the cause: {said}")
-        report.expect("denied" in warning.type("journalctl"), "so does the hint's command")
         warning.type("chown")
         warning.type("systemctl restart")
         warning.expect_cleared()
+
+
+def state_of_a_login_user(lab: Lab, report: Report) -> None:
+    lab.exec(B, ["chown", "-R", "nobody:", "/var/lib/keel"])
+    warning = hints.expect_raised(lab, report, B, "channel-fails")
+    warning.type("chown")
+    warning.type("systemctl restart")
+    lab.wait(lambda: not hints.codes(lab, B), PATIENCE_SECONDS, "b to have no warning")
+
+
+def worker_broken(lab: Lab, report: Report) -> None:
+    for fault, cause in WORKER_FAULTS.items():
+        lab.exec(B, ["sh", "-ec", fault])
+        warning = hints.expect_raised(lab, report, B, "channel-fails")
+        said = " ".join(lab.exec(B, ["keel", "mesh", "status"], check=False).stdout.split())
+        report.expect(cause in said, f"the status has the cause {cause}")
+        lab.exec(B, ["sh", "-ec", f"rm -f {WORKER_DROP_IN}; systemctl daemon-reload"])
+        warning.type("systemctl restart")
+        warning.expect_cleared()
+        lab.wait(lambda: is_worker_active(lab), PATIENCE_SECONDS, "the worker to start")
+
+
+def is_worker_active(lab: Lab) -> bool:
+    return lab.exec(B, ["systemctl", "is-active", "keel-passes"], check=False).returncode == 0
 
 
 def without_dbus(lab: Lab, report: Report) -> None:
@@ -185,7 +223,9 @@ def without_dbus(lab: Lab, report: Report) -> None:
     lab.exec(B, ["mkdir", "-p", CHECKS])
     lab.exec(B, ["ln", "-s", "/usr/bin/true", f"{CHECKS}/nothing"])
     spec = lab.exec(B, ["cat", SPEC]).stdout
-    lab.put(B, SPEC, spec + "monitor: {channels: [{type: command, argv: [/usr/bin/true]}]}\n")
+    lab.exec(B, ["sh", "-ec", f"chown nobody: {SPEC}; chmod 600 {SPEC}"])
+    append = ["sh", "-ec", f"cat >> {SPEC}"]
+    lab.exec(B, append, input="monitor: {channels: [{type: command, argv: [/usr/bin/true]}]}\n")
     lab.exec(B, ["systemctl", "stop", "dbus.socket", "dbus.service"])
     for command in ("keel mesh checks", "keel mesh etcd alert --test"):
         done = lab.exec(B, command.split(), check=False)

@@ -188,6 +188,16 @@ def test_the_worker_exits_when_it_is_idle_and_not_needed(fake_worker):
     assert not thread.is_alive()
 
 
+def test_a_ping_keeps_no_idle_worker_running(fake_worker):
+    thread = threading.Thread(target=fake_worker.server().run)
+    thread.start()
+    for _ in range(2):
+        WorkerClient(fake_worker.path)(WorkerRequest.PING)
+        fake_worker.clock.sleep(IDLE_SECONDS / 2)
+    thread.join(PATIENCE)
+    assert not thread.is_alive()
+
+
 def test_without_a_socket_the_error_names_the_socket_unit():
     with pytest.raises(KeelError, match=r"keel-passes\.socket"):
         WorkerServer([], lambda _: b"", clock=VirtualClock(), needed=lambda: False)

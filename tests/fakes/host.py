@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import Literal, NoReturn
 
-from keel.errors import EtcdError, KeelError
+from keel.errors import DeadlinePassed, EtcdError, KeelError
 from keel.mesh.channel.refusals import plain
 from keel.mesh.handlers import worker
 from keel.paths import Paths
@@ -19,6 +19,7 @@ from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles
 from keel.system.snapshots import SnapshotDisk
 from keel.types import Endpoint
+from keel.unit_names import PASSES_UNIT
 from tests.fakes import age
 from tests.fakes.clock import NodeClock, SeededChance, VirtualClock
 from tests.fakes.disk import RecordingDisk
@@ -133,8 +134,13 @@ class FakeNode:
             open_member=self.open_member,
             alerts=self.alerts,
             worker=lambda word: worker.answer(self.host, word),
+            ping_worker=self._ping_worker,
             serve_page=self.page_server.serve,
         )
+
+    def _ping_worker(self) -> None:
+        if self.units.unit(PASSES_UNIT).failed:
+            raise DeadlinePassed("the request ping", PASSES_UNIT)
 
     def connect(self, channel: Channel) -> None:
         self._channel = channel

@@ -24,6 +24,7 @@ _REFUSED = b"-"
 
 class WorkerRequest(StrEnum):
     READY = "ready"  # Start the worker, because a pass is likely to be needed soon.
+    PING = "ping"  # Return nothing. This does not keep an idle worker running.
     TEND = "tend"
     SYNC = "sync"
     FAST = "fast"  # Start the fast timer.

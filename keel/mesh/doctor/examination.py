@@ -379,7 +379,7 @@ class _Examination:
         """On a member the status has the findings. Before a join, only a mask is a problem."""
         own = self.mesh.units if self.mesh else units.inspect_units(self.host)
         if self.mesh:
-            serves = own.listens and not self.mesh.channel_fault
+            serves = own.listens and not self.mesh.failing_services
             is_faulty = own.wrong or not serves or etcd_proxy.is_down(self.host)
             return Check(Topic.UNITS, SEE_BELOW if is_faulty else "keel's units are running")
         masked = [unit for unit, why in own.wrong.items() if why == MASKED]

@@ -47,8 +47,8 @@ def answer(host: Host, name: str) -> bytes:
             return codec.dumps(CopyAnswer(copy=data_copy.incoming(host, store.require(host))))
         case WorkerRequest.TERMS:
             return codec.dumps(salvage.read_terms(host))
-        case WorkerRequest.READY:
-            pass  # The request has started the worker, which is all that it asks for.
+        case WorkerRequest.READY | WorkerRequest.PING:
+            pass  # The worker runs, which is all that these requests ask for.
         case trigger:
             host.units.start(_UNITS[trigger], block=False)
     return b""

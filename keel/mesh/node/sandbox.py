@@ -12,16 +12,15 @@ from keel.unit_names import BACKUP_UNIT
 
 
 def notes_on_spec(host: Host) -> Iterator[str]:
-    """The group root may have access too, which is why these notes say "may"."""
-    spec = host.paths.spec
-    for path, for_others in ((spec.parent, stat.S_IXOTH), (spec, stat.S_IROTH)):
-        mode, owner = host.files.access(path) or (0, "root")
-        if owner != "root" and not mode & for_others:
-            yield (
-                f"warning: {path} belongs to {owner}, so keel's services for alerts and snapshots"
-                " may be unable to read the spec"
-            )
-            yield f"hint: run `chown root: {path}`"
+    """The group root may have access too, which is why this note says "may"."""
+    directory = host.paths.spec.parent
+    mode, owner = host.files.access(directory) or (0, "root")
+    if owner != "root" and not mode & stat.S_IXOTH:
+        yield (
+            f"warning: {directory} belongs to {owner}, so keel's services for alerts and snapshots"
+            " may be unable to read the spec"
+        )
+        yield f"hint: run `chown root: {directory}`"
 
 
 def notes_on_snapshots(host: Host) -> Iterator[str]:

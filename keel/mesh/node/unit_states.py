@@ -7,6 +7,12 @@ from msgspec import Struct
 from keel.ports import UnitState
 
 MASKED = "is masked"
+FAILED = "has failed"
+RESTART_SERVICES = "systemctl restart keel-passes.socket keel-channel"
+OWNER_REPAIRS = {
+    "/etc/keel/": "chown root: /etc/keel /etc/keel/.spec.json",  # Programs own their credentials.
+    "/var/lib/keel/": "chown -RH root: /var/lib/keel",
+}
 
 
 class OwnUnits(Struct, frozen=True, kw_only=True):
@@ -17,8 +23,25 @@ class OwnUnits(Struct, frozen=True, kw_only=True):
     states: Mapping[str, UnitState]
     etcd: UnitState
 
+    def remedy(self, unit: str) -> str:
+        """Return the remedy for a faulty unit, or "" if `keel spec apply` repairs the unit."""
+        if self.wrong[unit] == MASKED:
+            return unmask_remedy(unit, self.states[unit])
+        if self.wrong[unit] == FAILED and unit.endswith(".service"):
+            cause = f"fix the cause that `journalctl -u {unit}` shows"
+            return f"{cause}, then run `systemctl start {unit}`"
+        return ""
+
 
 def unmask_remedy(unit: str, state: UnitState) -> str:
     """Return the remedy for a masked unit. keel never removes an operator's mask."""
     option = " --runtime" if state.enabled == "masked-runtime" else ""
     return f"run `systemctl unmask{option} {unit}`, then `keel spec apply`"
+
+
+def owner_remedy(error: str) -> str:
+    """Return the remedy if a service could not open one of keel's files, and otherwise ""."""
+    for directory, repair in OWNER_REPAIRS.items():
+        if directory in error and "permission denied" in error:
+            return f"run `{repair}`, then `{RESTART_SERVICES}`"
+    return ""

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 from keel import unit_names
 from keel.errors import ProcFailed, Refused
 from keel.mesh.node import last_pass
-from keel.mesh.node.unit_states import MASKED, OwnUnits, unmask_remedy
+from keel.mesh.node.unit_states import FAILED, MASKED, OwnUnits, unmask_remedy
 from keel.ports import CHANNEL_PORT, Host, UnitState
 
 
@@ -52,14 +52,13 @@ def inspect_units(host: Host) -> OwnUnits:
 def _fault(unit: str, state: UnitState) -> str:
     """Return the unit's problem as the predicate of a sentence, or "" if there is none.
 
-    keel-mesh.service does not have to be active, because every sync does the same work. A channel
-    that has failed has a warning of its own.
+    keel-mesh.service does not have to be active, because every sync does the same work. A
+    channel or a worker that has failed has a warning of its own.
     """
     if state.enabled.startswith("masked"):
         return MASKED
-    has_failed = state.active == "failed" or state.sub.startswith("auto-restart")
-    if has_failed and unit not in (unit_names.CHANNEL_SOCKET, unit_names.CHANNEL_UNIT):
-        return "has failed"
+    if state.active == "failed" and unit not in (unit_names.CHANNEL_SOCKET, *unit_names.PULLED_IN):
+        return FAILED
     if unit in unit_names.ENABLED_UNITS and state.enabled != "enabled":
         return "is not enabled, so it will not start at boot"
     return "is not running" if unit in unit_names.TIMERS and state.active == "inactive" else ""

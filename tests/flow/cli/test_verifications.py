@@ -2,6 +2,7 @@
 
 import pytest
 
+from keel.mesh.node import spec_file
 from keel.unit_names import ALERT_UNIT, BACKUP_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -31,6 +32,12 @@ def test_the_unit_sends_the_test_alert_once(world):
     assert node.units.unit(ALERT_UNIT).starts == starts + 1
     node.units.start(ALERT_UNIT)
     assert sent(world) == [HOOK]
+
+
+def test_the_test_alert_has_the_new_channels_for_a_unit_that_can_read_only_the_cache(world):
+    add_to_spec(world, CHANNELS)
+    typed(world, "a", TEST)
+    assert spec_file.cached_monitor(world.host("a")).channels
 
 
 @pytest.mark.parametrize("is_masked", [True, False])
@@ -82,9 +89,9 @@ def test_spec_check_names_a_setting_that_apply_ignores(world):
 @pytest.mark.parametrize("line", ["spec check", "mesh etcd backup now"])
 def test_a_spec_that_the_units_cannot_read_is_named(world, line):
     host = world.host("a")
-    hint = f"keel: hint: run `chown root: {host.paths.spec}`"
+    hint = f"keel: hint: run `chown root: {host.paths.spec.parent}`"
     assert hint not in typed(world, "a", line)[2]
-    host.files.write(host.paths.spec, host.paths.spec.read_bytes(), mode=0o600, owner="alice")
+    host.files.make_dir(host.paths.spec.parent, mode=0o700, owner="alice")
     assert hint in typed(world, "a", line)[2]
 
 

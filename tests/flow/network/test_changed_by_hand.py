@@ -17,7 +17,14 @@ from keel.mesh.node import spec_file
 from keel.mesh.reconcile import apply
 from keel.ports.units import UnitFailure
 from keel.types import Secret
-from keel.unit_names import CHANNEL_SOCKET, CHANNEL_UNIT, SYNC_TIMER, SYNC_UNIT, TEND_TIMER
+from keel.unit_names import (
+    CHANNEL_SOCKET,
+    CHANNEL_UNIT,
+    PASSES_UNIT,
+    SYNC_TIMER,
+    SYNC_UNIT,
+    TEND_TIMER,
+)
 from tests.cases import cases
 from tests.flow.commands import document
 from tests.flow.network.peers_kit import device, hears
@@ -56,6 +63,7 @@ def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world, 
     unit.output = ("the request for /v1/hello failed: /etc/keel/spec.yaml: permission denied", "")
     told = next(one for one in warnings(world, "a") if one.code == "channel-fails")
     assert told.text.endswith('it reports "/etc/keel/spec.yaml: permission denied"')
+    assert "`chown root: /etc/keel " in told.remedy
 
 
 def test_a_signed_refusal_of_the_own_channel_is_a_fault_too(world, monkeypatch):
@@ -64,6 +72,16 @@ def test_a_signed_refusal_of_the_own_channel_is_a_fault_too(world, monkeypatch):
 
     monkeypatch.setattr(dispatch, "_hello", fail)
     assert "channel-fails" in codes(world, "a")
+
+
+def test_a_worker_that_keeps_exiting_is_reported_with_the_first_cause(world):
+    unit = world.net.nodes["a"].units.unit(PASSES_UNIT)
+    unit.failed, unit.restarts = True, 3
+    unit.failure = UnitFailure(result="exit-code", invocation_id="last", seconds_ago=1.0)
+    unit.output = ("Failed to set up mount namespacing: /data", "Failed at step NAMESPACE")
+    (told,) = warnings(world, "a")
+    assert (told.code, told.subject) == ("channel-fails", PASSES_UNIT)
+    assert told.text.endswith('it reports "mount namespacing: /data"')
 
 
 def test_a_spec_that_only_a_login_user_can_read_is_taken_from_the_cache(world, monkeypatch):
@@ -122,6 +140,7 @@ def test_a_failed_sync_is_reported_until_the_next_sync_succeeds(world):
     units.on_start[SYNC_UNIT] = lambda: False
     units.start(SYNC_UNIT)
     assert [one.text for one in warnings(world, "a")] == [f"the unit {SYNC_UNIT} has failed"]
+    assert f"`systemctl start {SYNC_UNIT}`" in warnings(world, "a")[0].remedy
     units.on_start[SYNC_UNIT] = passes
     units.start(SYNC_UNIT)
     assert codes(world, "a") == []

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from keel.errors import DeadlinePassed, ProcFailed
 from keel.mesh.monitoring.alerting import notify
-from keel.mesh.node import store
+from keel.mesh.node import spec_file, store
 from keel.outcome import Done, Incomplete, Plan, Planned
 from keel.ports import Host
 from keel.record_types import StateRecord, replace
@@ -43,6 +43,7 @@ def request(host: Host, spec: Spec) -> Done[tuple[str, ...]] | Incomplete[tuple[
     if not plan:
         return Done(value=())
     host.console.waiting("Sending a test alert")
+    spec_file.update_cache(host)  # The unit reads the cache if the spec is a user's private file.
     with host.locks.hold(host.paths.trial_lock, what="the test alert", wait_seconds=LOCK_SECONDS):
         try:
             host.save(host.paths.trial, Trial())

@@ -77,7 +77,7 @@ class MeshReport(Struct, frozen=True, kw_only=True, dict=True):
     checks: tuple[CheckResult, ...] = ()
     failed_lookups: Mapping[str, Mapping[str, str]] = {}
     """For each member's name, the host names whose last lookup has failed, with the reason."""
-    channel_fault: str | None = None  # Why this node's channel has not served a request.
+    failing_services: Mapping[str, str] = {}  # Why this node's channel or worker does not serve.
     unapplied: tuple[str, ...] = ()
     """The settings that wait for `keel spec apply` (keel.mesh.reconcile.spec_plan)."""
     rosters_agree: bool

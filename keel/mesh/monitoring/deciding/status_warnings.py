@@ -23,7 +23,7 @@ from keel.mesh.monitoring.deciding.situation import COPIED_KEY, situations
 from keel.mesh.monitoring.problems.catalog import warn
 from keel.mesh.monitoring.problems.codes import Code
 from keel.mesh.monitoring.problems.problem import Problem
-from keel.mesh.node.unit_states import MASKED, unmask_remedy
+from keel.mesh.node.unit_states import owner_remedy
 from keel.record_types import replace
 from keel.spec.model import Spec
 
@@ -79,8 +79,8 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
         )
     if mesh.device is not None and not mesh.units.listens:
         found.append(warn(Code.CHANNEL_DOWN))
-    if mesh.channel_fault:
-        found.append(warn(Code.CHANNEL_FAILS, detail=mesh.channel_fault))
+    for unit, why in mesh.failing_services.items():
+        found.append(warn(Code.CHANNEL_FAILS, subject=unit, detail=why, remedy=owner_remedy(why)))
     if removed := mesh.removed:
         found.append(warn(Code.NODE_REMOVED, detail=removed.summary()))
     found += silent_members.all_silent(mesh, now)
@@ -96,8 +96,7 @@ def mesh_warnings(spec: Spec, mesh: MeshReport, now: datetime) -> list[Problem]:
             warn(Code.TEND_SILENT, subject=node.name_of(key), detail=codec.time_text(time))
         )
     for unit, why in mesh.units.wrong.items():
-        unmask = unmask_remedy(unit, mesh.units.states[unit]) if why == MASKED else ""
-        found.append(warn(Code.UNIT_IDLE, subject=unit, detail=why, remedy=unmask))
+        found.append(warn(Code.UNIT_IDLE, subject=unit, detail=why, remedy=mesh.units.remedy(unit)))
     return [*found, *local_warnings.warnings(spec, mesh), *disk_warnings.low_elsewhere(mesh)]
 
 

@@ -20,7 +20,7 @@ from keel.mesh.monitoring.observing import (
     etcd_status,
     liveness_file,
     local_status,
-    own_channel,
+    own_services,
     recovery_status,
 )
 from keel.mesh.monitoring.observing.member_health import Survey
@@ -39,7 +39,6 @@ from keel.mesh.wireguard.wgconf import find_peer
 from keel.ports import Host, Meanwhile, WgDevice
 from keel.record_types import replace
 from keel.spec.model import Spec
-from keel.unit_names import CHANNEL_UNIT
 
 SILENT_PING_SECONDS = 1.5
 """The timeout for a member whose packets have stopped. It covers a handshake on a slow link."""
@@ -127,7 +126,6 @@ def collect(
     silent = [report.member.key for report in reports if report.member.key not in hellos]
     own_units = units.inspect_units(host)
     can_serve = own_units.listens and device is not None and node.address in device.addresses
-    channel = own_units.states[CHANNEL_UNIT]
     return MeshReport(
         checks=checks.current(host),
         recovery=recovery,
@@ -140,7 +138,7 @@ def collect(
         pending_change=change,
         etcd_roles={key: hello.etcd for key, hello in hellos.items()},
         units=own_units,
-        channel_fault=own_channel.fault(host, node, channel) if can_serve else None,
+        failing_services=own_services.faults(host, node, own_units) if can_serve else {},
         local=local_status.collect(
             host, spec, node, recovery_gap, has_interface=device is not None
         ),

@@ -7,6 +7,7 @@ from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
 from keel.mesh.node.clock_skew import RESTART_NTP
+from keel.mesh.node.unit_states import RESTART_SERVICES
 from keel.mesh.wireguard.wgconf import FULL_PACKET
 from keel.ports import CHANNEL_PORT
 from keel.spec.model import MIN_MTU
@@ -194,10 +195,9 @@ ENTRIES: Mapping[Code, Entry] = {
         explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
     Code.CHANNEL_FAILS: critical(
-        "keel-channel.service cannot serve the requests of other members: {detail}",
-        "fix the cause that `journalctl -u keel-channel -n 20` shows. If it is the permission for"
-        " a file in /etc/keel, run `chown -R root: /etc/keel`. Then run"
-        " `systemctl restart keel-channel`",
+        "{subject} cannot serve the requests of other members: {detail}",
+        "fix the cause that `journalctl -u {subject} -n 20` shows, if any. Then run"
+        f" `{RESTART_SERVICES}`",
         topic=Topic.UNITS,
         explained_by={Code.JOIN_UNCONFIRMED: When.ALWAYS},
     ),
