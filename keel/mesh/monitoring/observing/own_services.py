@@ -63,7 +63,8 @@ def _ask_worker(host: Host, units: OwnUnits) -> str | None:
 
 def _why_exited(host: Host, unit: str) -> str | None:
     failure = host.units.last_failure(unit) if host.units.state(unit).restarts else None
-    return failure and _quote(host.units.output_of(unit, failure.invocation_id), EXIT_FOLLOWS)
+    lines = host.units.output_of(unit, failure.invocation_id) if failure else ()
+    return _quote(lines, EXIT_FOLLOWS)
 
 
 def _quote(lines: Iterable[str], markers: Iterable[str]) -> str | None:
