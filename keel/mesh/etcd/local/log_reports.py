@@ -22,6 +22,7 @@ from msgspec import Struct
 
 from keel import codec, rule_names
 from keel.errors import EtcdError, KeelError, PeerError, Refused
+from keel.majority import is_majority
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.channel.worker_api import MAX_ANSWER_BYTES, WorkerRequest
@@ -61,7 +62,7 @@ def refuse_out_of_turn(
     """Raise Refused if this voter could complete a quorum that lacks a committed entry."""
     asked = [member for member in responding if member.speaks(LOG_END)]
     responding = {**dict.fromkeys(hanging), **responding}
-    if all(one and one.leader and one.commit <= data.applied for one in responding.values()):
+    if _proves_no_gap(data, responding.values()):
         return
     own = AskLogEnd(member_id=EtcdMemberId(data.member_id), end=data.end, end_term=data.end_term)
     reports = _collect(host, _ask_members(host, own, asked), responding)
@@ -71,6 +72,17 @@ def refuse_out_of_turn(
         if earlier := start_order.find_earlier(own, witness, by_id):
             names = list_names(one for one in reports if reports[one].member_id in earlier)
             raise _out_of_turn(store.require(host).name_of(key), names or "another voter")
+
+
+def _proves_no_gap(data: DataProgress, healths: Collection[EtcdHealth | None]) -> bool:
+    """Whether the probes show that this voter, or most voters, have every committed entry."""
+    serving = [one for one in healths if one and one.leader]
+    if not serving or len(serving) < len(healths):
+        return False
+    commit = max(one.commit for one in serving)
+    complete = [one for one in serving if one.commit == commit and not one.learner]
+    voters = {*data.voters, *(one.member_id for one in serving if not one.learner)}
+    return commit <= data.applied or is_majority(len(complete), of=len(voters))
 
 
 def _witnesses(

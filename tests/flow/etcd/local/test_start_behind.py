@@ -176,6 +176,17 @@ def test_a_witness_whose_channel_hangs_is_heard_through_its_etcd(gone_back):
     assert len(gone_back.etcd.processes.keys() & {"b", "c"}) == 1
 
 
+def test_a_restart_beside_a_complete_majority_asks_for_no_log(tmp_path):
+    world = three_voters(tmp_path)
+    world.etcd.write_logs()
+    world.net.nodes["c"].units.stop(UNIT)
+    world.host("a").etcd_at(LOCALHOST).put(b"app/key", b"acknowledged")
+    world.host("a").paths.start_queue.unlink(missing_ok=True)
+    world.net.nodes["c"].units.start(UNIT)
+    assert "c" in world.etcd.processes
+    assert not world.host("a").paths.start_queue.exists()
+
+
 def test_a_witness_that_may_not_start_can_reset(gone_back):
     gone_back.net.nodes["a"].units.stop(UNIT)
     remember_later_age(gone_back, "a", at="a")
