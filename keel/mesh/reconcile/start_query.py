@@ -57,6 +57,7 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
     silent = [one.address for one, reply in replies.items() if one.capable and _timed_out(reply)]
     silent_peers.refuse_connections(host, silent)
     with_leader = [member for member, answer in answers.items() if answer.sees_leader]
+    with_leader.sort(key=lambda member: not _leads(answers[member]))  # Its answer often suffices.
     running = [member for member, answer in answers.items() if answer.etcd is not None]
     failed = (one for one in replies if one.capable and one not in answers)
     unknown = [one for one in failed if not _timed_out(replies[one])]
@@ -74,6 +75,10 @@ def ask_members(host: Host, *, patient: bool = True) -> PeerReport:
         hanging=tuple(one for one, reply in replies.items() if one.capable and _hangs(reply)),
         silent=() if has_replied else tuple(one.address for one in capable),
     )
+
+
+def _leads(answer: ProbeAnswer) -> bool:
+    return answer.etcd is not None and answer.etcd.leader == answer.etcd.member_id
 
 
 def _keep_proof(state: State, records: Iterable[bytes]) -> int:

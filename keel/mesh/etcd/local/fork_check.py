@@ -13,7 +13,7 @@ Invariants:
 * One voter that has the write ends the suspicion, because the other voter may be corrupt.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
@@ -39,14 +39,17 @@ class _Answer(Enum):
     UNKNOWN = auto()
 
 
-def check_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Address]) -> bool:
+def check_start(host: Host, data: DataProgress, with_leader: Sequence[IPv6Address]) -> bool:
     """Return whether the data needs a copy before the start.
 
     Raise Refused if the members that see a leader lack what this member has committed.
     """
     if not is_majority(len(with_leader), of=len(data.voters)):
         return False  # Without a quorum, a read would only delay the start.
-    doubts = _doubts(data, [host.etcd_at(at) for at in with_leader])
+    leader, *followers = map(host.etcd_at, with_leader)  # A follower needs more round trips.
+    if (first := _ask(data, leader)) is _Answer.HAS:
+        return False
+    doubts = _doubts([first, *_ask_all(data, followers)])
     if _Answer.LACKS in doubts:
         with suppress(KeelError):  # The timer runs the tend too.
             units.trigger_tend(host)
@@ -61,11 +64,14 @@ def check_start(host: Host, data: DataProgress, with_leader: Collection[IPv6Addr
 
 def count_lacking(data: DataProgress, voters: Collection[EtcdApi]) -> int:
     """Return the number of voters that lack this member's last write, or 0 if one has it."""
-    return _doubts(data, voters).count(_Answer.LACKS)
+    return _doubts(_ask_all(data, voters)).count(_Answer.LACKS)
 
 
-def _doubts(data: DataProgress, voters: Collection[EtcdApi]) -> list[_Answer]:
-    answers = list(in_parallel(partial(_ask, data), voters).values())
+def _ask_all(data: DataProgress, voters: Collection[EtcdApi]) -> list[_Answer]:
+    return list(in_parallel(partial(_ask, data), voters).values())
+
+
+def _doubts(answers: list[_Answer]) -> list[_Answer]:
     return [] if _Answer.HAS in answers else answers
 
 

@@ -28,6 +28,7 @@ Invariants:
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from ipaddress import IPv6Address
 
 from msgspec import Struct, field
@@ -57,6 +58,7 @@ from keel.mesh.etcdstate import Cluster, RecordState, Stage, files, matches
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.members import Member
 from keel.mesh.node import store, unit_quota
+from keel.parallel import in_parallel
 from keel.ports import Host, UnitState, attempts
 from keel.ports.etcd import EtcdAt, EtcdMember
 from keel.ports.local_etcd import DataState
@@ -78,7 +80,7 @@ class PeerReport(Struct, frozen=True, kw_only=True):
     remembered_age: int = 0  # the highest age of this node's disk
     is_cut_off: bool = False  # no member has answered; a refusal is no answer
     may_serve: tuple[IPv6Address, ...] = ()  # the members whose etcd may run; the likeliest first
-    with_leader: tuple[IPv6Address, ...] = ()
+    with_leader: tuple[IPv6Address, ...] = ()  # the leader first
     responding: log_reports.Responding = field(default_factory=dict)
     hanging: tuple[Member, ...] = ()  # the machines that run, although their channel sends nothing
     silent: tuple[IPv6Address, ...] = ()  # the members that can run etcd, if none of them replied
@@ -124,11 +126,18 @@ def guard(
     else:
         view = _ask_about_cluster(host, view, peers)
     allowed = judge_start(view, host.clock.now())
-    quota.refuse_start(host, _next_quota(host, environment or {}), view.may_serve)
+    next_quota = _next_quota(host, environment or {})
+    check_quota = partial(quota.refuse_start, host, next_quota, view.may_serve)
     if (report.responding or report.hanging) and (data := host.overlay.data_progress()):
-        needs_copy = fork_check.check_start(host, data, report.with_leader)
+        # Both checks take several round trips, so they run at the same time.
+        check_fork = partial(fork_check.check_start, host, data)
+        (needs_copy,) = in_parallel(
+            check_fork, [report.with_leader], meanwhile=check_quota
+        ).values()
         allowed = replace(allowed, needs_copy=needs_copy and not unit.main_pid)
         log_reports.refuse_out_of_turn(host, data, report.responding, report.hanging)
+    else:
+        check_quota()
     if allowed.marker is not None:
         host.files.make_dir(host.paths.etcd_marker.parent, mode=0o700, owner="etcd")
         host.save(host.paths.etcd_marker, allowed.marker)
