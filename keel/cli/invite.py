@@ -22,7 +22,7 @@ from keel.mesh.lifecycle import (
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.membership.members import join_names, name_of
 from keel.mesh.node import spec_file, store, units
-from keel.mesh.reconcile import sync
+from keel.mesh.reconcile import received
 from keel.ports import Deadline, Host
 from keel.spec.host_names import is_host_name, parse_host_name
 from keel.spec.model import Spec
@@ -80,10 +80,7 @@ def invite(
 
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
     spec = spec_file.load(host)
-    if not host.dry_run and store.others(store.require(host)):
-        # A proof that this node was restored would otherwise cancel the new invite at the join.
-        host.console.waiting("Asking the other members for changes")
-        sync.ask_for_proof(host, spec)
+    received.refuse_invite_if_restored(host)
     etcd_fields = etcd_hooks.token_info(host, store.require(host))
     site_notes = join_site.notes_for_inviter(host, spec, store.require(host))
     created = inviter.make_invite(host, spec, etcd_fields, life=life)

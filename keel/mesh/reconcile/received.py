@@ -1,5 +1,7 @@
 """Merges the records of a roster exchange, whichever member has started that exchange."""
 
+from keel.errors import Refused
+from keel.mesh.channel import rpc
 from keel.mesh.lifecycle import invite_cancellation
 from keel.mesh.membership import roster
 from keel.mesh.membership.records import SELF
@@ -10,6 +12,8 @@ from keel.mesh.wireguard import tunnel
 from keel.ports import Host
 from keel.spec.model import Spec
 from keel.types import RecordHash, SigningKey
+
+ASK_SECONDS = 5.0  # A dead member delays an invite by this time.
 
 
 def merge(
@@ -30,6 +34,29 @@ def merge(
     if _has_own_record(node.roster, added, node.key):
         _note_lost_records(host, node)
     return node, added
+
+
+def refuse_invite_if_restored(host: Host) -> None:
+    """Ask the members for a record that would cancel a new invite. Nothing is stored."""
+    from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer  # An idle sync does not need these.
+
+    node = store.require(host)
+    if node.is_removed or not (members := store.others(node)):
+        return
+    host.console.waiting("Asking the other members whether this node is up to date")
+    question = Probe(of_me=True)
+    answers = rpc.poll(
+        host, node, members, question, PROBE, ProbeAnswer, timeout_seconds=ASK_SECONDS
+    )
+    records = tuple(filter(None, (answer.newest_of_you for answer in answers.values())))
+    merged = roster.merge(store.require(host).roster, records)
+    if _has_own_record(merged.roster, merged.added, node.key):
+        raise Refused(
+            "invite-restored",
+            "cannot invite: a member has a later record of this node, so this node was restored or"
+            " copied",
+            "run `keel mesh sync`, then run `keel mesh invite` again",
+        )
 
 
 def _has_own_record(merged: Roster, added: tuple[RecordHash, ...], own: SigningKey) -> bool:

@@ -50,7 +50,7 @@ from keel.unit_names import CHANNEL_SOCKET
 
 ROUNDS = 8  # The most exchanges with one member in one pass. Each carries 120 KiB of records.
 ROUNDS_SECONDS = 60.0  # No round begins later, so a slow member cannot use up the unit's time.
-PROOF_SECONDS = 5.0  # A dead member delays an invite and a join by this time.
+PROOF_SECONDS = 5.0  # A dead member delays a join by this time.
 INVITE_IDLE = timedelta(seconds=60)
 LONG_SILENCE = timedelta(seconds=180)
 """Four times the silence after which a member is down, or about 30 attempts at a handshake."""
