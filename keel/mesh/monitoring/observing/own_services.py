@@ -37,12 +37,14 @@ def _ask_channel(host: Host, node: Node, unit: UnitState) -> str | None:
     if node.me is None:
         return None
     reply = broadcast.ping(host, node, [node.me])[node.me]
-    if isinstance(reply, PeerError) and reply.reason == rule_names.UNREACHABLE:
+    if isinstance(reply, PeerError) and reply.reason == rule_names.UNREACHABLE and not reply.shut:
         reply = broadcast.ping(host, node, [node.me])[node.me]  # A restart ends the connection.
     if not isinstance(reply, PeerError):
         return reply.summary() if isinstance(reply, KeelError) else None
     if reply.reason in BUSY:
         return None
+    if reply.shut or reply.error_number:  # A firewall may admit the members, but not this node.
+        return _why_exited(host, CHANNEL_UNIT)
     if reply.reason in rule_names.NO_RESPONSE:
         return _why_exited(host, CHANNEL_UNIT) or reply.text
     lines = host.units.output_of(CHANNEL_UNIT, unit.invocation_id)
