@@ -42,6 +42,8 @@ from keel.mesh.membership.records import KeyRemoval, Removal, Vote
 from keel.mesh.node import store, units
 from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
+from keel.mesh.reach import reach_exchange
+from keel.mesh.reach.messages import PathKind
 from keel.outcome import StepResult, Waiting, done, nothing, waits
 from keel.ports import Deadline, Host, attempts
 from keel.ports.etcd import EtcdMember
@@ -353,7 +355,24 @@ def _members_before(host: Host, node: Node, subject: Member) -> list[ClusterMemb
         members = _guess_members(host, node, answers)
     # The blocks of a node that leaves do not affect the remaining members.
     blocked = () if subject.key == node.key else node.blocked
-    return [replace(member, cut=member.key is None or member.key in blocked) for member in members]
+    reaches = _paths_without(host, node, subject, answers)
+    return [
+        replace(one, cut=one.key is None or one.key in blocked, reaches=reaches.get(one.key))
+        for one in members
+    ]
+
+
+def _paths_without(
+    host: Host, node: Node, subject: Member, answers: Answers
+) -> dict[SigningKey | None, frozenset[SigningKey]]:
+    """Return the members that each other member reaches. A silent subject connects nobody."""
+    staying = [member for member in answers if member.key not in (subject.key, node.key)]
+    is_running = subject.key == node.key or subject in answers
+    replies = reach_exchange.ask(host, node, staying if is_running and len(staying) > 1 else ())
+    return {
+        member.key: frozenset(path.member for path in reply.paths if path.kind is not PathKind.NONE)
+        for member, reply in replies.items()
+    }
 
 
 def _guess_members(host: Host, node: Node, answers: Answers) -> tuple[ClusterMember, ...]:

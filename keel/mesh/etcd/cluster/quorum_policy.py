@@ -8,6 +8,7 @@ Invariants:
 * A voter may be removed only while the other healthy voters are a quorum of the current list. There
   are two exceptions (X2, X3). A learner may always be removed.
 * (X1) A removed member never counts towards that quorum: its WireGuard peer may go at any moment.
+* One of the voters that stay must reach a quorum of them. A block may be between two other members.
 * (X2) One of two voters is removed only with the operator's consent, while both are healthy. If the
   mesh has already removed that voter, `plan` tries for as long as the other voter has a leader.
 * (X3) The operator may accept a loss of the quorum. The voters that stay in the mesh, running or
@@ -41,6 +42,7 @@ class ClusterMember(Struct, frozen=True, kw_only=True):
     cut: bool = False  # Blocked by this node, or unknown to the mesh.
     key: SigningKey | None = None  # None unless the member is a current member of the mesh.
     started: bool = True
+    reaches: frozenset[SigningKey] | None = None  # The members to which it has a path, if known.
 
     @property
     def healthy(self) -> bool:
@@ -78,8 +80,10 @@ def impact_of(members: Sequence[ClusterMember], subject: IPv6Address) -> QuorumI
     leaver = _at(members, subject)
     if leaver is None:
         return QuorumImpact.NOT_LISTED
-    if leaver.learner or len(_healthy_others(members, leaver)) >= quorum(members):
+    if leaver.learner:
         return QuorumImpact.OPEN
+    if len(_healthy_others(members, leaver)) >= quorum(members):
+        return QuorumImpact.NO_QUORUM if _apart(members, subject) else QuorumImpact.OPEN
     if len(_voters(members)) == 2 and all(m.healthy for m in _voters(members)):
         return QuorumImpact.ONE_VOTER
     comes_back = len(_remaining(members, subject)) >= quorum(members)
@@ -108,7 +112,14 @@ def refuse(
     """Raise Refused for an impact that the operator has not accepted."""
     name = _names([m for m in members if m.address == subject])
     cannot = "cannot leave the mesh" if command == LEAVE else f"cannot remove {name}"
-    if impact is QuorumImpact.NO_QUORUM and not override.without_quorum:
+    is_refused = impact is QuorumImpact.NO_QUORUM and not override.without_quorum
+    if is_refused and (apart := _names(_apart(members, subject))):
+        raise Refused(
+            "removal-apart",
+            f"{cannot}: etcd would have no quorum, because {apart} cannot all reach each other",
+            f"run `keel mesh status` on {apart}, and follow its hints. Then try again",
+        )
+    if is_refused:
         raise Refused(
             "removal-no-quorum",
             f"{cannot}: etcd would have no quorum, because too few other voters are healthy",
@@ -203,6 +214,22 @@ def removed_addresses(roster: Roster, view: View) -> dict[IPv6Address, SigningKe
 def _healthy_others(members: Sequence[ClusterMember], leaver: ClusterMember) -> list[ClusterMember]:
     """Return the other healthy voters that are still in the mesh (X1)."""
     return [m for m in _voters(members) if m != leaver and m.healthy and not m.removed]
+
+
+def _apart(members: Sequence[ClusterMember], subject: IPv6Address) -> list[ClusterMember]:
+    """Return the other healthy voters if they are enough, but none of them reaches a quorum."""
+    leaver = _at(members, subject)
+    others = _healthy_others(members, leaver) if leaver and leaver.healthy else []
+    needed = majority_of(len(_voters(members)) - 1)
+    can_lead = any(sum(_has_path(one, other) for other in others) >= needed for one in others)
+    return [] if can_lead or len(others) < quorum(members) else others
+
+
+def _has_path(one: ClusterMember, other: ClusterMember) -> bool:
+    ways = ((one, other), (other, one))
+    return one == other or all(
+        near.reaches is None or far.key in near.reaches for near, far in ways
+    )
 
 
 def _remaining(members: Sequence[ClusterMember], subject: IPv6Address) -> list[ClusterMember]:
