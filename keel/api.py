@@ -6,7 +6,6 @@ docs/python.md lists the public modules and has an example. Reading keel's state
 import sys
 from pathlib import Path
 
-from keel.argument_types import checked
 from keel.entrypoints.composition_root import compose, newest_client_files
 from keel.errors import KeelError
 from keel.mesh.etcdclient import ClientFiles
@@ -39,31 +38,26 @@ __all__ = [
 ]
 
 
-@checked
 def local_host(root: Path = Path("/")) -> Host:
     """Return this machine, with keel's files below `root`. Progress goes to standard error."""
-    return compose(verbose=False, stderr=sys.stderr, paths=Paths(root))
+    return compose(verbose=False, stderr=sys.stderr, paths=Paths(Path(root)))
 
 
-@checked
 def load_spec(host: Host) -> Spec:
     """Return the settings in /etc/keel/spec.yaml, with the defaults filled in."""
     return spec_file.load(host)
 
 
-@checked
 def load_node(host: Host) -> Node:
     """Return this node's keys and its view of the mesh. Raises KeelError outside a mesh."""
     return store.require(host)
 
 
-@checked
 def client_files(host: Host) -> ClientFiles:
     """Return keel's own certificates for etcd. keel renews them, so do not cache the result."""
     return newest_client_files(host)
 
 
-@checked
 def inviter_of(node: Node, token: Token) -> Member | None:
     """Return the member that created the token, or None if that node is not in the mesh."""
     return node.view.by_key(token.inviter)

@@ -14,7 +14,6 @@ Invariants:
 """
 
 import base64
-import dataclasses
 import functools
 import inspect
 import json
@@ -87,7 +86,7 @@ def to_json(value: object) -> Any:
             return format_time(value)
         case IPv4Address() | IPv4Network() | IPv6Address() | Endpoint() | Path():
             return str(value)
-        case _ if isinstance(value, Struct) or dataclasses.is_dataclass(value):
+        case Struct():
             fields = fields_of(value)
             extra = fields.pop("extra", {})
             known = {name: to_json(item) for name, item in fields.items() if item is not None}

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 from msgspec import Struct
 
+from keel import record_types
 from keel.mesh.channel.messages import MESSAGE_KIND, Message
 from keel.mesh.invite.invite_state import Claim, InvitePhase, InviteState, new_invite
 from keel.mesh.invite.messages import JoinRequest, seal_request
@@ -16,7 +17,6 @@ from keel.mesh.membership.addressing import prefix_of
 from keel.mesh.membership.key_pairs import SigningPair, WgPair, signing_pair, wg_pair
 from keel.mesh.membership.members import View
 from keel.types import Capability, Endpoint, Fingerprint, InviteId, MeshId, NodeName, Nonce, Secret
-from tests import records
 
 NOW = datetime(2026, 5, 4, 12, 0, 0, tzinfo=UTC)
 MESH = MeshId("00112233445566778899aabbccddeeff")
@@ -88,7 +88,9 @@ def claim(key: SigningPair = JOINER, *, name: str = "delta") -> Claim:
 
 
 def claimed(number: int = 0, key: SigningPair = JOINER, *, name: str = "delta") -> InviteState:
-    return records.replace(invite(number), phase=InvitePhase.CLAIMED, claim=claim(key, name=name))
+    return record_types.replace(
+        invite(number), phase=InvitePhase.CLAIMED, claim=claim(key, name=name)
+    )
 
 
 def join_view(name="alpha", key=INVITER.public, wireguard="inviter", removed=()) -> View:
@@ -110,7 +112,7 @@ def request(key: SigningPair = JOINER, **changes: object) -> JoinRequest:
         time=NOW,
         endpoints=(Endpoint.parse("198.51.100.4:51820"),),
     )
-    return records.replace(made, **changes)  # type: ignore[arg-type]
+    return record_types.replace(made, **changes)  # type: ignore[arg-type]
 
 
 def sealed(
@@ -143,7 +145,7 @@ def message(key: SigningPair = PEER, **changes: object) -> Message:
         nonce=nonce("message"),
         body={"word": "hi"},
     )
-    return records.replace(made, **changes)  # type: ignore[arg-type]
+    return record_types.replace(made, **changes)  # type: ignore[arg-type]
 
 
 def sealed_message(key: SigningPair = PEER, **changes: object) -> bytes:

@@ -25,6 +25,7 @@ from keel.mesh.membership.records import (
     Vote,
 )
 from keel.mesh.membership.validation import VerifiedRecord, read
+from keel.record_types import replace
 from keel.types import (
     Capability,
     Fingerprint,
@@ -36,7 +37,6 @@ from keel.types import (
     SigningKey,
     WgKey,
 )
-from tests.records import replace
 
 ROOT = Generation(number=1, root=Fingerprint("ab" * 32))
 NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)

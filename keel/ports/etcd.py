@@ -9,8 +9,6 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from keel.record_types import public_record
-
 PEER_PORT = 2380
 CLIENT_PORT = 2379
 BRIDGE_PORT = 4782
@@ -40,8 +38,7 @@ RaisedAlarms = tuple[tuple[int, Alarm], ...]
 """Each alarm, after the ID of the member that it concerns."""
 
 
-@public_record
-class EtcdMember:
+class EtcdMember(Struct, frozen=True, kw_only=True):
     """A member as etcd lists it. A member that has never started has no name and no client URLs."""
 
     id: int
@@ -55,8 +52,7 @@ class EtcdMember:
         return address_of_url(self.peer_urls[0]) if self.peer_urls else None
 
 
-@public_record
-class EtcdStatus:
+class EtcdStatus(Struct, frozen=True, kw_only=True):
     """The status of one etcd. Reading the status needs no quorum.
 
     `members` is the linearizable member list, which GatewayClient.look adds. It is None without a

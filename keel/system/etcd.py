@@ -3,8 +3,7 @@
 keel.mesh.etcdconf renders the content of the files.
 
 Invariants:
-* (U1) `start` never waits for etcd, because etcd becomes ready only with a quorum. A start without
-  data may be a bootstrap, so a program's `before_birth` is called before such a start.
+* (U1) `start` never waits for etcd, because etcd becomes ready only with a quorum.
 * (U2) The data of keel's etcd is moved aside, never deleted. The data is moved before its marker,
   so a crash never leaves the data in place without the marker.
 * (U3) The member that Debian's package started is removed only if keel-overlay-etcd has marked it.
@@ -14,11 +13,10 @@ Invariants:
 import io
 import re
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from keel.argument_types import checked_methods
 from keel.errors import Refused
 from keel.mesh.etcd.ids import CLIENT_PORT, PEER_PORT
 from keel.paths import Paths
@@ -36,22 +34,12 @@ MAX_LAID_BYTES = 1 << 20
 LOG_HEAD_BYTES = 16 << 10  # more than the whole log that `etcdutl snapshot restore` writes
 
 
-@checked_methods
 class EtcdUnit:
-    def __init__(
-        self,
-        paths: Paths,
-        *,
-        files: Files,
-        units: Units,
-        proc: Processes,
-        before_birth: Callable[[], None] | None = None,
-    ) -> None:
+    def __init__(self, paths: Paths, *, files: Files, units: Units, proc: Processes) -> None:
         self._paths = paths
         self._files = files
         self._units = units
         self._proc = proc
-        self._before_bootstrap = before_birth
 
     def installed(self) -> bool:
         """Whether keel-overlay-etcd is installed. If pip installed keel, etcd alone is enough."""
@@ -120,8 +108,6 @@ class EtcdUnit:
                     "find that setting with `systemctl cat etcd` and remove it, then run"
                     " `systemctl daemon-reload`",
                 )
-        if self._before_bootstrap is not None and self.data_state() is not DataState.PRESENT:
-            self._before_bootstrap()
         self._units.start(ETCD_UNIT, block=False)
 
     def _find_change(self) -> str | None:

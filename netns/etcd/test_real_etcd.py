@@ -7,7 +7,6 @@ import shutil
 import socket
 import ssl
 from collections.abc import Callable
-from dataclasses import replace
 from ipaddress import IPv6Address
 from pathlib import Path
 
@@ -27,6 +26,7 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
 from keel.paths import Paths
 from keel.ports.local_etcd import DataState
+from keel.record_types import replace
 from keel.system.clock import SystemClock
 from keel.system.etcd import EtcdUnit
 from keel.system.files import DurableFiles

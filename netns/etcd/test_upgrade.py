@@ -117,8 +117,8 @@ def test_an_upgrade_loses_no_write_and_clears_the_stale_learner_flags(
             assert data_hash.find_disagreement(host(cluster), map(address, EVERYONE)) is None
         enough = len(acknowledged) + 20
         until(lambda: len(acknowledged) > enough)
-    held = cluster.client("e").read_keys(b"key-", limit=2 * len(acknowledged), revision=0)
-    assert set(acknowledged) <= {one.key for one in held}
+    held = cluster.client("e").read_range(b"key-", b"\0", limit=2 * len(acknowledged), revision=0)
+    assert set(acknowledged) <= {one.key for one in held.keys}
     until(lambda: len({cluster.client(name).data_hash() for name in EVERYONE}) == 1)
     expect_only_the_corrupt_member_found(cluster)
     upgrade.refuse_series(databases(cluster), "3.6.0")

@@ -11,11 +11,11 @@ from ipaddress import IPv6Address
 
 import pytest
 
+from keel import record_types
 from keel.errors import PeerError
 from keel.mesh.channel.limits import Limits
 from keel.system.channel_client import KEEP_SECONDS, HttpChannel
 from keel.system.channel_server import HttpReply
-from tests import records
 from tests.cases import cases
 from tests.channel.serving_kit import NO_RATE, TestClock, echo, serving
 from tests.fakes.clock import VirtualClock
@@ -304,7 +304,7 @@ def test_two_requests_to_one_member_run_in_parallel_and_a_third_waits_for_its_tu
 
 
 def test_client_and_server_agree_on_sizes():
-    limits = records.replace(NO_RATE, max_body_bytes=Limits().max_body_bytes)
+    limits = record_types.replace(NO_RATE, max_body_bytes=Limits().max_body_bytes)
     with serving(echo, limits) as port, _channel(port) as channel:
         body = b"x" * (256 << 10)
         assert channel.post(HERE, "/v1/roster", body, timeout_seconds=10).endswith(body)

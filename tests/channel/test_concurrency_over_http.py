@@ -15,7 +15,7 @@ import pytest
 
 from keel import codec
 from keel.errors import PeerError
-from keel.mesh import etcd
+from keel.mesh import etcd_hooks
 from keel.mesh.channel import messages
 from keel.mesh.channel.exchange import ETCD_PATH, HELLO, HELLO_PATH, Hello, HelloAnswer
 from keel.mesh.channel.limits import JOINS, QUICK, STARTS_PASS, Limits
@@ -24,6 +24,7 @@ from keel.mesh.etcdmsg import AskPlace, PlaceAnswer
 from keel.mesh.handlers import dispatch
 from keel.mesh.handlers.dispatch import Handlers
 from keel.mesh.membership import dsse, roster
+from keel.record_types import replace
 from keel.system.channel_server import HttpReply
 from keel.system.clock import SystemClock
 from keel.system.locks import Flocks
@@ -32,11 +33,10 @@ from tests.channel.serving_kit import NO_RATE, Asker, serving
 from tests.fakes.machine import RecordingConsole
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 HONEST_SECONDS = 5.0
 PATIENCE = 20.0
-KINDS = etcd.doors().etcd
+KINDS = etcd_hooks.handlers().etcd
 LASTING = {name: kind for name, kind in KINDS.items() if kind.bound.at_once is not None}
 NAMES = "abcdefg"
 SERVER, HONEST, OTHERS = "a", "g", "bcdef"
@@ -132,7 +132,7 @@ def server(world, held, limits=None):
     """Start a new channel server, and release the blocked handlers at the end."""
     host = replace(world.host(SERVER), locks=Flocks(SystemClock(), RecordingConsole()))
     kinds = {name: replace(kind, body=AskPlace, handle=held) for name, kind in KINDS.items()}
-    handlers: Handlers = replace(etcd.doors(), etcd=kinds)
+    handlers: Handlers = replace(etcd_hooks.handlers(), etcd=kinds)
     addresses: Mapping[IPv6Address, IPv6Address] = {
         IPv6Address(f"::ffff:{source}"): world.loaded(name).address
         for name, source in SOURCES.items()

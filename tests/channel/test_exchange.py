@@ -12,10 +12,10 @@ from keel.mesh.membership import roster
 from keel.mesh.membership.dsse import Envelope, Signature, encode, payload_type
 from keel.mesh.membership.records import KINDS, MAX_RECORD_BYTES, UNKNOWN
 from keel.mesh.membership.roster import MAX_BATCH
+from keel.record_types import replace
 from keel.types import RecordHash
 from tests.cases import cases
 from tests.factories_mesh import Mesh
-from tests.records import replace
 from tests.scale import exchanged, roster_of
 
 MESH = Mesh()

@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 
+from keel import record_types
 from keel.errors import PeerError, Refused
 from keel.mesh.channel.messages import (
     MESSAGE_KIND,
@@ -18,7 +19,6 @@ from keel.mesh.channel.messages import (
 from keel.mesh.channel.refusals import Refusal, plain, refusal_of
 from keel.mesh.membership import dsse
 from keel.types import MeshId, SigningKey
-from tests import records
 from tests.cases import cases
 from tests.channelkit import ME, MESH, NOW, OTHER, PEER, SERVES, Greeting, message, sealed_message
 from tests.raises import raises
@@ -143,7 +143,7 @@ def _reply(**changes):
         request=message_hash(ASKED),
         body={"word": "yes"},
     )
-    return records.replace(made, **changes)
+    return record_types.replace(made, **changes)
 
 
 def test_an_answer_opens_with_its_body_and_the_members_clock():

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from keel import record_types
 from keel.errors import DiskTrouble, LockHeld, UsageError
 from keel.mesh.channel.limits import Limits, Rate
 from keel.mesh.channel.refusals import parse_plain
 from keel.system.channel_server import ChannelServer, HttpReply, inherited_sockets
-from tests import records
 from tests.cases import cases
 from tests.channel.serving_kit import (
     NO_RATE,
@@ -34,7 +34,7 @@ from tests.channel.serving_kit import (
     serving,
 )
 
-LOOKS = records.replace(NO_RATE, poll_seconds=0.005)
+LOOKS = record_types.replace(NO_RATE, poll_seconds=0.005)
 """The server's default limits, with frequent polling for a manually advanced clock."""
 HEAD = b"POST /v1/hello HTTP/1.1\r\nHost: keel\r\nContent-Length: 5\r\n\r\n"
 
@@ -164,7 +164,7 @@ def test_an_error_is_sent_as_its_code_and_a_bug_reveals_nothing():
     },
 )
 def test_an_oversized_or_malformed_body_is_rejected(head, status):
-    limits = records.replace(NO_RATE, max_body_bytes=1000)
+    limits = record_types.replace(NO_RATE, max_body_bytes=1000)
     with serving(echo, limits) as port:
         assert post(port, "/v1/hello", b"x" * 1000)[0] == 200
         with connect(port) as sock:
@@ -188,7 +188,7 @@ def test_oversized_headers_are_rejected():
     },
 )
 def test_the_rate_limits_are_enforced(rates):
-    with serving(echo, records.replace(NO_RATE, **rates)) as port:
+    with serving(echo, record_types.replace(NO_RATE, **rates)) as port:
         assert [post(port, "/v1/hello", b"")[0] for _ in range(4)] == [200, 200, 200, 429]
         other = post(port, "/v1/hello", b"", source="127.0.0.3")[0]
         assert other == (200 if "source_rate" in rates else 429)
@@ -220,7 +220,7 @@ def test_an_answer_that_the_client_does_not_read_times_out():
     def huge(path, source, body):
         return HttpReply(status=200, body=bytes(12 << 20))
 
-    clock, limits = HandClock(), records.replace(LOOKS, per_source=1)
+    clock, limits = HandClock(), record_types.replace(LOOKS, per_source=1)
     with serving(huge, limits, clock) as port, connect(port) as sock:
         sock.sendall(HEAD + b"12345")
         assert sock.recv(9) == b"HTTP/1.1 "
@@ -274,7 +274,7 @@ def test_a_source_has_two_connections_and_an_idle_one_makes_room():
 
 
 def test_a_waiting_connection_is_served_as_soon_as_another_one_becomes_idle():
-    limits = records.replace(NO_RATE, per_source=1, poll_seconds=1000.0)
+    limits = record_types.replace(NO_RATE, per_source=1, poll_seconds=1000.0)
     with serving(echo, limits) as port, connect(port) as busy, connect(port) as waiting:
         waiting.sendall(HEAD + b"12345")
         assert post(port, "/v1/hello", b"", source="127.0.0.3")[0] == 200  # both are accepted
@@ -291,7 +291,7 @@ def test_a_client_that_reconnects_at_once_is_served_every_time():
 
 
 def test_waiting_connections_are_limited_and_are_closed_with_the_server():
-    limits = records.replace(NO_RATE, per_source=1, waiting=1, waiting_seconds=1000.0)
+    limits = record_types.replace(NO_RATE, per_source=1, waiting=1, waiting_seconds=1000.0)
     with serving(echo, limits) as port:
         socks = [connect(port) for _ in range(3)]
         assert _ends_within(socks[2], 20) < 10
@@ -300,7 +300,7 @@ def test_waiting_connections_are_limited_and_are_closed_with_the_server():
 
 
 def test_the_total_number_of_connections_is_limited():
-    clock, limits = HandClock(), records.replace(LOOKS, connections=3)
+    clock, limits = HandClock(), record_types.replace(LOOKS, connections=3)
     with serving(echo, limits, clock) as port:
         busy = [connect(port, f"127.0.0.{number}") for number in range(10, 13)]
         for sock in busy:

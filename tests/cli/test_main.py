@@ -14,11 +14,11 @@ from keel.cli.parser import parse
 from keel.cli.suggest import CONSENTS, NEVER_GUESSED, OTHER_TOOLS
 from keel.entrypoints.command import main
 from keel.errors import Exit, KeelError, LockHeld, PeerError, Refused, SpecError, UsageError
+from keel.record_types import replace
 from keel.system.console import StderrConsole
 from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.fakes.net import FakeNet
-from tests.records import replace
 
 
 def tree(answer, *, needs_root=True):

@@ -13,13 +13,14 @@ from keel.mesh import etcdclient
 from keel.mesh.etcd.errors import NAMELESS, Cause, GrpcCode, cause_of, corrupt_members
 from keel.mesh.etcdclient import GatewayClient, those_with_leader
 from keel.mesh.etcdclient.answers import parse_transfers
+from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdpki.certs import der
 from keel.ports.etcd import Alarm, EtcdMember, EtcdStatus, KeyCount, KeyValue, Transfers
+from keel.record_types import replace
 from keel.types import LOCALHOST, Secret
 from tests.etcdclient.gateway import serve, write_files
 from tests.fakes.clock import VirtualClock
-from tests.records import replace
 
 HEADER = '"header":{"cluster_id":"12433456198711374685", "member_id":"10774284985251642079"}'
 STATUS = (
@@ -88,13 +89,13 @@ def test_keys_are_counted_at_a_revision_without_being_transferred(gateway):
 def test_keys_are_read_a_page_at_a_time(gateway):
     one = '{"key":"YQ==", "create_revision":"2", "value":"AP8=", "lease":"7587"}'
     gateway.says(f'{{"kvs":[{one}, {{"key":"Yg=="}}], "more":true, "count":"9"}}'.encode())
-    assert gateway.client.read_keys(b"a", limit=2, revision=5) == (
+    assert gateway.client.read_range(b"a", b"\0", limit=2, revision=5).keys == (
         KeyValue(key=b"a", value=b"\x00\xff", lease=7587),
         KeyValue(key=b"b", value=b""),
     )
     _, _, request = asked(gateway)
     asks = {"key": "YQ==", "range_end": "AA==", "serializable": True}
-    assert request == asks | {"limit": "2", "revision": "5"}
+    assert request == asks | {"count_only": False, "limit": "2", "revision": "5"}
 
 
 def test_a_single_key_may_be_larger_than_a_page(gateway):
@@ -492,7 +493,7 @@ def test_a_malformed_value_is_an_error(gateway, body):
 
 
 def test_an_oversized_answer_is_an_error(gateway):
-    gateway.says(b" " * (etcdclient.MAX_ANSWER_BYTES + 1))
+    gateway.says(b" " * (MAX_ANSWER_BYTES + 1))
     assert error_of(gateway.client.status).grpc_code == GrpcCode.EXHAUSTED
 
 

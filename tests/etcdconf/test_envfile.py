@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from keel.mesh.etcd.ids import cluster_token
-from keel.mesh.etcdconf import EtcdSettings, render_drop_in, render_env, state_of_env
+from keel.mesh.etcdconf import EtcdSettings, render_drop_in, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.types import FormationId, MeshId
 
@@ -64,14 +64,5 @@ def test_no_value_needs_quoting_by_systemd():
 
 
 @pytest.mark.parametrize("state", list(RecordState))
-def test_the_state_is_read_back_from_what_was_written(state):
-    assert state_of_env(render_env(settings(state=state))) is state
-
-
-@pytest.mark.parametrize(
-    "env",
-    [b"", b"ETCD_INITIAL_CLUSTER_STATE=other\n", b"\xff\xfe", b"X=new\n"],
-    ids=["empty", "unknown state", "not text", "another variable"],
-)
-def test_an_environment_without_a_state_has_none(env):
-    assert state_of_env(env) is None
+def test_the_initial_state_is_written(state):
+    assert f"\nETCD_INITIAL_CLUSTER_STATE={state}\n".encode() in render_env(settings(state=state))

@@ -1,6 +1,5 @@
 """The forms of etcd's messages, and records that are signed for another mesh or by another root."""
 
-import dataclasses
 from datetime import timedelta
 
 import pytest
@@ -13,11 +12,11 @@ from keel.mesh.etcdpki.certs import fingerprint
 from keel.mesh.etcdstate import Cluster, RecordState
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import RESET
+from keel.record_types import replace
 from tests.cases import cases
 from tests.etcdpki.make import NOW, OTHER_MESH
 from tests.etcdstate import make
 from tests.raises import raises
-from tests.records import replace
 
 ROOTS = (make.root().certificate,)
 RECORD = make.record()
@@ -33,7 +32,7 @@ def test_a_body_reads_back_equal_and_may_have_no_unknown_field(body):
 
 def test_the_codec_can_read_every_public_message():
     """For a type that it does not support, the codec raises another error."""
-    kinds = [kind for kind in vars(etcdmsg).values() if dataclasses.is_dataclass(kind)]
+    kinds = [kind for kind in vars(etcdmsg).values() if hasattr(kind, "__struct_fields__")]
     assert etcdmsg.ProbeAnswer in kinds
     for kind in kinds:
         with pytest.raises(BadValue):

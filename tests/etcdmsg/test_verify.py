@@ -6,7 +6,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.etcd.ca.signing import MAX_UNEXPIRED, check_enrolment
-from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_GIVEN_UP, Enrolment, seal_by_root
+from keel.mesh.etcdmsg import KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION, Enrolment, seal_by_root
 from keel.mesh.etcdmsg.verifygrants import check_grant, check_record, check_signer
 from keel.mesh.etcdpki import new_request
 from keel.mesh.etcdpki.certs import (
@@ -22,12 +22,12 @@ from keel.mesh.etcdpki.crls import Reason, Revoked
 from keel.mesh.etcdstate import Cluster, RecordState, mark_formed, start
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import HOLDER, SignerRecord
+from keel.record_types import replace
 from keel.types import EtcdClusterId, EtcdMemberId, Fingerprint
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import MESH, NOW, OTHER_MESH
 from tests.etcdstate import make
 from tests.etcdstate.make import F1, F2, NONCE, address, key, pair
-from tests.records import replace
 
 HOUR = timedelta(hours=1)
 SOON = timedelta(seconds=1)
@@ -111,7 +111,7 @@ def test_a_member_at_the_limit_can_repeat_an_earlier_enrollment():
     assert check_enrolment(enrolment(csr=csr), **context)[1].key == line.csr_key
 
 
-OTHER_KIND = by_member(KIND_GIVEN_UP, ENROLMENT, pair("c"))
+OTHER_KIND = by_member(KIND_REVOCATION, ENROLMENT, pair("c"))
 TWO_SIGNERS = by_member(KIND_ENROLMENT, ENROLMENT, pair("c"), pair("b"))
 OTHER_BODY = by_member(KIND_ENROLMENT, make.grant_line("c"), pair("c"))
 C_REMOVED = {**ENROLMENT_CONTEXT, "removed": frozenset({key("c")})}

@@ -11,11 +11,11 @@ from keel.errors import PkiRejected
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.chain import check_credential, check_grant
 from keel.mesh.etcdpki.profile import CertificateKind
+from keel.record_types import replace
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import Changes
 from tests.raises import raises
-from tests.records import replace
 
 ROOT = make.root()
 INTERMEDIATE = make.intermediate()

@@ -19,9 +19,9 @@ from keel.mesh.etcdpki.ledger import (
     read_ledger,
     unexpired_credentials,
 )
+from keel.record_types import replace
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, grant_line, key, ledger
-from tests.records import replace
 
 WHERE = Path("/var/lib/keel/etcd/grants.jsonl")
 C1, C2, B1 = grant_line("c"), grant_line("c", number=2, seconds=9), grant_line("b", seconds=5)

@@ -12,12 +12,12 @@ from keel.errors import PkiRejected
 from keel.mesh.etcdpki import Credential, bundle, certs
 from keel.mesh.etcdpki.chain import check_credential
 from keel.mesh.etcdpki.profile import KEY_USAGES, CertificateKind
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests.cases import cases
 from tests.etcdpki import make
 from tests.etcdpki.make import ADDRESS, NOW, OTHER_ADDRESS, Changes
 from tests.raises import raises
-from tests.records import replace
 
 ROOT = make.root()
 INTERMEDIATE = make.intermediate(ROOT)

@@ -19,10 +19,10 @@ from keel.mesh.etcdstate.bootstraps import BootstrapAttempt, BootstrapMember
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.key_pairs import SigningPair, signing_pair
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
+from keel.record_types import replace
 from keel.types import FormationId, MeshId, Nonce, RecordHash, Secret, SigningKey
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import MESH, NOW
-from tests.records import replace
 
 NONCE = Nonce("ab" * 16)
 F1, F2 = FormationId("01" * 8), FormationId("02" * 8)

@@ -16,9 +16,7 @@ from keel.mesh.etcdstate import (
     Stage,
     Wanted,
     enqueue,
-    entry_of,
     fail,
-    give_reasons,
     give_up,
     mark_formed,
     marker_for,
@@ -26,10 +24,10 @@ from keel.mesh.etcdstate import (
     mend,
     start,
 )
+from keel.record_types import replace
 from keel.types import EtcdClusterId, EtcdMemberId, RecordHash
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import F1, F2, NONCE, key
-from tests.records import replace
 
 WHERE = Path("/var/lib/keel/etcd/cluster.json")
 HASH = RecordHash("0" * 64)
@@ -153,13 +151,3 @@ def test_replacing_a_member_starts_a_new_attempt_only_once(before):
     formed = started(mark_formed(again), epoch=5, replaced=EtcdMemberId(7))
     assert (formed.stage, formed.attempt) == (Stage.FORMED, fresh.attempt)
     assert give_up(again, F1).replaced == 7
-
-
-def test_reasons_are_updated_only_for_queued_entries_of_the_same_kind():
-    mine, other = queued("a"), replace(queued("a"), what=Wanted.REVOKE)
-    queue = enqueue(enqueue(Queue(), mine), other)
-    updated = give_reasons(queue, mine.what, {mine.subject: "so", key("x"): "-"})
-    found = entry_of(updated, mine.what, mine.subject)
-    assert found == replace(mine, why="so")
-    assert entry_of(updated, Wanted.REVOKE, other.subject) == other
-    assert entry_of(updated, mine.what, key("x")) is None

@@ -53,13 +53,13 @@ from keel.ports.etcd import (
     StoredKey,
     Transfers,
 )
+from keel.record_types import replace
 from keel.system.snapshot_file import SnapshotKeys, SnapshotReader
 from keel.types import LOCALHOST, Secret
 from tests.fakes import boltdb, raftlog
 from tests.fakes.host import FakeNode
 from tests.fakes.machine import Call
 from tests.fakes.net import FakeNet
-from tests.records import replace
 
 UNIT = "etcd.service"
 RESTART_SECONDS = 5.0

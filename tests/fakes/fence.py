@@ -14,9 +14,9 @@ from keel.mesh.channel import worker_api
 from keel.mesh.channel.refusals import refusal_of
 from keel.mesh.handlers import worker
 from keel.ports import Host
+from keel.record_types import replace
 from keel.system.files import DurableFiles
 from tests.fakes.host import FakeNode, NodeOverlay
-from tests.records import replace
 
 WRITABLE = ("var/lib/keel", "run/keel")
 HIDDEN = ("etc/etcd", "var/lib/keel-etcd", "var/lib/etcd")

@@ -1,14 +1,14 @@
 """Lets a member answer differently than this release would."""
 
-from keel.mesh import etcd
+from keel.mesh import etcd_hooks
 from keel.mesh.handlers import dispatch
-from tests.records import replace
+from keel.record_types import replace
 
 
 def lies(world, name, **twists):
     """Make the member pass its responses of these kinds through the given functions."""
     node = world.net.nodes[name]
-    handlers = etcd.doors()
+    handlers = etcd_hooks.handlers()
     kinds = dict(handlers.etcd)
     for kind, twist in twists.items():
         kinds[kind] = replace(kinds[kind], handle=_twisted(kinds[kind].handle, twist))

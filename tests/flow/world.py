@@ -409,7 +409,7 @@ class World:
         self, node: FakeNode, path: str, source: IPv6Address, body: bytes
     ) -> tuple[int, bytes]:
         if node.name not in self._handlers:
-            self._handlers[node.name] = etcd.doors()
+            self._handlers[node.name] = etcd_hooks.handlers()
         handlers = self._handlers[node.name]
         host = fence.narrowed(node)
         return dispatch.receive(host, self.spec(node.name), handlers, path, source, body)

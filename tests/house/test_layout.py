@@ -119,9 +119,8 @@ def test_a_module_has_a_docstring_and_no_todo_or_coverage_exemption(path):
 
 def test_nothing_is_defined_that_only_tests_use():
     """Public names count as used, because other programs import them."""
-    public = Path(__file__).with_name("public-names.txt").read_text()
-    defined, used = set(), set(re.findall(r"\.(\w+)(?=[(:\n])", public))
-    used |= {name for line in public.splitlines() for name in line.partition(": ")[2].split()}
+    public = (REPOSITORY / "docs/python.md").read_text()
+    defined, used = set(), set(re.findall(r"`(\w+)[(`]", public))
     used |= {command.run.__name__ for _, command in VERBS}
     for path in MODULES:
         tree = modules()[path]

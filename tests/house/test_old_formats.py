@@ -7,7 +7,6 @@ from tests.house.docs_kit import REPOSITORY, modules
 OLD_RELEASE = re.compile(r"\b(keel|release|version|before) 0\.\d", re.IGNORECASE)
 NOT_ABOUT_OLD_STATE = {
     "keel/cli/replace.py": "scripts that were written for an old release",
-    "keel/mesh/etcd_public.py": "a public constant",
     "keel/mesh/channel/exchange.py": "messages of older members",
     "keel/mesh/etcd/rotation/phases.py": "messages of older members",
     "keel/mesh/etcd/rotation/signer.py": "what older members accept",

@@ -4,13 +4,12 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
+from keel import codec, record_types
 from keel.errors import Refused
 from keel.mesh.invite.checks import authenticate, validate
 from keel.mesh.invite.messages import MAX_REQUEST_BYTES, REQUEST_KIND, frame_request
 from keel.mesh.membership import dsse
 from keel.types import Endpoint, MeshId, NodeName
-from tests import records
 from tests.cases import cases
 from tests.channelkit import (
     JOINER,
@@ -62,8 +61,8 @@ def _framed(body, *pairs):
 
 def _with_signature(**changes):
     envelope = dsse.seal(REQUEST_KIND, request(), JOINER)
-    changed = records.replace(envelope.signatures[0], **changes)
-    return _framed_bytes(dsse.encode(records.replace(envelope, signatures=(changed,))))
+    changed = record_types.replace(envelope.signatures[0], **changes)
+    return _framed_bytes(dsse.encode(record_types.replace(envelope, signatures=(changed,))))
 
 
 def test_a_good_request_for_an_unused_invite_is_a_new_claim():
@@ -74,7 +73,7 @@ def test_the_same_key_gets_the_same_claim_again_until_expiry():
     state = claimed()
     again = request(nonce=nonce("again"), name=NodeName("renamed"), wireguard=wg("new").public)
     assert _validate(sealed(again), state) == again
-    late = records.replace(again, time=LATE)
+    late = record_types.replace(again, time=LATE)
     assert _denied(sealed(late), state, now=LATE).rule == "join-expired"
 
 
@@ -98,8 +97,11 @@ def test_any_other_request_for_an_expired_invite_is_refused_as_expired(raw):
 
 
 def test_an_invite_that_release_0_1_froze_stays_frozen():
-    assert _validate(sealed(), records.replace(UNUSED, extra={"bad_macs": 9}))
-    assert _denied(sealed(), records.replace(UNUSED, extra={"bad_macs": 10})).rule == "join-frozen"
+    assert _validate(sealed(), record_types.replace(UNUSED, extra={"bad_macs": 9}))
+    assert (
+        _denied(sealed(), record_types.replace(UNUSED, extra={"bad_macs": 10})).rule
+        == "join-frozen"
+    )
 
 
 def test_a_member_may_rejoin_with_its_own_key_name_and_wireguard_key():
@@ -120,7 +122,7 @@ def test_a_member_may_rejoin_with_its_own_key_name_and_wireguard_key():
         "no frame": (b"{}", KEYS.address),
         "from another invite's address": (sealed(), invite(1).address),
         "under another key": (
-            sealed(keys=records.replace(KEYS, request=KEYS.answer)),
+            sealed(keys=record_types.replace(KEYS, request=KEYS.answer)),
             KEYS.address,
         ),
     },

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from keel import codec
+from keel import codec, record_types
 from keel.errors import BadValue, Refused
 from keel.mesh.invite.invite_state import (
     LIFE,
@@ -17,7 +17,6 @@ from keel.mesh.invite.invite_state import (
     new_invite,
 )
 from keel.types import InviteId
-from tests import records
 from tests.cases import cases
 from tests.channelkit import (
     CLAIMED_ADDRESS,
@@ -40,8 +39,8 @@ LATE = NOW + LIFE
 
 UNUSED = invite()
 CLAIMED = claimed()
-SPENT = records.replace(CLAIMED, phase=InvitePhase.SPENT, closed=SOON)
-EXPIRED = records.replace(UNUSED, phase=InvitePhase.EXPIRED, closed=LATE)
+SPENT = record_types.replace(CLAIMED, phase=InvitePhase.SPENT, closed=SOON)
+EXPIRED = record_types.replace(UNUSED, phase=InvitePhase.EXPIRED, closed=LATE)
 CANCELLED = cancel_invite(UNUSED, SOON)
 
 
@@ -57,8 +56,8 @@ def test_no_repr_of_a_record_shows_the_secret():
 
 
 def test_the_record_survives_its_file_with_fields_of_a_later_version():
-    raw = codec.dumps(records.replace(CLAIMED, extra={"later": [1]}))
-    assert codec.loads(InviteState, raw, max_bytes=len(raw), strict=False) == records.replace(
+    raw = codec.dumps(record_types.replace(CLAIMED, extra={"later": [1]}))
+    assert codec.loads(InviteState, raw, max_bytes=len(raw), strict=False) == record_types.replace(
         CLAIMED, extra={"later": [1]}
     )
     assert codec.dumps(codec.loads(InviteState, raw, max_bytes=len(raw), strict=False)) == raw
@@ -91,7 +90,8 @@ def test_an_invites_life_is_bounded(life):
 
 
 MADE = tuple(
-    records.replace(UNUSED, invite=InviteId(id.ljust(32, "0"))) for id in ("ab1", "ab2", "ab21")
+    record_types.replace(UNUSED, invite=InviteId(id.ljust(32, "0")))
+    for id in ("ab1", "ab2", "ab21")
 )
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from keel import record_types
 from keel.errors import PeerError, Refused
 from keel.mesh.channel.messages import message_hash
 from keel.mesh.channel.refusals import UNPROVEN_ANSWER, Refusal
@@ -17,7 +18,6 @@ from keel.mesh.invite.messages import (
 )
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse
-from tests import records
 from tests.cases import cases
 from tests.channelkit import INVITE, INVITER, KEYS, MESH, NOW, OTHER, nonce, request, sealed
 from tests.raises import raises
@@ -41,7 +41,7 @@ def _answer(**changes):
     made = JoinAnswer(
         mesh=MESH, invite=INVITE, request=message_hash(REQUEST), time=NOW, admitted=ADMITTED
     )
-    return records.replace(made, **changes)
+    return record_types.replace(made, **changes)
 
 
 def _open(raw, *, sent=REQUEST):
@@ -49,7 +49,7 @@ def _open(raw, *, sent=REQUEST):
 
 
 def _framed(envelope, *, key=KEYS.answer):
-    return frame_answer(envelope, records.replace(KEYS, answer=key), REQUEST)
+    return frame_answer(envelope, record_types.replace(KEYS, answer=key), REQUEST)
 
 
 def _forged(body):

@@ -7,16 +7,16 @@ from ipaddress import IPv6Address, IPv6Network
 
 import pytest
 
+from keel import record_types
 from keel.errors import Refused
 from keel.mesh.invite.token import EtcdHint, Token, derive, encode_token, parse_token
 from keel.mesh.wireguard.firewall import invite_range
 from keel.types import Endpoint, NodeName
-from tests import records
 from tests.cases import cases
 from tests.channelkit import INVITE, KEYS, MESH, NOW, PREFIX, SECRET, TOKEN
 from tests.raises import raises
 
-BARE = records.replace(TOKEN, root=None, holder=None, endpoints=(), etcd=EtcdHint.NONE)
+BARE = record_types.replace(TOKEN, root=None, holder=None, endpoints=(), etcd=EtcdHint.NONE)
 
 
 def _fields(token=TOKEN):
@@ -39,8 +39,10 @@ def _patched(at, value, token=TOKEN):
     [
         pytest.param(TOKEN, id="with everything"),
         pytest.param(BARE, id="with as little as possible"),
-        *(pytest.param(records.replace(TOKEN, etcd=hint), id=hint) for hint in EtcdHint),
-        pytest.param(records.replace(TOKEN, endpoints=TOKEN.endpoints * 2), id="four endpoints"),
+        *(pytest.param(record_types.replace(TOKEN, etcd=hint), id=hint) for hint in EtcdHint),
+        pytest.param(
+            record_types.replace(TOKEN, endpoints=TOKEN.endpoints * 2), id="four endpoints"
+        ),
     ],
 )
 def test_a_token_reads_back_as_it_was_written(token):
@@ -145,8 +147,8 @@ def test_every_changed_character_is_noticed():
 @cases(
     "token",
     {
-        "six endpoints": records.replace(TOKEN, endpoints=TOKEN.endpoints * 3),
-        "microseconds": records.replace(TOKEN, expires=NOW + timedelta(microseconds=1)),
+        "six endpoints": record_types.replace(TOKEN, endpoints=TOKEN.endpoints * 3),
+        "microseconds": record_types.replace(TOKEN, expires=NOW + timedelta(microseconds=1)),
     },
 )
 def test_values_that_a_token_cannot_hold_are_rejected(token):

@@ -8,8 +8,8 @@ from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
 from keel.mesh.membership.record_builder import Right
 from keel.mesh.membership.votes import Tally
 from keel.mesh.node.pending_change import Means
+from keel.record_types import replace
 from tests.raises import raises
-from tests.records import replace
 
 VIEW = RemovalView(
     is_self=False,

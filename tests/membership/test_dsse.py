@@ -10,9 +10,9 @@ from msgspec import Struct
 from keel.errors import BadSignature, BadValue
 from keel.mesh.membership import dsse, key_pairs
 from keel.mesh.membership.dsse import Signature
+from keel.record_types import replace
 from keel.types import Fingerprint, Secret
 from tests.cases import cases
-from tests.records import replace
 
 PAIR = key_pairs.signing_pair(Secret(bytes(range(32))))
 OTHER = key_pairs.signing_pair(Secret(bytes(32)))

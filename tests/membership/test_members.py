@@ -4,11 +4,11 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.membership.members import chain, find, view
+from keel.record_types import replace
 from keel.types import Capability, Endpoint, NodeName
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key, seal, wg
 from tests.raises import raises
-from tests.records import replace
 
 MESH = Mesh()
 A, B, C = (MESH.admission("f", name) for name in "abc")

@@ -17,7 +17,7 @@ from keel.mesh.membership.records import (
     UNKNOWN,
     SignerCopy,
 )
-from keel.record_types import fields_of
+from keel.record_types import fields_of, replace
 from tests.cases import cases
 from tests.factories_mesh import envelope_of, forged, hashed, key, seal
 from tests.membership.recovery_kit import (
@@ -32,7 +32,6 @@ from tests.membership.recovery_kit import (
     outcome_of,
     signer_copy,
 )
-from tests.records import replace
 
 A, C = MESH.admission("f", "a"), MESH.admission("f", "c", minutes=2)
 FIRST = key_body("a", "K")

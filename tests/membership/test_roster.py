@@ -5,11 +5,11 @@ from keel.mesh.membership import dsse, roster
 from keel.mesh.membership.members import view
 from keel.mesh.membership.records import KINDS, MAX_CRL_BYTES, MAX_LISTED, UNKNOWN
 from keel.mesh.membership.roster import MAX_BATCH, MAX_KIND_BYTES
+from keel.record_types import replace
 from keel.types import RecordHash
 from tests.cases import cases
 from tests.factories_mesh import Mesh, envelope_of, forged, genesis, key, seal
 from tests.raises import raises
-from tests.records import replace
 
 MESH = Mesh()
 A, B = MESH.admission("f", "a"), MESH.admission("f", "b")

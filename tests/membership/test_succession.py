@@ -4,8 +4,8 @@ import pytest
 
 from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import view
+from keel.record_types import replace
 from tests.factories_mesh import Mesh, key, seal
-from tests.records import replace
 
 MESH = Mesh()
 OLD = MESH.admission("f", "a", minutes=1)

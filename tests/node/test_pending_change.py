@@ -16,9 +16,9 @@ from keel.mesh.node.pending_change import (
     Settings,
     SettingsChange,
 )
+from keel.record_types import replace
 from keel.types import Nonce, SigningKey
 from tests.cases import cases
-from tests.records import replace
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 WHERE = Path("window.json")

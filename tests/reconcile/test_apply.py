@@ -10,13 +10,13 @@ from keel.mesh.node import spec_file, store
 from keel.mesh.reconcile import apply, spec_plan
 from keel.mesh.reconcile.diff import Action
 from keel.mesh.wireguard import tunnel
+from keel.record_types import replace
 from keel.spec.model import Overlay, Spec
 from keel.unit_names import ENABLED_UNITS
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 def write_spec(node, text):

@@ -8,11 +8,11 @@ from keel.mesh.reconcile import diff
 from keel.mesh.reconcile.diff import Action, NodeView, decide, differences, etcd_differences
 from keel.outcome import Plan, Step
 from keel.ports import UnitState, WgBackend, WgDevice, WgPeerState
+from keel.record_types import replace
 from keel.spec.model import Network, Spec, TcpBound
 from keel.types import Capability, WgKey
 from keel.unit_names import ENABLED_UNITS
 from tests.cases import cases
-from tests.records import replace
 
 ADDRESS = IPv6Address("fd12:3456:789a::1")
 RUNS = UnitState(active="active", sub="running", main_pid=1, invocation_id="", enabled="enabled")

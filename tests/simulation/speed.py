@@ -20,7 +20,6 @@ from keel.mesh.node import spec_file, store
 from tests.fakes import etcd as fake_etcd
 
 PURE = {
-    "keel.argument_types": ("_bare",),
     "keel.codec": ("loads",),
     "keel.mesh.etcdpki.bundle": ("parse_bundle", "from_der"),
     "keel.mesh.etcdpki.certs": (

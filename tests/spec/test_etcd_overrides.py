@@ -7,6 +7,7 @@ import pytest
 from keel.mesh.etcdconf import EtcdSettings, render_env
 from keel.mesh.etcdstate import RecordState
 from keel.ports import UnitRuns
+from keel.record_types import replace
 from keel.spec import unit_syntax
 from keel.spec.etcd_overrides import (
     HARM,
@@ -17,7 +18,6 @@ from keel.spec.etcd_overrides import (
     without_effect,
 )
 from tests.etcdstate import make
-from tests.records import replace
 
 ENV = render_env(
     EtcdSettings(

@@ -2,6 +2,7 @@ from pathlib import Path
 
 import pytest
 
+from keel import record_types
 from keel.errors import SpecError
 from keel.spec.edit import set_etcd_overlay
 from keel.spec.model import (
@@ -19,7 +20,6 @@ from keel.spec.model import (
 from keel.spec.parse import as_document, parse_spec, render_spec
 from keel.spec.yaml_text import MAX_SPEC_BYTES
 from keel.types import Capability, Endpoint, Mode
-from tests import records
 
 FULL = b"""\
 installation: {mode: cloud_advanced}
@@ -274,7 +274,9 @@ def test_a_form_that_cannot_be_edited_is_left_to_the_operator():
 @pytest.mark.parametrize("mode", list(Mode))
 @pytest.mark.parametrize("installed", [True, False])
 def test_only_an_advanced_node_with_the_overlay_is_capable(mode, installed):
-    spec = records.replace(Spec(), installation=records.replace(Spec().installation, mode=mode))
+    spec = record_types.replace(
+        Spec(), installation=record_types.replace(Spec().installation, mode=mode)
+    )
     expected = mode is Mode.CLOUD_ADVANCED and installed
     found = capability(spec, overlay_installed=installed)
     assert found is (Capability.ETCD if expected else Capability.NONE)

@@ -64,24 +64,6 @@ def test_the_drop_in_is_written_once_and_systemd_is_reloaded(node):
     assert node.paths.etcd_drop_in.stat().st_mode & 0o777 == 0o644
 
 
-@pytest.mark.parametrize(("data", "judged"), [(False, 1), (True, 0)], ids=["bootstrap", "data"])
-def test_before_birth_is_called_only_for_a_start_without_data(node, data, judged):
-    calls: list[int] = []
-
-    def judge():
-        calls.append(node.units.unit("etcd.service").starts)
-
-    if data:
-        node.paths.etcd_log.mkdir(parents=True)
-        (node.paths.etcd_log / "0.wal").touch()
-    unit = EtcdUnit(
-        node.paths, files=node.files, units=node.units, proc=node.proc, before_birth=judge
-    )
-    unit.start()
-    assert calls == [0] * judged
-    assert node.units.unit("etcd.service").starts == 1
-
-
 @pytest.mark.parametrize("runtime", ["", "--runtime "], ids=["for good", "until the next boot"])
 def test_a_start_unmasks_and_enables_what_is_not_enabled(node, runtime):
     unit = node.units.unit("etcd.service")

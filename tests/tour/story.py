@@ -6,11 +6,11 @@ import sys
 
 from keel import wrapping
 from keel.entrypoints import command
+from keel.record_types import replace
 from keel.system.console import StderrConsole
 from keel.types import LOCALHOST
 from tests.flow.replace import replace_kit
 from tests.flow.world import World
-from tests.records import replace
 
 INTRODUCTION = (
     "This tour runs keel's real commands, and prints their real output. The machines, their clocks,"

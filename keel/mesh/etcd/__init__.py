@@ -1,25 +1,23 @@
 """etcd's flows, one package for each subject.
 
-Other programs import the names in `__all__` from here. keel.mesh.etcd_public defines those names.
-That module imports most of keel, so it is loaded only on first use. A command that needs just one
-subject does not load it.
+Other programs get the functions of docs/python.md from here. Those functions import most of keel,
+so they are loaded only on first use.
 """
 
 from importlib import import_module
+from typing import Any
 
-__all__ = [  # __init__.pyi has their types
-    "JOIN",
-    "LoadSpec",
-    "doors",
-    "after_create",
-    "words",
-    "enrolment",
-    "before_confirmation",
-    "after_join",
-]
+_HOOKS = {
+    "after_create": "after_create",
+    "words": "token_info",
+    "enrolment": "enrolment",
+    "before_confirmation": "before_confirmation",
+    "after_join": "after_join",
+}
+__all__ = list(_HOOKS)
 
 
-def __getattr__(name: str) -> object:
-    if name not in __all__:
+def __getattr__(name: str) -> Any:
+    if name not in _HOOKS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module("keel.mesh.etcd_public"), name)
+    return getattr(import_module("keel.mesh.etcd_hooks"), _HOOKS[name])

@@ -22,7 +22,8 @@ from ipaddress import IPv6Address
 from pathlib import Path
 from typing import TypeVar
 
-from keel.argument_types import checked_methods
+from msgspec import Struct
+
 from keel.errors import EtcdError, Internal
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
@@ -37,6 +38,7 @@ from keel.mesh.etcdclient.answers import (
     parse_quota,
     parse_transfers,
 )
+from keel.mesh.etcdclient.arguments import number, read
 from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, Json, Transport
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline
@@ -53,7 +55,7 @@ from keel.ports.etcd import (
     LogSyncs,
     Transfers,
 )
-from keel.record_types import fields_of, public_record, replace
+from keel.record_types import fields_of, replace
 from keel.system import sockets
 from keel.system.etcd import OWNER
 
@@ -65,8 +67,7 @@ ALARM_SECONDS = 2.0  # A status must not wait long for a quorum that may just ha
 NOT_DECIDED = "not_decided"
 
 
-@public_record
-class ClientFiles:
+class ClientFiles(Struct, frozen=True, kw_only=True):
     """The PEM files with keel's client credential, the member's credential, and the roots."""
 
     client: Path
@@ -74,8 +75,7 @@ class ClientFiles:
     trust: Path
 
 
-@public_record
-class Ports:
+class Ports(Struct, frozen=True, kw_only=True):
     """The ports on which etcd listens. Only tests use other ports than the defaults."""
 
     client: int = CLIENT_PORT
@@ -83,14 +83,13 @@ class Ports:
     metrics: int = METRICS_PORT
 
 
-@checked_methods
 class GatewayClient:
     """A client for the etcd at `address`. ::1 is this node's etcd. A failure raises EtcdError."""
 
     def __init__(
         self, address: IPv6Address, files: ClientFiles, clock: Clock, *, ports: Ports | None = None
     ) -> None:
-        self._address = address
+        self._address = IPv6Address(str(address))
         self._files = files
         self._clock = clock
         self._ports = ports or Ports()
@@ -169,30 +168,40 @@ class GatewayClient:
         return added.to_member()
 
     def promote(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
-        self._post("cluster/member/promote", {"ID": str(member_id)}, timeout_seconds)
+        self._post(
+            "cluster/member/promote", {"ID": number("member_id", member_id)}, timeout_seconds
+        )
 
     def remove(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
-        self._post("cluster/member/remove", {"ID": str(member_id)}, timeout_seconds)
+        self._post("cluster/member/remove", {"ID": number("member_id", member_id)}, timeout_seconds)
 
     def move_leader(self, member_id: int) -> None:
         """Transfer the leadership to that voter. Only the leader accepts this call."""
-        self._post("maintenance/transfer-leadership", {"targetID": str(member_id)})
+        self._post("maintenance/transfer-leadership", {"targetID": number("member_id", member_id)})
 
     def disarm(
         self, member_id: int, alarm: Alarm = Alarm.CORRUPT, *, timeout_seconds: float = 20.0
     ) -> None:
         """Clear a member's alarm, if it is raised."""
-        request = {"action": "DEACTIVATE", "memberID": str(member_id), "alarm": alarm.value}
+        request = {
+            "action": "DEACTIVATE",
+            "memberID": number("member_id", member_id),
+            "alarm": alarm.value,
+        }
         self._post("maintenance/alarm", request, timeout_seconds)
 
     def raise_corruption_alarm(self, member_id: int, *, timeout_seconds: float = 20.0) -> None:
         """Notify all members that the data of `member_id` is corrupt. The call is idempotent."""
-        request = {"action": "ACTIVATE", "memberID": str(member_id), "alarm": Alarm.CORRUPT.value}
+        request = {
+            "action": "ACTIVATE",
+            "memberID": number("member_id", member_id),
+            "alarm": Alarm.CORRUPT.value,
+        }
         self._post("maintenance/alarm", request, timeout_seconds)
 
     def compact(self, revision: int, *, timeout_seconds: float = 20.0) -> None:
         """Drop the history before that revision, and wait until it is gone. This is idempotent."""
-        request = {"revision": str(revision), "physical": True}
+        request = {"revision": number("revision", revision), "physical": True}
         try:
             self._post("kv/compaction", request, timeout_seconds)
         except EtcdError as error:
@@ -209,41 +218,45 @@ class GatewayClient:
         Learners refuse this call. etcd's other hash is not used, because it also covers the member
         list, which differs between healthy members after an upgrade.
         """
-        answer = self._post("maintenance/hashkv", {"revision": str(revision)}, timeout_seconds)
+        answer = self._post(
+            "maintenance/hashkv", {"revision": number("revision", revision)}, timeout_seconds
+        )
         return revision or answer.header.revision, answer.compact_revision, answer.hash
 
     def put(self, key: bytes, value: bytes, *, timeout_seconds: float = 20.0) -> None:
-        self._post("kv/put", {"key": key, "value": value}, timeout_seconds)
+        self._post(
+            "kv/put", {"key": _key(key), "value": read("value", value, bytes)}, timeout_seconds
+        )
 
     def get(self, key: bytes, *, timeout_seconds: float = 20.0) -> bytes | None:
         """Return the key's value from a linearizable read, or None if the key does not exist."""
-        kvs = self._post("kv/range", {"key": key}, timeout_seconds).kvs
+        kvs = self._post("kv/range", {"key": _key(key)}, timeout_seconds).kvs
         return kvs[0].value if kvs else None
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
         """Count all keys. Revision 0 is the newest. The read is linearizable unless `local`."""
         request = {"key": b"\0", "range_end": b"\0", "count_only": True, "serializable": local}
-        answer = self._post("kv/range", {**request, "revision": str(revision)})
+        answer = self._post("kv/range", {**request, "revision": number("revision", revision)})
         return KeyCount(revision=revision or answer.header.revision, count=answer.count)
 
     def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
         """Read one key with a linearizable read. Revision 0 is the newest."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        request = {"key": key, "revision": str(revision)}
+        request = {"key": _key(key), "revision": number("revision", revision)}
         with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
             return self._call(sock, "kv/range", request, deadline, KeyAnswer).to_read()
-
-    def read_keys(self, start: bytes, *, limit: int, revision: int) -> tuple[KeyValue, ...]:
-        """Read up to `limit` keys in order from this member's own data, beginning at `start`."""
-        request = {"key": start, "range_end": b"\0", "serializable": True}
-        limits = {"limit": str(limit), "revision": str(revision)}
-        return self._post("kv/range", request | limits).kvs
 
     def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         """Read up to `limit` keys from this member's own data, from `start` to before `end`. With a
         limit of 0, the keys are only counted."""
-        request = {"key": start, "range_end": end, "serializable": True, "count_only": not limit}
-        limits = {"limit": str(limit), "revision": str(revision)}
+        limit = read("limit", limit, int)
+        request = {
+            "key": _key(start),
+            "range_end": _key(end),
+            "serializable": True,
+            "count_only": not limit,
+        }
+        limits = {"limit": number("limit", limit), "revision": number("revision", revision)}
         seconds, max_bytes = (
             (ONE_KEY_SECONDS, ONE_KEY_BYTES) if limit == 1 else (20.0, MAX_ANSWER_BYTES)
         )
@@ -252,8 +265,8 @@ class GatewayClient:
 
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
         """Write and delete keys in one transaction."""
-        answer = self._post("kv/txn", {"success": _operations(puts, deletes)})
-        if len(answer.responses) != len(puts) + len(deletes):
+        operations = _operations(puts, deletes)
+        if len(self._post("kv/txn", {"success": operations}).responses) != len(operations):
             raise Internal("etcd did not confirm every operation of a transaction")
 
     def rehearse_write(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
@@ -264,9 +277,10 @@ class GatewayClient:
     def create_keys(self, puts: Sequence[KeyValue], *, rehearse: bool = False) -> None:
         """In one transaction, write each key that does not exist. `rehearse` only checks the
         limits, as `rehearse_write` does."""
+        rehearse = read("rehearse", rehearse, bool)
         operations = [_unless_present(put) for put in puts]
         answer = self._post("kv/txn", {"failure" if rehearse else "success": operations})
-        if not rehearse and len(answer.responses) != len(puts):
+        if not rehearse and len(answer.responses) != len(operations):
             raise Internal("etcd did not confirm every operation of a transaction")
 
     def quota(self, *, timeout_seconds: float = 20.0) -> int | None:
@@ -302,11 +316,11 @@ class GatewayClient:
             return self._transport.metrics(sock, deadline)
 
     def grant_lease(self, lease: int, seconds: int) -> None:
-        self._post("lease/grant", {"ID": str(lease), "TTL": str(seconds)})
+        self._post("lease/grant", {"ID": number("lease", lease), "TTL": number("seconds", seconds)})
 
     def lease_seconds(self, lease: int) -> int:
         """The TTL that the lease was granted with, or 0 if the lease has expired."""
-        return self._post("lease/timetolive", {"ID": str(lease)}).grantedTTL
+        return self._post("lease/timetolive", {"ID": number("lease", lease)}).grantedTTL
 
     def had_leader(self, *, timeout_seconds: float = 20.0) -> bool:
         """Whether this etcd has ever seen a leader. The request goes to the peer port, because the
@@ -359,16 +373,26 @@ class GatewayClient:
         )
 
 
+def _key(key: bytes) -> bytes:
+    return read("key", key, bytes)
+
+
 def _operations(puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> list[Json]:
     operations: list[Json] = [
-        {"requestPut": {"key": put.key, "value": put.value, "lease": str(put.lease)}}
+        {
+            "requestPut": {
+                "key": _key(put.key),
+                "value": read("value", put.value, bytes),
+                "lease": number("lease", put.lease),
+            }
+        }
         for put in puts
     ]
-    return operations + [{"requestDeleteRange": {"key": key}} for key in deletes]
+    return operations + [{"requestDeleteRange": {"key": _key(key)}} for key in deletes]
 
 
 def _unless_present(put: KeyValue) -> Json:
-    absent = {"key": put.key, "target": "CREATE", "result": "EQUAL", "createRevision": "0"}
+    absent = {"key": _key(put.key), "target": "CREATE", "result": "EQUAL", "createRevision": "0"}
     return {"requestTxn": {"compare": [absent], "success": _operations([put], ())}}
 
 

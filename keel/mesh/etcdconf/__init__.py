@@ -17,9 +17,7 @@ Constants:
     QUOTA_DEFAULT_BYTES: The default maximum size of etcd's database.
 """
 
-from keel.argument_types import checked
 from keel.mesh.etcd.ids import METRICS_PORT
-from keel.mesh.etcdconf import envfile
 from keel.mesh.etcdconf.dropin import (
     PROXY_VARIABLES,
     render_drop_in,
@@ -33,14 +31,11 @@ from keel.mesh.etcdconf.envfile import (
     SERVER_FILE,
     TRUST_FILE,
     EtcdSettings,
+    address_of_env,
     render_env,
 )
 from keel.mesh.etcdstate import RecordState
 from keel.spec.etcd_overrides import ENV_FILE, GUARD
-
-address_of_env = checked(envfile.address_of_env)
-state_of_env = checked(envfile.state_of_env)
-with_state = checked(envfile.with_state)
 
 # pydoc describes an imported name only if the name is listed here.
 __all__ = [
@@ -60,6 +55,4 @@ __all__ = [
     "address_of_env",
     "render_drop_in",
     "render_env",
-    "state_of_env",
-    "with_state",
 ]

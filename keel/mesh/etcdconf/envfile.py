@@ -22,11 +22,11 @@ Invariants:
 import re
 from ipaddress import IPv6Address
 
-from keel.argument_types import checked
+from msgspec import Struct
+
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, client_url, member_name, peer_url
 from keel.mesh.etcdstate import RecordState
 from keel.ports.etcd import address_of_url
-from keel.record_types import public_record
 from keel.spec.etcd_overrides import GATES, OWN_GATES_VALUE, SLOW_REQUEST
 from keel.spec.model import DEFAULT_ELECTION_MS, MIN_ELECTION_MS, Etcd, Switch
 from keel.types import LOCALHOST, parse_version
@@ -64,8 +64,7 @@ _CLIENT_URLS = "ETCD_LISTEN_CLIENT_URLS"
 _OWN_URL = "ETCD_INITIAL_ADVERTISE_PEER_URLS"
 
 
-@public_record
-class EtcdSettings:
+class EtcdSettings(Struct, frozen=True, kw_only=True):
     """The settings of etcd that differ between members, or between starts.
 
     Attributes:
@@ -89,7 +88,6 @@ class EtcdSettings:
     feature_gates: bool = False
 
 
-@checked
 def render_env(settings: EtcdSettings) -> bytes:
     """Return the content of etcd.env for a member with these settings."""
     address = settings.address
@@ -128,17 +126,6 @@ def render_env(settings: EtcdSettings) -> bytes:
     lines = ["# Written by keel from its state; a change here lasts until the next apply."]
     lines += [f"{name}={value}" for name, value in variables.items()]
     return ("\n".join(lines) + "\n").encode()
-
-
-def state_of_env(env: bytes) -> RecordState | None:
-    """Return the initial cluster state in the content of an etcd.env, or None if it has none."""
-    value = _value(env, _STATE)
-    return RecordState(value) if value in tuple(RecordState) else None
-
-
-def with_state(env: bytes, state: RecordState) -> bytes:
-    """Return the content of an etcd.env with its initial cluster state changed to `state`."""
-    return re.sub(rf"(?m)^{_STATE}=.*$", f"{_STATE}={state}", env.decode()).encode()
 
 
 def address_of_env(env: bytes) -> IPv6Address | None:

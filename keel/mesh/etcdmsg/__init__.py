@@ -4,12 +4,12 @@ This module defines the messages, but does not send them. docs/protocol.md descr
 
 Signed records:
     The root signs a `ClusterRecord`: see `new_record` and `seal_by_root`. A member signs an
-    `Enrolment`, a `Revocation` or a `GivenUp`. A signed record is stored in an envelope, in the
+    `Enrolment` or a `Revocation`. A signed record is stored in an envelope, in the
     DSSE format. A request or an answer contains an envelope as its exact bytes.
 
 Requests and answers:
     The other classes are the bodies of requests and their answers, such as `Probe` and
-    `ProbeAnswer`. `Formation` is the public name of `BootstrapAttempt`.
+    `ProbeAnswer`.
 
 Terms:
     The signer is the member that has the key of etcd's root certificate; field names call it the
@@ -18,7 +18,7 @@ Terms:
     requests another member accepts.
 
 Constants:
-    KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION, KIND_GIVEN_UP: The types of the four envelopes.
+    KIND_CLUSTER, KIND_ENROLMENT, KIND_REVOCATION: The types of the three envelopes.
     MAX_RECORD_BYTES: The maximum size of an encoded envelope.
     RECORD_LIFE: How long after signing a member accepts a cluster record.
     PROBE: The message type of a `Probe`.
@@ -33,8 +33,6 @@ from keel.mesh.etcdmsg.clustermessages import (
     AskReplace,
     Enroll,
     EnrollAnswer,
-    GiveUp,
-    GiveUpAnswer,
     PlaceAnswer,
     Probe,
     ProbeAnswer,
@@ -53,27 +51,22 @@ from keel.mesh.etcdmsg.clustermessages import (
 from keel.mesh.etcdmsg.signedrecords import (
     KIND_CLUSTER,
     KIND_ENROLMENT,
-    KIND_GIVEN_UP,
     KIND_REVOCATION,
     MAX_RECORD_BYTES,
     ClusterRecord,
     Enrolment,
-    GivenUp,
     Grant,
     Revocation,
     new_record,
     seal_by_root,
 )
 from keel.mesh.etcdstate import RecordState
-from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
-
-Formation = BootstrapAttempt  # the public name of the first argument of new_record
+from keel.mesh.etcdstate.bootstraps import RECORD_LIFE
 
 # pydoc describes an imported name only if the name is listed here.
 __all__ = [
     "KIND_CLUSTER",
     "KIND_ENROLMENT",
-    "KIND_GIVEN_UP",
     "KIND_REVOCATION",
     "MAX_RECORD_BYTES",
     "PROBE",
@@ -86,10 +79,6 @@ __all__ = [
     "Enroll",
     "EnrollAnswer",
     "Enrolment",
-    "Formation",
-    "GiveUp",
-    "GiveUpAnswer",
-    "GivenUp",
     "Grant",
     "PlaceAnswer",
     "Probe",

@@ -16,7 +16,6 @@ from keel.mesh.etcdstate import Stage
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
 from keel.mesh.membership.records import in_range
 from keel.outcome import Step
-from keel.record_types import public_record
 from keel.types import Capability, EtcdClusterId, Fingerprint, FormationId
 
 PROBE = "probe"
@@ -28,8 +27,7 @@ class Ask(Struct, frozen=True, kw_only=True):
     """A request without arguments."""
 
 
-@public_record
-class Probe:
+class Probe(Struct, frozen=True, kw_only=True):
     """Asks a member for the state of its etcd. The answer is a `ProbeAnswer`.
 
     With `of_me`, the answer also has the sender's newest self record that the member knows.
@@ -38,8 +36,7 @@ class Probe:
     of_me: bool = False
 
 
-@public_record
-class ProbeAnswer:
+class ProbeAnswer(Struct, frozen=True, kw_only=True):
     """A member's report on its part in the etcd cluster.
 
     Attributes:
@@ -86,8 +83,7 @@ class ProbeAnswer:
             in_range(value, "an epoch or a CRL number")
 
 
-@public_record
-class Enroll:
+class Enroll(Struct, frozen=True, kw_only=True):
     """Asks the signer for a member's intermediate certificate. The answer is an `EnrollAnswer`.
 
     `enrolment` is the member's signed `Enrolment`. `admissions` are the roster records that lead
@@ -98,8 +94,7 @@ class Enroll:
     admissions: tuple[bytes, ...]
 
 
-@public_record
-class EnrollAnswer:
+class EnrollAnswer(Struct, frozen=True, kw_only=True):
     """The signer's `Grant` for an `Enroll` request.
 
     `record` may have a cluster record, and `why` the reason that there is none. keel sets neither
@@ -111,15 +106,13 @@ class EnrollAnswer:
     why: str | None = None
 
 
-@public_record
-class TakeGrant:
+class TakeGrant(Struct, frozen=True, kw_only=True):
     """Delivers a `Grant` to the member that it was issued for."""
 
     grant: Grant
 
 
-@public_record
-class TakeGrantAnswer:
+class TakeGrantAnswer(Struct, frozen=True, kw_only=True):
     """Answers `TakeGrant` with the serial number of the member's intermediate certificate.
 
     A member that already had a certificate keeps it, and returns that serial number.
@@ -128,8 +121,7 @@ class TakeGrantAnswer:
     intermediate: Serial
 
 
-@public_record
-class TakeRecord:
+class TakeRecord(Struct, frozen=True, kw_only=True):
     """Delivers a signed `ClusterRecord` to a member. The answer is a `TakeRecordAnswer`.
 
     `introductions` are the roster records of the listed members, which the receiver may lack.
@@ -139,30 +131,14 @@ class TakeRecord:
     introductions: tuple[bytes, ...] = ()
 
 
-@public_record
-class TakeRecordAnswer:
+class TakeRecordAnswer(Struct, frozen=True, kw_only=True):
     """The member's stage and the epoch of its cluster record, after it has accepted a record."""
 
     stage: Stage
     epoch: int
 
 
-@public_record
-class GiveUp:
-    """Asks a member to abandon a bootstrap. keel neither sends nor accepts this request."""
-
-    formation: FormationId
-
-
-@public_record
-class GiveUpAnswer:
-    """Confirms a `GiveUp`. `statement` is a signed `GivenUp`."""
-
-    statement: bytes
-
-
-@public_record
-class Revoke:
+class Revoke(Struct, frozen=True, kw_only=True):
     """Asks the signer to revoke the certificates of a removed member.
 
     `revocation` is a signed `Revocation`. `records` are the roster records that removed the member.
@@ -172,20 +148,17 @@ class Revoke:
     records: tuple[bytes, ...] = ()
 
 
-@public_record
-class RevokeAnswer:
+class RevokeAnswer(Struct, frozen=True, kw_only=True):
     """Answers `Revoke` with the number of the signer's current revocation list."""
 
     crl_number: int
 
 
-@public_record
-class AskPlace:
+class AskPlace(Struct, frozen=True, kw_only=True):
     """Asks the signer for the sender's position in the queue of members that wait to join etcd."""
 
 
-@public_record
-class PlaceAnswer:
+class PlaceAnswer(Struct, frozen=True, kw_only=True):
     """The signer's answer to `AskPlace`.
 
     Attributes:
@@ -201,8 +174,7 @@ class PlaceAnswer:
     place: int | None = None
 
 
-@public_record
-class AskReplace:
+class AskReplace(Struct, frozen=True, kw_only=True):
     """Asks the signer for a new etcd member ID, because the sender's data is lost or unusable.
 
     With `dry_run`, the signer only returns its plan.
@@ -211,8 +183,7 @@ class AskReplace:
     dry_run: bool = False
 
 
-@public_record
-class ReplaceAnswer:
+class ReplaceAnswer(Struct, frozen=True, kw_only=True):
     """The signer's answer to `AskReplace`.
 
     Attributes:
@@ -230,16 +201,14 @@ class ReplaceAnswer:
     why: str | None = None
 
 
-@public_record
-class Tell:
+class Tell(Struct, frozen=True, kw_only=True):
     """Asks a member for the newest items that the root has signed. The answer is a `TellAnswer`.
 
     A new signer, or a signer whose disk was restored, sends this request to catch up.
     """
 
 
-@public_record
-class TellAnswer:
+class TellAnswer(Struct, frozen=True, kw_only=True):
     """The newest items signed by the root that a member has. A missing item is None.
 
     Attributes:

@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from datetime import datetime
 from ipaddress import IPv6Address
 
-from keel.argument_types import checked
+from msgspec import Struct
+
 from keel.mesh.etcd.ids import cluster_token
 from keel.mesh.etcdpki.certs import Authority, fingerprint, sign_with_root
 from keel.mesh.etcdpki.crls import Reason
@@ -12,7 +13,6 @@ from keel.mesh.etcdstate import RecordState
 from keel.mesh.etcdstate.bootstraps import RECORD_LIFE, BootstrapAttempt
 from keel.mesh.membership import dsse, records
 from keel.mesh.membership.key_pairs import SigningPair
-from keel.record_types import public_record
 from keel.types import (
     EtcdClusterId,
     EtcdMemberId,
@@ -26,14 +26,12 @@ from keel.types import (
 KIND_ENROLMENT = "enrolment"
 KIND_CLUSTER = "cluster"
 KIND_REVOCATION = "revocation"
-KIND_GIVEN_UP = "given-up"
 
 
 MAX_RECORD_BYTES = 64 * 1024
 
 
-@public_record
-class Enrolment:
+class Enrolment(Struct, frozen=True, kw_only=True):
     """A member's request for its intermediate certificate. The member signs the request.
 
     Attributes:
@@ -51,8 +49,7 @@ class Enrolment:
     nonce: Nonce
 
 
-@public_record
-class Grant:
+class Grant(Struct, frozen=True, kw_only=True):
     """The signer's answer to an `Enrolment`.
 
     A grant has no signature, because the root has signed each part that must be trusted.
@@ -76,8 +73,7 @@ class Grant:
     holder: bytes
 
 
-@public_record
-class ClusterRecord:
+class ClusterRecord(Struct, frozen=True, kw_only=True):
     """The list of etcd's members, from which a node configures its etcd. The root signs the record.
 
     Attributes:
@@ -120,8 +116,7 @@ class ClusterRecord:
         records.in_range(self.epoch, "epoch")
 
 
-@public_record
-class Revocation:
+class Revocation(Struct, frozen=True, kw_only=True):
     """A request to the signer to revoke all certificates of a member. `by` signs the request.
 
     Attributes:
@@ -143,26 +138,6 @@ class Revocation:
     nonce: Nonce
 
 
-@public_record
-class GivenUp:
-    """A member's signed promise that it saw no leader in a formation, and will never start it.
-
-    Attributes:
-        mesh: The ID of the mesh.
-        formation: The ID of the abandoned bootstrap.
-        ed25519: The member's signing key.
-        time: When the promise was made.
-        nonce: A random value that makes the promise unique.
-    """
-
-    mesh: MeshId
-    formation: FormationId
-    ed25519: SigningKey
-    time: datetime
-    nonce: Nonce
-
-
-@checked
 def new_record(
     formation: BootstrapAttempt,
     *,
@@ -200,7 +175,6 @@ def new_record(
     )
 
 
-@checked
 def seal_by_root(
     kind: str, body: object, root: Authority, *, member: SigningPair | None = None
 ) -> bytes:

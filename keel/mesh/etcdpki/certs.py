@@ -27,9 +27,9 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 from cryptography.x509.oid import SignatureAlgorithmOID
+from msgspec import Struct
 
 from keel.errors import Internal, PkiRejected
-from keel.record_types import public_record
 from keel.types import Fingerprint, MeshId, Secret
 
 Serial = NewType("Serial", str)  # 40 hex digits
@@ -72,8 +72,7 @@ SIGNATURES = {
 }
 
 
-@public_record
-class Generation:
+class Generation(Struct, frozen=True, kw_only=True):
     """Identifies a root. `number` is part of the root's name, and grows with each new root.
 
     `algorithm` only describes the root's key. `new_root` uses the type of the key that it is given.
@@ -83,8 +82,7 @@ class Generation:
     algorithm: Algorithm = Algorithm.P256
 
 
-@public_record
-class Authority:
+class Authority(Struct, frozen=True, kw_only=True):
     """A CA certificate (a root or an intermediate) with its private key."""
 
     certificate: x509.Certificate

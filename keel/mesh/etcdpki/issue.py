@@ -14,8 +14,8 @@ from ipaddress import IPv6Address
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from msgspec import Struct
 
-from keel.argument_types import checked
 from keel.errors import Internal, PkiRejected
 from keel.mesh.etcd.ids import member_name
 from keel.mesh.etcdpki import certs, profile
@@ -27,7 +27,6 @@ from keel.mesh.etcdpki.profile import (
     profile_check,
     template_for,
 )
-from keel.record_types import public_record
 from keel.types import MeshId, Secret
 
 SERIAL_BYTES = 20
@@ -39,8 +38,7 @@ MAX_CHAIN = 3
 SERVER_BACKDATED = timedelta(days=1)  # keel cannot check the clocks of etcd's clients
 
 
-@public_record
-class Request:
+class Request(Struct, frozen=True, kw_only=True):
     """A certificate request that `check_request` has verified.
 
     `der` is the request, `public` is its public key, and `key` is the SHA-256 hash of that key in
@@ -52,8 +50,7 @@ class Request:
     public: PublicKey
 
 
-@public_record
-class Credential:
+class Credential(Struct, frozen=True, kw_only=True):
     """The certificates and the private key for one end of a TLS connection.
 
     `chain` has the certificates above the leaf, without the root.
@@ -64,7 +61,6 @@ class Credential:
     key: Secret
 
 
-@checked
 def new_root(
     mesh: MeshId, generation: Generation, *, key: Secret, serial: bytes, now: datetime
 ) -> x509.Certificate:
@@ -82,7 +78,6 @@ def new_root(
     return root
 
 
-@checked
 def new_request(key: Secret, address: IPv6Address) -> bytes:
     """Create a certificate request for the member at `address`, and return the request as DER."""
     request = (
@@ -93,7 +88,6 @@ def new_request(key: Secret, address: IPv6Address) -> bytes:
     return request.public_bytes(serialization.Encoding.DER)
 
 
-@checked
 def check_request(raw: bytes) -> Request:
     """Parse a DER certificate request, and verify its signature.
 
@@ -116,7 +110,6 @@ def check_request(raw: bytes) -> Request:
     return Request(der=raw, key=certs.public_key_hash(request), public=public)
 
 
-@checked
 def sign_intermediate(
     root: Authority,
     request: bytes,
@@ -137,7 +130,6 @@ def sign_intermediate(
     return _issue(CertificateKind.INTERMEDIATE, public, root, address, serial, now, str(number))
 
 
-@checked
 def sign_leaf(
     root: Authority,
     kind: CertificateKind,
@@ -159,7 +151,6 @@ def sign_leaf(
     return _issue(kind, public, root, address, serial, now, name, life, in_domain=in_domain)
 
 
-@checked
 def member_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
@@ -173,7 +164,6 @@ def member_leaf(
     return _issue(CertificateKind.MEMBER, public, intermediate, address, serial, now)
 
 
-@checked
 def client_leaf(
     intermediate: Authority, *, key: Secret, address: IPv6Address, serial: bytes, now: datetime
 ) -> x509.Certificate:
@@ -186,14 +176,12 @@ def client_leaf(
     return _issue(CertificateKind.CLIENT, public, intermediate, address, serial, now)
 
 
-@checked
 def encode_credential(credential: Credential) -> Secret:
     """Return the leaf, the chain and the key as one PEM file, which one rename can replace."""
     certificates = b"".join(map(certs.pem, (credential.leaf, *credential.chain)))
     return Secret(certificates + credential.key.reveal())
 
 
-@checked
 def parse_credential(raw: Secret) -> Credential:
     """Parse the output of `encode_credential`. The chain is not verified.
 

@@ -15,11 +15,8 @@ Terms:
     signer's list of etcd's members (keel.mesh.etcdmsg.ClusterRecord), and its epoch is its sequence
     number. A formation is one bootstrap or reset, and the cluster that results from it.
 
-Each record has the field `extra`, of the type `Extra`. That field maps the names of fields that a
-newer version of keel wrote to their values, so that rewriting a file loses nothing.
+The field `extra` of each record keeps the fields that a newer version of keel wrote.
 """
-
-from collections.abc import Mapping
 
 from keel.mesh.etcdstate.clusterstage import (
     Cluster,
@@ -48,18 +45,13 @@ from keel.mesh.etcdstate.pending import (
     enqueue,
     entry_of,
     fail,
-    give_reasons,
     mend,
     tried,
 )
 
-Extra = Mapping[str, object]
-"""The type of each record's `extra`: the fields that a newer version of keel wrote."""
-
 # pydoc describes an imported name only if the name is listed here.
 __all__ = [
     "Cluster",
-    "Extra",
     "Failure",
     "Failures",
     "Lived",
@@ -76,7 +68,6 @@ __all__ = [
     "enqueue",
     "entry_of",
     "fail",
-    "give_reasons",
     "give_up",
     "is_behind",
     "mark_formed",

@@ -4,15 +4,14 @@ No attempt is ever removed from the log. keel.mesh.etcd.cluster.bootstrap_plan d
 attempt may begin.
 """
 
-from collections.abc import Callable, Mapping
-from dataclasses import field
+from collections.abc import Callable
 from datetime import datetime, timedelta
 from ipaddress import IPv6Address
 
 from msgspec import Struct
 
 from keel.errors import Internal
-from keel.record_types import StateRecord, public_record, replace
+from keel.record_types import StateRecord, replace
 from keel.types import EtcdClusterId, Fingerprint, FormationId, Nonce, SigningKey
 
 RECORD_LIFE = timedelta(hours=1)
@@ -24,9 +23,8 @@ class BootstrapMember(Struct, frozen=True, kw_only=True):
     key: SigningKey
 
 
-@public_record
-class BootstrapAttempt:
-    """One attempt of the signer to create a cluster. Its public name is `etcdmsg.Formation`.
+class BootstrapAttempt(StateRecord, frozen=True, kw_only=True):
+    """One attempt of the signer to create a cluster.
 
     Attributes:
         formation: The random ID of the attempt, and of the cluster that results from it.
@@ -52,7 +50,6 @@ class BootstrapAttempt:
     confirmed: bool = False
     given_up: frozenset[SigningKey] = frozenset()
     over: bool = False
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 class LostRecords(Struct, frozen=True, kw_only=True):

@@ -16,14 +16,11 @@ The functions only compute new values. keel.mesh.etcdmsg.verifygrants decides wh
 may be applied.
 """
 
-from collections.abc import Mapping
-from dataclasses import field
 from enum import StrEnum
 
 from keel import rule_names
-from keel.argument_types import checked
 from keel.errors import Refused
-from keel.record_types import public_record, replace
+from keel.record_types import StateRecord, replace
 from keel.types import EtcdClusterId, EtcdMemberId, FormationId, Nonce, RecordHash
 
 
@@ -51,8 +48,7 @@ class RecordState(StrEnum):
     EXISTING = "existing"
 
 
-@public_record
-class Cluster:
+class Cluster(StateRecord, frozen=True, kw_only=True):
     """This node's membership in the etcd cluster, as stored in cluster.json.
 
     Attributes:
@@ -84,7 +80,6 @@ class Cluster:
     replaced: EtcdMemberId | None = None
     member_id: EtcdMemberId | None = None
     data_age: int | None = None
-    extra: Mapping[str, object] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         complete = None not in (self.formation, self.nonce, self.record, self.cluster_id)
@@ -94,8 +89,7 @@ class Cluster:
             raise ValueError("the current formation is listed as abandoned")
 
 
-@public_record
-class Marker:
+class Marker(StateRecord, frozen=True, kw_only=True):
     """The file marker.json beside etcd's data, which says to which start the data belongs.
 
     etcd may use the data only if `formation` and `attempt` equal those of the `Cluster`. A lower
@@ -105,11 +99,9 @@ class Marker:
     formation: FormationId
     attempt: int
     data_age: int | None = None
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@public_record
-class Lived:
+class Lived(StateRecord, frozen=True, kw_only=True):
     """The age of this node's disk, by which keel recognizes a disk that was restored from a backup.
 
     Attributes:
@@ -122,10 +114,8 @@ class Lived:
 
     counter: int = 0
     machine: tuple[str, ...] | None = None
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@checked
 def start(
     cluster: Cluster,
     *,
@@ -166,13 +156,11 @@ def start(
     )
 
 
-@checked
 def mark_formed(cluster: Cluster) -> Cluster:
     """Return the state after this node's etcd has reported a leader."""
     return replace(cluster, stage=Stage.FORMED)
 
 
-@checked
 def give_up(cluster: Cluster, formation: FormationId) -> Cluster:
     """Return the state in which this node has abandoned `formation`, and will never start it.
 
@@ -190,7 +178,6 @@ def give_up(cluster: Cluster, formation: FormationId) -> Cluster:
     )
 
 
-@checked
 def marker_for(cluster: Cluster) -> Marker | None:
     """Return the marker for the data of the current attempt, or None without a formation."""
     if cluster.formation is None:
@@ -198,14 +185,12 @@ def marker_for(cluster: Cluster) -> Marker | None:
     return Marker(formation=cluster.formation, attempt=cluster.attempt, data_age=cluster.data_age)
 
 
-@checked
 def matches(marker: Marker | None, cluster: Cluster) -> bool:
     """Whether the marker exists, and names the current formation and attempt."""
     expected = cluster.formation, cluster.attempt
     return marker is not None and (marker.formation, marker.attempt) == expected
 
 
-@checked
 def is_behind(cluster: Cluster, marker: Marker | None) -> bool:
     """Whether the marker shows a later start than `cluster`, so cluster.json is an old copy."""
     if marker is None or marker.formation in cluster.given_up:

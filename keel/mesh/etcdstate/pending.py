@@ -1,12 +1,9 @@
 """Records of unfinished work: queued requests, failures, and operations in progress."""
 
-from collections.abc import Mapping
-from dataclasses import field
 from datetime import datetime
 from enum import StrEnum
 
-from keel.argument_types import checked
-from keel.record_types import StateRecord, public_record, replace
+from keel.record_types import StateRecord, replace
 from keel.types import SigningKey
 
 
@@ -28,8 +25,7 @@ class Wanted(StrEnum):
     CONFIRMATION = "confirmation"
 
 
-@public_record
-class Queued:
+class Queued(StateRecord, frozen=True, kw_only=True):
     """A request that is not completed yet. `what` and `subject` identify it in its `Queue`.
 
     Attributes:
@@ -50,19 +46,15 @@ class Queued:
     attempts: int = 0
     last_try: datetime | None = None
     envelope: bytes | None = None
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@public_record
-class Queue:
+class Queue(StateRecord, frozen=True, kw_only=True):
     """The content of queue.json: the `Queued` requests, in the order in which they were added."""
 
     entries: tuple[Queued, ...] = ()
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@public_record
-class Failure:
+class Failure(StateRecord, frozen=True, kw_only=True):
     """An error of a step of `keel mesh etcd tend`. `code` and `subject` identify the failure.
 
     Attributes:
@@ -81,19 +73,15 @@ class Failure:
     remedy: str
     since: datetime
     last: datetime
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@public_record
-class Failures:
+class Failures(StateRecord, frozen=True, kw_only=True):
     """The content of failures.json: one `Failure` for each error that is not resolved yet."""
 
     entries: tuple[Failure, ...] = ()
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
-@public_record
-class Restored:
+class Restored(StateRecord, frozen=True, kw_only=True):
     """The content of restored.json, which exists while a new or restored signer catches up.
 
     Such a signer may not know everything that was signed with its root. So it first queries the
@@ -113,7 +101,6 @@ class Restored:
     crl_number: int = 0
     heard: tuple[SigningKey, ...] = ()
     giver: SigningKey | None = None
-    extra: Mapping[str, object] = field(default_factory=dict)
 
 
 class Reservation(StateRecord, frozen=True, kw_only=True):
@@ -139,7 +126,6 @@ class Reset(StateRecord, frozen=True, kw_only=True):
     keys: int | None = None
 
 
-@checked
 def enqueue(queue: Queue, entry: Queued) -> Queue:
     """Return the queue with `entry` appended.
 
@@ -153,20 +139,17 @@ def enqueue(queue: Queue, entry: Queued) -> Queue:
     return _update(queue, kept)
 
 
-@checked
 def tried(queue: Queue, entry: Queued, now: datetime, why: str) -> Queue:
     """Return the queue after an attempt for `entry` has failed at `now`, for the reason `why`."""
     return _update(queue, replace(entry, attempts=entry.attempts + 1, last_try=now, why=why))
 
 
-@checked
 def dequeue(queue: Queue, what: Wanted, subject: SigningKey) -> Queue:
     """Return the queue without the request of this kind for this member."""
     kept = tuple(e for e in queue.entries if (e.what, e.subject) != (what, subject))
     return replace(queue, entries=kept)
 
 
-@checked
 def fail(
     failures: Failures, *, code: str, subject: str, text: str, remedy: str, now: datetime
 ) -> Failures:
@@ -177,23 +160,12 @@ def fail(
     return replace(failures, entries=(*others, new))
 
 
-@checked
 def mend(failures: Failures, *, code: str, subject: str) -> Failures:
     """Return the list without the failure that has this code and subject."""
     kept = tuple(f for f in failures.entries if (f.code, f.subject) != (code, subject))
     return replace(failures, entries=kept)
 
 
-@checked
-def give_reasons(queue: Queue, what: Wanted, reasons: Mapping[SigningKey, str]) -> Queue:
-    """Return the queue with a new `why` for requests of this kind. `reasons` has it by member."""
-    for entry in queue.entries:
-        if entry.what is what and entry.subject in reasons:
-            queue = _update(queue, replace(entry, why=reasons[entry.subject]))
-    return queue
-
-
-@checked
 def entry_of(queue: Queue, what: Wanted, subject: SigningKey) -> Queued | None:
     """Return the queued request of this kind for this member, or None."""
     return next((e for e in queue.entries if (e.what, e.subject) == (what, subject)), None)

@@ -11,8 +11,9 @@ Invariants:
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from ipaddress import IPv6Address
+
+from msgspec import Struct, field
 
 from keel.errors import KeelError, Refused
 from keel.mesh.channel import exchange, messages, refusals
@@ -30,15 +31,13 @@ from keel.mesh.node.store import Node
 from keel.mesh.reconcile import received
 from keel.mesh.wireguard.tunnel import merge_records
 from keel.ports import Host
-from keel.record_types import public_record
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
 JOIN = "join"  # etcd's part of a join has its own rate limit.
 
 
-@public_record
-class Handlers:
+class Handlers(Struct, frozen=True, kw_only=True):
     """Everything that the channel needs from the etcd code, and the limits of all messages.
 
     `etcd` has a handler for each kind of message. The functions are etcd's part in a join and in a

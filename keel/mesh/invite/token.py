@@ -31,7 +31,6 @@ from itertools import islice
 from msgspec import Struct
 
 from keel import rule_names
-from keel.argument_types import checked
 from keel.errors import Refused
 from keel.mesh.membership.key_pairs import WgPair, wg_pair
 from keel.types import (
@@ -126,7 +125,6 @@ def encode_token(token: Token) -> str:
     return PREFIX + base64.urlsafe_b64encode(fields + _checksum(fields)).decode().rstrip("=")
 
 
-@checked
 def parse_token(text: str) -> Token:
     """Parse a pasted token, or raise Refused.
 

@@ -33,7 +33,7 @@ from keel.mesh.node import catch_up, clock_check, clone_watch, removed, self_rec
 from keel.mesh.node.store import Node
 from keel.mesh.wireguard import commit_confirm, tunnel
 from keel.ports import Deadline, Host
-from keel.record_types import public_record, replace
+from keel.record_types import replace
 from keel.spec.model import Spec
 from keel.types import (
     Capability,
@@ -64,8 +64,7 @@ class EtcdSteps(Protocol):
         """Queue the new node's certificate request for the signer, if it is still unanswered."""
 
 
-@public_record
-class TokenEtcdInfo:
+class TokenEtcdInfo(Struct, frozen=True, kw_only=True):
     """What a token says about etcd. The new node pins `root`. The other fields only inform."""
 
     hint: EtcdHint = EtcdHint.NONE

@@ -18,9 +18,9 @@ from keel.mesh.etcdstate.bootstraps import (
     note_given_up,
     note_leader,
 )
+from keel.record_types import replace
 from tests.etcdpki.make import MESH, NOW
 from tests.etcdstate.make import F1, F2, NONCE, key, party
-from tests.records import replace
 
 EXPIRED = NOW + RECORD_LIFE
 

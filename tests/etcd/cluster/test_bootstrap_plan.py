@@ -28,8 +28,8 @@ from keel.mesh.etcdstate.bootstraps import (
     note_given_up,
 )
 from keel.outcome import Waiting
+from keel.record_types import replace
 from keel.types import FormationId, MeshId, Nonce, SigningKey
-from tests.records import replace
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 MESH = MeshId("00112233445566778899aabbccddeeff")

@@ -9,11 +9,11 @@ from keel.mesh.etcd.cluster.quorum_policy import ClusterMember
 from keel.mesh.etcdstate import Queue, Queued, Wanted
 from keel.mesh.etcdstate.learnerlog import EtcdHealth, LearnerLog, PendingLearner
 from keel.outcome import Waiting
+from keel.record_types import replace
 from keel.types import EtcdMemberId
 from tests.cases import cases
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, key, party
-from tests.records import replace
 
 HOUR = timedelta(hours=1)
 LEADER = EtcdMemberId(ord("a"))

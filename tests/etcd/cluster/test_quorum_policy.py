@@ -16,9 +16,9 @@ from keel.mesh.etcd.cluster.quorum_policy import (
     warnings,
 )
 from keel.mesh.etcdstate.learnerlog import EtcdHealth
+from keel.record_types import replace
 from keel.types import EtcdMemberId
 from tests.cases import cases
-from tests.records import replace
 
 ID = EtcdMemberId(1)
 HEARS = EtcdHealth(member_id=ID, leader=ID, commit=9, applied=9, learner=False)

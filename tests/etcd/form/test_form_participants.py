@@ -5,12 +5,12 @@ from keel.mesh.etcd.form.form_plan import Action, FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
+from keel.record_types import replace
 from keel.types import Capability, Fingerprint
 from tests.cases import cases
 from tests.etcdpki.make import NOW
 from tests.etcdstate.make import address, key
 from tests.raises import raises
-from tests.records import replace
 
 ROOT = Fingerprint("aa" * 32)
 READY = ProbeAnswer(

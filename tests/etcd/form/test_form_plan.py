@@ -10,9 +10,9 @@ from keel.mesh.etcd.form.form_plan import FormView, Peer, decide
 from keel.mesh.etcdmsg import ProbeAnswer
 from keel.mesh.etcdpki.certs import Serial
 from keel.mesh.etcdstate import Stage
+from keel.record_types import replace
 from keel.types import Capability, Fingerprint, FormationId, SigningKey
 from tests.raises import raises
-from tests.records import replace
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 ROOT, OTHER_ROOT = Fingerprint("aa" * 32), Fingerprint("bb" * 32)

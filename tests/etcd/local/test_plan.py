@@ -9,12 +9,12 @@ from keel.errors import Refused
 from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Cluster, Marker, RecordState, Stage, mark_formed
 from keel.ports.local_etcd import DataState, StrayMember
+from keel.record_types import replace
 from tests.etcd.local.plan_kit import LED
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make
 from tests.etcdstate.make import F1, F2
 from tests.raises import raises
-from tests.records import replace
 
 OFF = Unit(active=False, enabled=False, ours=False)
 ON = Unit(active=True, enabled=True, ours=True)

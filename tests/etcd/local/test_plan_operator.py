@@ -5,11 +5,11 @@ from keel.mesh.etcd.local.plan import Action, MemberView, Unit, decide
 from keel.mesh.etcdstate import Marker, Stage
 from keel.outcome import Plan
 from keel.ports.local_etcd import DataState, StrayMember
+from keel.record_types import replace
 from tests.cases import cases
 from tests.etcd.local.plan_kit import LED
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make
-from tests.records import replace
 
 OFF = Unit(active=False, enabled=False, ours=False)
 ON = Unit(active=True, enabled=True, ours=True)

@@ -6,8 +6,8 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.etcd.local.start_guard import guard, restart_due, was_guarded
-from keel.mesh.etcdconf import state_of_env, with_state
 from keel.mesh.etcdstate import RecordState, Stage
+from keel.record_types import replace
 from keel.types import Fingerprint
 from keel.unit_names import ETCD_UNIT
 from tests.cases import cases
@@ -15,7 +15,6 @@ from tests.etcd.local.start_guard_kit import Answers, at_its_address, install, m
 from tests.etcdstate import make
 from tests.fakes.net import FakeNet
 from tests.raises import raises
-from tests.records import replace
 
 OTHER_ROOT = make.root(generation=2)
 LEARNER_RECORD = make.record(epoch=2, state=RecordState.EXISTING, names="abcd")
@@ -76,9 +75,11 @@ def test_etcd_never_loads_a_changed_file(node, name, content, has_record):
 def test_the_initial_state_is_the_record_s_whatever_etcd_env_said(node, record, stale):
     start(install(node, record=record))
     env = node.paths.etcd_config / "etcd.env"
-    env.write_bytes(with_state(env.read_bytes(), stale))
+    wanted = f"ETCD_INITIAL_CLUSTER_STATE={record.state}"
+    assert wanted in env.read_text()
+    env.write_text(env.read_text().replace(wanted, f"ETCD_INITIAL_CLUSTER_STATE={stale}"))
     assert start(node).state is record.state
-    assert state_of_env(env.read_bytes()) is record.state
+    assert wanted in env.read_text()
 
 
 @cases("content", {"empty": b"", "of another root": make.crl(by=OTHER_ROOT)})

@@ -17,10 +17,10 @@ from keel.mesh.etcd.local.start_guard import (
     served_before,
     was_guarded,
 )
-from keel.mesh.etcdconf import state_of_env
 from keel.mesh.etcdstate import Lived, RecordState, Stage
 from keel.ports import UnitRuns
 from keel.ports.etcd import EtcdApi, EtcdMember
+from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.etcd.local.plan_kit import LED
 from tests.etcd.local.start_guard_kit import (
@@ -36,7 +36,6 @@ from tests.etcdstate.make import F1, F2
 from tests.fakes.effects import crash_points
 from tests.fakes.net import FakeNet
 from tests.raises import raises
-from tests.records import replace
 
 
 @pytest.fixture
@@ -151,7 +150,7 @@ def test_a_bootstrap_becomes_a_join_if_a_leader_already_expects_this_member(node
     assert run(install(node), peers).state is RecordState.EXISTING
     assert marker_of(node) == {"attempt": 1, "formation": F1}
     env = (node.paths.etcd_config / "etcd.env").read_bytes()
-    assert state_of_env(env) is RecordState.EXISTING
+    assert b"ETCD_INITIAL_CLUSTER_STATE=existing" in env
 
 
 @pytest.mark.parametrize("lost", ["the data", "the marker as well", "what this boot knows as well"])
@@ -197,7 +196,7 @@ def test_the_guard_reinstalls_the_files_that_etcd_loads(node):
     (install(node).paths.etcd_config / "crl.der").write_bytes(b"x")
     run(node)
     laid = {path.name: path.read_bytes() for path in node.paths.etcd_config.iterdir()}
-    assert state_of_env(laid.pop("etcd.env")) is RecordState.NEW
+    assert b"ETCD_INITIAL_CLUSTER_STATE=new" in laid.pop("etcd.env")
     own = make.credential("c").reveal()
     assert laid == {
         "trust.pem": make.bundle(),

@@ -9,12 +9,12 @@ from keel.mesh.etcd.local.start_policy import StartView, judge_start
 from keel.mesh.etcdpki import parse_credential
 from keel.mesh.etcdstate import Marker, RecordState, Stage
 from keel.ports.local_etcd import DataState
+from keel.record_types import replace
 from tests.etcdpki import make as pki
 from tests.etcdpki.make import NOW
 from tests.etcdstate import make
 from tests.etcdstate.make import F1, F2
 from tests.raises import raises
-from tests.records import replace
 
 FIRST = StartView(
     address=make.address("c"),

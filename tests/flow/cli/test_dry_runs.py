@@ -17,6 +17,7 @@ from keel.mesh.monitoring.alerting import alert_records, notify
 from keel.mesh.monitoring.problems.problem import Severity
 from keel.mesh.node import store
 from keel.ports import WgPeer
+from keel.record_types import replace
 from keel.types import SigningKey, WgKey
 from keel.unit_names import CHANNEL_SOCKET
 from tests.cases import cases
@@ -35,7 +36,6 @@ from tests.flow.network.pending_change_kit import (
     three_members,
 )
 from tests.flow.removing import sign
-from tests.records import replace
 
 DAMAGED_CHANGE = "a network change whose file is damaged"
 world = given(three_members)

@@ -132,7 +132,7 @@ def test_a_join_reports_that_the_etcd_timer_is_already_running(world):
     joined = world.join("b", world.invite("a"))
     host = world.host("b")
     with host.locks.hold(host.paths.tend_lock, what="the etcd state"):
-        lines = etcd.after_join(host, lambda: world.spec("b"), lambda _: None, joined)
+        lines = etcd.after_join(host, world.spec("b"), joined)
     assert lines[-1] == "the etcd timer is running in the background and continues the work"
 
 
@@ -141,7 +141,7 @@ def test_a_full_disk_after_a_join_is_reported_without_failing_the_join(world):
     world.node("b")
     joined = world.join("b", world.invite("a"))
     world.net.nodes["b"].disk.refuse = lambda _: errno.ENOSPC
-    lines = etcd.after_join(world.host("b"), lambda: world.spec("b"), lambda _: None, joined)
+    lines = etcd.after_join(world.host("b"), world.spec("b"), joined)
     assert "no space left on device" in lines[-1]
 
 

@@ -19,6 +19,7 @@ from keel.cli.command_tree import TREE
 from keel.entrypoints.command import main
 from keel.errors import Exit
 from keel.mesh.invite.token import encode_token
+from keel.record_types import replace
 from keel.system.console import StderrConsole
 from keel.types import LOCALHOST
 from tests.cases import cases
@@ -28,7 +29,6 @@ from tests.flow.arranged import arranged
 from tests.flow.growing import three_voters
 from tests.flow.replace.relay_kit import relay_dead
 from tests.flow.replace.replace_kit import create_key, die, run
-from tests.records import replace
 
 WIDE, NARROW = 2000, (80, 56)
 ESCAPE = re.compile(r"\x1b\[[0-9;]*[mK]")

@@ -18,6 +18,7 @@ from keel.mesh.node import store
 from keel.mesh.recovery import files as recovery_files
 from keel.outcome import Result
 from keel.ports.etcd import Transfers
+from keel.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
@@ -28,7 +29,6 @@ from tests.flow.etcd.quota_kit import MB, apply, running, with_large_quota, writ
 from tests.flow.etcd.timeout_kit import time_out
 from tests.flow.growing import off, three_voters
 from tests.raises import raises
-from tests.records import replace
 
 
 @arranged

@@ -17,12 +17,12 @@ def test_every_function_takes_what_the_api_returns(world):
     assert etcd.enrolment(host, spec, token, node.identity)
 
     part = api.EtcdPart(note="the inviter's note")
-    etcd.before_confirmation(host, lambda: spec, None, node, part)
+    etcd.before_confirmation(host, spec, node, part)
     garbled = api.EtcdPart(grant=b"no grant")
-    etcd.before_confirmation(host, lambda: spec, None, node, garbled)  # never raises
+    etcd.before_confirmation(host, spec, node, garbled)  # never raises
     joined = api.Joined(node=node, inviter=api.inviter_of(node, token), etcd=part)
     assert joined.inviter.name == "a"
-    assert etcd.after_join(host, lambda: spec, None, joined)
+    assert etcd.after_join(host, spec, joined)
 
 
 def test_the_local_host_reads_the_node_below_its_root(world):

@@ -20,13 +20,13 @@ from keel.mesh.membership import dsse, members
 from keel.mesh.membership.records import HOLDER, Generation, SignerRecord
 from keel.mesh.node import store
 from keel.mesh.reconcile.start_query import ask_members
+from keel.record_types import replace
 from keel.types import EtcdMemberId, Fingerprint, Secret
 from tests.flow import growing
 from tests.flow.answers import lies
 from tests.flow.etcd.ca.revoke_kit import revoke
 from tests.flow.held import says, status_json
 from tests.flow.world import World
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

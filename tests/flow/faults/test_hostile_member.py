@@ -21,13 +21,13 @@ from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach.relay_addresses import is_relayed
+from keel.record_types import replace
 from keel.rule_names import JOIN_KEY_REMOVED
 from keel.types import Endpoint
 from tests.flow.arranged import given
 from tests.flow.held import says, status_json
 from tests.flow.network.pending_change_kit import three_members
 from tests.raises import raises
-from tests.records import replace
 
 SILENT_SECONDS = 3600.0
 

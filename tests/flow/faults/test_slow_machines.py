@@ -12,11 +12,11 @@ from keel.mesh.monitoring.problems.catalog import of_failure
 from keel.mesh.monitoring.problems.problem import HOLD
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
+from keel.record_types import replace
 from keel.unit_names import FAST_TIMER
 from tests.fakes.clock import START
 from tests.flow.arranged import given
 from tests.flow.monitoring.alerting_kit import HOOK, two_with_alert_channels
-from tests.records import replace
 
 pair = given(two_with_alert_channels)
 

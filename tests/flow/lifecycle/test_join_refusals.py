@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from keel import record_types
 from keel.errors import Exit, KeelError, PeerError, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
@@ -16,7 +17,6 @@ from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
 from keel.record_types import replace
 from keel.types import Capability, NodeName, Nonce, Secret
-from tests import records
 from tests.cases import cases
 from tests.fakes.wireguard import public_of
 from tests.flow.arranged import arranged, given
@@ -232,11 +232,11 @@ def test_an_unfinished_join_to_another_mesh_must_be_discarded_first(world):
 @cases(
     "spoil",
     {
-        "secret": lambda t: records.replace(t, secret=Secret(bytes(32))),
-        "inviter's WireGuard key": lambda t: records.replace(
+        "secret": lambda t: record_types.replace(t, secret=Secret(bytes(32))),
+        "inviter's WireGuard key": lambda t: record_types.replace(
             t, wireguard=public_of(Secret(bytes(31) + b"\x01"))
         ),
-        "invite id": lambda t: records.replace(t, invite="00" * 16),
+        "invite id": lambda t: record_types.replace(t, invite="00" * 16),
     },
 )
 def test_a_wrong_token_meets_silence_and_nothing_changes(world, spoil):
@@ -280,7 +280,7 @@ def test_a_firewall_on_the_inviter_is_named_with_the_command_that_opens_it(world
 def test_an_answer_that_the_pinned_inviter_did_not_sign_is_not_believed(world):
     other = signing_pair(Secret(bytes(32))).public
     with raises(PeerError, "answer-signature"):
-        world.join("b", records.replace(world.tokens["b"], inviter=other))
+        world.join("b", record_types.replace(world.tokens["b"], inviter=other))
     assert store.load(world.host("b")) is None
 
 

@@ -15,13 +15,13 @@ from keel.mesh.node import last_pass, store
 from keel.mesh.wireguard import tunnel
 from keel.outcome import Done
 from keel.ports import Deadline
+from keel.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.faults.kill import tolerate
 from tests.flow.lifecycle.unusual_joins_kit import three_members_and_one_outside
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 MINUTE = 60.0
 

@@ -4,12 +4,12 @@ from datetime import timedelta
 
 import pytest
 
+from keel.record_types import replace
 from tests.flow.arranged import given
 from tests.flow.held import status_json, warned
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.network.pending_change_kit import three_members
 from tests.flow.world import World
-from tests.records import replace
 
 
 def three_voters(scratch):

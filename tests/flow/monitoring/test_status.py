@@ -11,13 +11,13 @@ from keel.mesh.membership import validation
 from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import store
+from keel.record_types import replace
 from tests.cases import cases
 from tests.flow.held import codes, says, status_json, warned
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.monitoring.status_kit import down, formed
 from tests.flow.steady import expect
 from tests.flow.world import World
-from tests.records import replace
 
 
 def up(world):

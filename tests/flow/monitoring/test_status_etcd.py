@@ -18,6 +18,7 @@ from keel.mesh.monitoring.deciding import status_warnings
 from keel.mesh.monitoring.observing import liveness_file, status
 from keel.mesh.node import store
 from keel.outcome import Waiting
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests.fakes.etcd import Member
 from tests.flow.etcd.form.form_kit import mesh_without_root
@@ -26,7 +27,6 @@ from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.monitoring.status_kit import down, formed
 from tests.flow.steady import expect
 from tests.flow.world import World
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

@@ -20,6 +20,7 @@ from keel.mesh.monitoring.deciding.verdict import (
     verdict_text,
 )
 from keel.mesh.monitoring.observing.status import SILENT_PING_SECONDS, collect_all
+from keel.record_types import replace
 from tests.cases import cases
 from tests.cli.typed import Typed
 from tests.flow.arranged import arranged, given
@@ -28,7 +29,6 @@ from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.monitoring.status_kit import formed
 from tests.flow.steady import status_text
 from tests.flow.world import World
-from tests.records import replace
 
 ROUND_TRIP = 0.25
 COLOR = re.compile(r"\x1b\[[0-9;]*m")

@@ -14,12 +14,12 @@ from keel.mesh.monitoring.deciding.liveness import Liveness, PeerSample
 from keel.mesh.monitoring.observing import status
 from keel.mesh.reconcile import sync
 from keel.ports import WgPeerState
+from keel.record_types import replace
 from keel.types import WgKey
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.cluster.bootstrap_kit import two_and_one_invited
 from tests.flow.world import World
-from tests.records import replace
 
 YEARS = timedelta(days=3650)
 LEAPS = {"1970": datetime(1970, 1, 1, tzinfo=UTC) - datetime(2026, 1, 1, tzinfo=UTC), "+10y": YEARS}

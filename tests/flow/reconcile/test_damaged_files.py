@@ -14,9 +14,9 @@ from keel.mesh.invite.files import load_invites, load_pending_join
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import self_record, store
 from keel.ports import Files, Host
+from keel.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
-from tests.records import replace
 
 
 @given

@@ -5,13 +5,13 @@ import shutil
 import pytest
 
 from keel.mesh.membership.members import stated_quota_of
+from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.quota_kit import MB, apply, edit_unit, follow, running, with_large_quota, write
 from tests.flow.growing import grow, three_voters
 from tests.flow.held import status_json
-from tests.records import replace
 
 world = given(three_voters)
 large = given(with_large_quota)

@@ -16,11 +16,11 @@ from keel.mesh.etcdstate import Stage, files, numbered
 from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.node import store
 from keel.outcome import Done, Result
+from keel.record_types import replace
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, grow, learners, off, three_voters, voters
 from tests.flow.held import crl
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 world = given(three_voters)

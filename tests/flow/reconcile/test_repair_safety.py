@@ -3,8 +3,6 @@
 Blocked and removed members stay out, and the signer signs nothing twice.
 """
 
-from dataclasses import replace
-
 import pytest
 
 from keel.errors import PeerError, Refused, StateCorrupt
@@ -15,6 +13,7 @@ from keel.mesh.membership import trust_store
 from keel.mesh.membership.records import Removal
 from keel.mesh.node import store
 from keel.mesh.reconcile.repair import retry
+from keel.record_types import replace
 from tests.flow.arranged import arranged, given
 from tests.flow.held import failed, status_json, warned
 from tests.flow.removing import sign

@@ -11,13 +11,13 @@ from keel.mesh.etcdstate import Queued, Wanted, enqueue, files
 from keel.mesh.node.tend_steps import SNAPSHOT, WITH_ETCD
 from keel.mesh.reconcile import tend
 from keel.outcome import Result, done
+from keel.record_types import replace
 from keel.unit_names import FAST_TIMER
 from tests.fakes.machine import FakeUnits
 from tests.flow.commands import typed
 from tests.flow.growing import three_voters
 from tests.flow.monitoring.alerting_kit import break_start
 from tests.flow.world import World
-from tests.records import replace
 
 GARBAGE = b"-----BEGIN"
 

@@ -10,6 +10,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SIGNER_COPY, SignerCopy
 from keel.mesh.recovery import files, signer_copy
 from keel.outcome import Result
+from keel.record_types import replace
 from tests.cases import cases
 from tests.fakes import age
 from tests.flow.arranged import given
@@ -23,7 +24,6 @@ from tests.flow.recovery.key_kit import (
     stored,
 )
 from tests.flow.threats.threats_kit import keep, run
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

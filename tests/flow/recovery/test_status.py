@@ -7,6 +7,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.records import REQUIRED_FEATURE, SIGNER_COPY, VERSIONS
 from keel.mesh.recovery import signer_copy
+from keel.record_types import replace
 from tests.cases import cases
 from tests.factories_mesh import nonce
 from tests.flow.arranged import given
@@ -23,7 +24,6 @@ from tests.flow.recovery.key_kit import (
     type_first,
 )
 from tests.flow.threats.threats_kit import keep, run, three_with_an_export, three_without_etcd
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

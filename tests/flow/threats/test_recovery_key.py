@@ -13,6 +13,7 @@ from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import unseal
 from keel.mesh.membership.records import ADMISSION, KEY_REMOVAL, KINDS, RECOVERY_KEY
 from keel.mesh.recovery import files, key as recovery_key, signer_copy
+from keel.record_types import replace
 from tests import factories_mesh
 from tests.flow.arranged import given
 from tests.flow.growing import voters
@@ -37,7 +38,6 @@ from tests.flow.threats.threats_kit import (
     run,
 )
 from tests.membership import recovery_kit as unit
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

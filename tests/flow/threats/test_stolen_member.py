@@ -10,6 +10,7 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse, members, record_builder, roster
 from keel.mesh.membership.records import ADMISSION, SELF
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests import factories_mesh
 from tests.flow.arranged import given
@@ -29,7 +30,6 @@ from tests.flow.threats.threats_kit import (
     three_without_etcd,
 )
 from tests.raises import raises
-from tests.records import replace
 
 world = given(three_without_etcd)
 cluster = given(three_in_a_cluster)

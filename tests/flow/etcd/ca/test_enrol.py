@@ -7,7 +7,7 @@ import pytest
 
 from keel import codec
 from keel.errors import PeerError
-from keel.mesh import etcd
+from keel.mesh import etcd_hooks
 from keel.mesh.channel import rpc
 from keel.mesh.channel.limits import JOINS
 from keel.mesh.etcd.ca import enrol, signing
@@ -19,6 +19,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.handlers import dispatch
 from keel.mesh.membership.members import find
 from keel.outcome import Result
+from keel.record_types import replace
 from keel.types import Capability, SigningKey
 from keel.unit_names import FAST_TIMER
 from tests.flow.arranged import arranged, given
@@ -26,7 +27,6 @@ from tests.flow.growing import status_of
 from tests.flow.held import failed
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given
@@ -275,7 +275,7 @@ def replace_by(key):
 
 
 def test_a_join_succeeds_while_the_signer_is_busy_and_the_grant_follows(world):
-    host, handlers, clock = world.host("a"), etcd.doors(), world.net.clock
+    host, handlers, clock = world.host("a"), etcd_hooks.handlers(), world.net.clock
     world.net.nodes["a"].handler = lambda path, source, body: dispatch.receive(
         host, world.spec("a"), handlers, path, source, body
     )

@@ -9,11 +9,11 @@ from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import granted_to
 from keel.mesh.etcdstate import files
+from keel.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given

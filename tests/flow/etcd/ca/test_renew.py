@@ -15,11 +15,11 @@ from keel.mesh.membership.records import HOLDER
 from keel.mesh.node import clock_check
 from keel.mesh.reconcile import apply
 from keel.outcome import Result
+from keel.record_types import replace
 from keel.types import Secret
 from tests.flow.arranged import given
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import failed, warned
-from tests.records import replace
 
 world = given(three_in_a_cluster)
 

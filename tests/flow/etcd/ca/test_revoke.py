@@ -18,6 +18,7 @@ from keel.mesh.membership.records import CRL, CrlRecord
 from keel.mesh.node import store
 from keel.mesh.node.clock_check import save_highest_time
 from keel.outcome import Result, Waiting
+from keel.record_types import replace
 from keel.types import MeshId
 from keel.unit_names import SYNC_UNIT, TEND_UNIT
 from tests.flow.arranged import arranged, given
@@ -26,7 +27,6 @@ from tests.flow.held import crl
 from tests.flow.removing import finish, sign
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given

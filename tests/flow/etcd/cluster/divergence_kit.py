@@ -7,11 +7,11 @@ from functools import partial
 from keel.errors import EtcdError
 from keel.mesh.etcd.backup import held_copy
 from keel.mesh.etcd.errors import GrpcCode
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests.fakes import raftlog
 from tests.fakes.etcd import FakeGateway, _database
 from tests.flow.growing import the_cluster, three_voters
-from tests.records import replace
 
 LOST = {b"lost/1": b"one", b"lost/2": b"two"}
 

@@ -10,6 +10,7 @@ from keel.mesh.etcd.backup import held_copy, snapshots
 from keel.mesh.etcd.cluster import divergence
 from keel.mesh.etcd.errors import GrpcCode
 from keel.mesh.etcd.local import database_link, leader_watch, work
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT, TEND_UNIT
 from tests.fakes.etcd import FakeGateway
@@ -29,7 +30,6 @@ from tests.flow.etcd.cluster.divergence_kit import (
 from tests.flow.etcd.cluster.member_replacement_kit import whole_again
 from tests.flow.growing import the_cluster, three_voters
 from tests.flow.held import codes, warned
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

@@ -24,10 +24,10 @@ from keel.mesh.reach import tolerance
 from keel.mesh.reach.site_loss import Layout
 from keel.mesh.reach.sites import Site
 from keel.mesh.replace import successor_first
+from keel.record_types import replace
 from tests.flow.arranged import arranged
 from tests.flow.commands import document
 from tests.flow.growing import four_voters, three_voters
-from tests.records import replace
 
 each_count = pytest.mark.parametrize(
     ("voters", "count", "is_quorum"), [(2, 1, False), (2, 2, True), (4, 2, False), (4, 3, True)]

@@ -15,6 +15,7 @@ from keel.mesh.invite.token import EtcdHint
 from keel.mesh.monitoring.deciding.etcd_report import ClusterPhase
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
+from keel.record_types import replace
 from keel.types import LOCALHOST, FormationId
 from keel.unit_names import FAST_TIMER
 from tests.fakes.etcd import UNIT
@@ -32,7 +33,6 @@ from tests.flow.growing import (
     waits,
     waits_for_nothing,
 )
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 world = given(three_voters)

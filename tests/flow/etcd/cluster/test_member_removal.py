@@ -17,6 +17,7 @@ from keel.mesh.node import store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.reconcile import apply
 from keel.outcome import Done, Incomplete, Result
+from keel.record_types import replace
 from keel.types import LOCALHOST, Nonce
 from keel.unit_names import TEND_UNIT
 from tests.cases import cases
@@ -30,7 +31,6 @@ from tests.flow.network.pending_change_kit import over_ssh
 from tests.flow.removing import before, finish, remove, sign
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given

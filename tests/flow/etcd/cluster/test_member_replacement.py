@@ -12,6 +12,7 @@ from keel.mesh.etcdmsg import savereceived
 from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.members import find
 from keel.outcome import Done, Result
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from keel.unit_names import FAST_TIMER
 from tests.fakes.etcd import UNIT
@@ -26,7 +27,6 @@ from tests.flow.etcd.cluster.member_replacement_kit import (
 )
 from tests.flow.growing import FOUNDERS, grow, learners, off, the_cluster, three_voters, voters
 from tests.flow.held import warned
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 world = given(three_voters)

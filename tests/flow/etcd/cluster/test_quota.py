@@ -9,6 +9,7 @@ from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.local import quota
 from keel.mesh.membership.members import quota_of
 from keel.mesh.node import space_sample, unit_quota
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
@@ -17,7 +18,6 @@ from tests.flow.etcd.quota_kit import MB, apply, follow, running, with_large_quo
 from tests.flow.growing import grow, learners, off, three_voters, voters
 from tests.flow.held import codes, status_json
 from tests.flow.monitoring.warning_causes_kit import hint_of, type_hint
-from tests.records import replace
 
 
 def with_much_data(scratch):

@@ -27,6 +27,7 @@ from keel.mesh.membership.records import RESET as RESET_RECORD, ResetRecord
 from keel.mesh.node import catch_up, store
 from keel.outcome import Result
 from keel.ports import Completed
+from keel.record_types import replace
 from keel.types import LOCALHOST, Fingerprint, FormationId
 from tests.fakes.etcd import UNIT
 from tests.fakes.raftlog import ENTRY, file_of, message
@@ -37,7 +38,6 @@ from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.faults.stories_reset import die, led, two_left
 from tests.flow.growing import three_voters
 from tests.raises import raises
-from tests.records import replace
 
 ASIDE = "var/lib/keel-etcd/data."
 

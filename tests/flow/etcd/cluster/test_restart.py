@@ -12,13 +12,13 @@ from keel.mesh.etcd.local import start_guard
 from keel.mesh.membership.records import RESTART
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
+from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.fakes.etcd import FakeGateway
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.cluster.restart_kit import asks
 from tests.flow.growing import three_in_a_cluster
-from tests.records import replace
 
 world = given(three_in_a_cluster)
 

@@ -11,6 +11,7 @@ from keel.mesh.etcdstate.bootstraps import BootstrapLog
 from keel.mesh.invite.token import EtcdHint
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.node import store
+from keel.record_types import replace
 from keel.types import Nonce
 from tests.cases import cases
 from tests.fakes.etcd import UNIT
@@ -19,7 +20,6 @@ from tests.flow.etcd.cluster.bootstrap_kit import one_cluster, three_formed, two
 from tests.flow.faults.kill import tolerate
 from tests.flow.growing import voters
 from tests.raises import raises
-from tests.records import replace
 
 world = given(two_and_one_invited)
 

@@ -20,12 +20,12 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.outcome import Result
+from keel.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.growing import FOUNDERS, days, three_voters
 from tests.flow.held import crl
 from tests.raises import raises
-from tests.records import replace
 
 world = given(three_voters)
 

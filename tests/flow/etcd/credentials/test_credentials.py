@@ -25,6 +25,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.node import store
 from keel.outcome import Result, Waiting
 from keel.ports import Completed
+from keel.record_types import replace
 from keel.types import Secret
 from keel.unit_names import ETCD_UNIT
 from tests.etcdpki import make as pki
@@ -33,7 +34,6 @@ from tests.flow.commands import document, typed
 from tests.flow.etcd.signer.lost_kit import without_signer
 from tests.flow.growing import FOUNDERS, days, status_of, three_voters
 from tests.flow.held import crl, failed
-from tests.records import replace
 
 MADE = "mesh etcd credentials patroni --owner postgres"
 RELOAD = "systemctl reload patroni"

@@ -14,11 +14,11 @@ from keel.mesh.etcdpki import certs, crls
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files
 from keel.mesh.membership.records import MAX_CRL_BYTES
+from keel.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import arranged, given
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given

@@ -25,11 +25,11 @@ from keel.mesh.etcdstate.signer import signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.node import store
 from keel.outcome import Done, Incomplete, Plan
+from keel.record_types import replace
 from tests.cases import cases
 from tests.flow.etcd.form.form_kit import without_root
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 pytestmark = pytest.mark.lives
 

@@ -12,6 +12,7 @@ from keel.mesh.etcdstate import Lived, Stage, files
 from keel.mesh.membership.records import DATA_COPY, VERSIONS
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
+from keel.record_types import replace
 from tests.fakes import boltdb
 from tests.fakes.etcd import UNIT
 from tests.flow.arranged import given
@@ -20,7 +21,6 @@ from tests.flow.growing import three_and_a_learner, three_voters
 from tests.flow.held import codes, status_json
 from tests.flow.monitoring.warning_causes_kit import hint_of
 from tests.flow.replace.replace_kit import die
-from tests.records import replace
 
 MB = 1 << 20
 PROGRESS = "copying the data from a: 1 of 4 MB, about 5 minutes left"

@@ -12,6 +12,7 @@ from keel.mesh.etcd.local import log_reports
 from keel.mesh.etcd.local.start_order import TURN_SECONDS, WITNESS_SECONDS
 from keel.mesh.membership.records import LOG_END, VERSIONS
 from keel.mesh.node import store
+from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests.fakes import raftlog
 from tests.fakes.etcd import UNIT, USERS_ENABLED, FakeGateway
@@ -20,7 +21,6 @@ from tests.flow.commands import document
 from tests.flow.etcd.local.test_restored_disk import remember_later_age
 from tests.flow.growing import three_voters
 from tests.flow.replace.replace_kit import die
-from tests.records import replace
 
 
 @arranged

@@ -13,7 +13,7 @@ from keel.mesh.etcdstate import files
 from keel.mesh.membership import dsse
 from keel.mesh.membership.records import REQUIRED_FEATURE, SELF, VERSIONS, SelfRecord
 from keel.mesh.node import self_record, store
-from tests.records import replace
+from keel.record_types import replace
 
 
 def phase(world):

@@ -1,20 +1,20 @@
 """The next signer's draft is put in force only if it changes nothing but the signer."""
 
 from keel.errors import PeerError, Refused
-from keel.mesh import etcd
+from keel.mesh import etcd_hooks
 from keel.mesh.channel.handler_types import Handler
 from keel.mesh.etcd.ca import stale_signer
 from keel.mesh.etcd.signer import record as signer_record
 from keel.mesh.etcd.signer.move import HAND_OVER, HandOver, HandOverAnswer
 from keel.mesh.etcdstate import files
 from keel.mesh.handlers import dispatch
+from keel.record_types import replace
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.etcd.signer.move_and_replace_kit import move, signers
 from tests.flow.etcd.signer.record_kit import decide
 from tests.flow.world import World
 from tests.raises import raises
-from tests.records import replace
 
 
 @given
@@ -37,7 +37,7 @@ def draft(world, name, *, signs, trusts):
 
 def answer_with(world, name, make_record):
     """The member answers `hand-over` with this record."""
-    node, handlers = world.net.nodes[name], etcd.doors()
+    node, handlers = world.net.nodes[name], etcd_hooks.handlers()
     handler = Handler(HandOver, lambda _request: HandOverAnswer(record=make_record()))
     handlers = replace(handlers, etcd={**handlers.etcd, HAND_OVER: handler})
     node.handler = lambda path, source, body: dispatch.receive(

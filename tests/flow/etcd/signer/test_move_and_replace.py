@@ -1,6 +1,5 @@
 """The signer is moved to another member, or replaced from an export after it is lost."""
 
-import dataclasses
 import re
 import shutil
 from datetime import timedelta
@@ -10,7 +9,7 @@ from msgspec import structs
 
 from keel import codec
 from keel.errors import BadValue, PeerError, Refused
-from keel.mesh import etcd
+from keel.mesh import etcd_hooks
 from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Handler
 from keel.mesh.etcd.credentials import commands as credential_commands
@@ -529,9 +528,9 @@ def answers(world, name, record):
     def act(_asked):
         return HandOverAnswer(record=record())
 
-    handlers = etcd.doors()
+    handlers = etcd_hooks.handlers()
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=act)}
-    world._handlers[name] = dataclasses.replace(handlers, etcd=kinds)
+    world._handlers[name] = structs.replace(handlers, etcd=kinds)
 
 
 def test_a_move_rejects_an_answer_that_is_not_the_requested_record(world):
@@ -552,7 +551,7 @@ def sign_something(world):
 
 
 def test_a_move_is_repeated_or_refused_if_the_ledger_changes_during_the_transfer(world):
-    handlers, busy = etcd.doors(), [True] * 4
+    handlers, busy = etcd_hooks.handlers(), [True] * 4
     hand_over = handlers.etcd[HAND_OVER].handle
 
     def handle(request):
@@ -561,7 +560,7 @@ def test_a_move_is_repeated_or_refused_if_the_ledger_changes_during_the_transfer
         return hand_over(request)
 
     kinds = {**handlers.etcd, HAND_OVER: Handler(body=HandOver, handle=handle)}
-    world._handlers["b"] = dataclasses.replace(handlers, etcd=kinds)
+    world._handlers["b"] = structs.replace(handlers, etcd=kinds)
     with raises(Refused, "signer-busy"):
         move(world, "a", "b")
     assert move(world, "a", "b") is None

@@ -12,13 +12,13 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.outcome import Result
+from keel.record_types import replace
 from tests.etcdpki import make as pki
 from tests.flow.arranged import given
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted
 from tests.flow.etcd.signer.record_kit import decide, told
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import failed
-from tests.records import replace
 
 world = given(three_in_a_cluster)
 
