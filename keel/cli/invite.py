@@ -80,7 +80,8 @@ def invite(
 
 def _create(host: Host, life: timedelta, *, wait: bool) -> Iterator[Report]:
     spec = spec_file.load(host)
-    received.refuse_invite_if_restored(host)
+    if not host.dry_run:  # A dry run sends no request.
+        received.refuse_invite_if_restored(host)
     etcd_fields = etcd_hooks.token_info(host, store.require(host))
     site_notes = join_site.notes_for_inviter(host, spec, store.require(host))
     created = inviter.make_invite(host, spec, etcd_fields, life=life)
