@@ -3,6 +3,7 @@
 Each state is a function that prepares the world and returns the node on which to run the commands.
 """
 
+import dataclasses
 from collections.abc import Callable
 
 import pytest
@@ -120,7 +121,7 @@ def half_lost(world):
     fourth(world)
     (cluster,) = world.etcd.births()
     for number, member in cluster.members.items():
-        cluster.members[number] = replace(member, learner=False)
+        cluster.members[number] = dataclasses.replace(member, learner=False)
     for name in "cd":
         world.net.nodes[name].power_off()
     world.net.clock.sleep(60)
