@@ -105,10 +105,18 @@ SYNC = {
     "the new samples show whether an outage has begun or ended": "liveness.json",
     "the new quota shows whether the database is nearly full": "space-sample.json",
 }
+OWN_CHANNEL = {
+    "the channel, which shares the fake's files, serves the status": (
+        "spec.yaml .spec.json network.json window.json"
+    )
+}
 READ_AGAIN = {
     tend_without_status: TEND,
-    tend_with_status: TEND | STATUS | LOCAL_ETCD,
-    full_status: STATUS | UNAPPLIED | {"both the node and the spec depend on it": "window.json"},
+    tend_with_status: TEND | STATUS | LOCAL_ETCD | OWN_CHANNEL,
+    full_status: STATUS
+    | UNAPPLIED
+    | OWN_CHANNEL
+    | {"both the node and the spec depend on it": "window.json"},
     sync: SYNC,
 }
 """For each kind of pass: a reason, and the files that are read once more for it."""
