@@ -105,7 +105,7 @@ def _as_sync_saw(host: Host) -> Spec | None:
     cached = store.load_optional(host, CachedSpec, host.paths.spec_cache)
     if cached is not None and cached.broken:
         raise SpecError("", cached.broken)
-    return _load_cached(host)
+    return _spec_in(cached)
 
 
 def update_cache(host: Host) -> None:
@@ -125,7 +125,7 @@ def update_cache(host: Host) -> None:
 
 def _to_cache(host: Host, before: CachedSpec | None) -> CachedSpec | None:
     raw = _read(host, host.paths.spec)
-    if before is not None and raw is not None and _load_cached(host, raw) is not None:
+    if before is not None and raw is not None and _spec_in(before, raw) is not None:
         return replace(before, broken="")
     read_strict(host)
     if raw is None:
@@ -154,9 +154,12 @@ def _cached_backup(host: Host) -> Backup:
 
 
 def _load_cached(host: Host, raw: bytes | None = None) -> Spec | None:
+    return _spec_in(store.load_optional(host, CachedSpec, host.paths.spec_cache), raw)
+
+
+def _spec_in(cached: CachedSpec | None, raw: bytes | None = None) -> Spec | None:
     """Return the cached spec if it is valid. If `raw` is given, the cache must match it."""
     with contextlib.suppress(SpecError):
-        cached = store.load_optional(host, CachedSpec, host.paths.spec_cache)
         if cached is not None and (raw is None or cached.hash == hashlib.sha256(raw).hexdigest()):
             return parse.spec_of(cached.values)
     return None
