@@ -29,7 +29,7 @@ UNITS = LOCAL / "lib/systemd/system"
 LIBEXEC = LOCAL / "libexec/keel"
 PREPARE_ETCD = LIBEXEC / "prepare-etcd"
 UNFINISHED = LIBEXEC / "unfinished"
-REENABLE = "reenable"  # codespell:ignore
+LINK_AGAIN = "reenable"  # codespell:ignore
 PREPARE_SECONDS = 60.0  # the script queries etcd twice, for up to ten seconds each
 ETCD_CONDITION = UNITS / "etcd.service.d/10-keel.conf"
 NO_UNITS = (
@@ -162,7 +162,7 @@ class LocalInstallation:
         self._write({UNFINISHED: b""})
         self._begin_removal()
         # The links that enable the units have pointed to the local files.
-        self._proc.run(["systemctl", REENABLE, "--quiet", *unit_names.ENABLED_UNITS])
+        self._proc.run(["systemctl", LINK_AGAIN, "--quiet", *unit_names.ENABLED_UNITS])
         self._restart_channel()
         self._units.start(unit_names.TEND_UNIT, block=False)  # etcd needs the packaged guard.
         self._end_removal()
