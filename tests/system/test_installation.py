@@ -161,11 +161,16 @@ def test_the_launcher_names_the_way_back_if_python_has_changed(tmp_path):
     assert (done.returncode, f"# {heading}\n" in (REPOSITORY / page).read_text()) == (70, True)
 
 
-def test_another_version_makes_the_files_outdated_and_restarts_the_channel(machine, monkeypatch):
+def make_older(machine):
+    launcher = machine.root / "usr/local/libexec/keel/channel"
+    launcher.write_text(launcher.read_text().replace(keel.VERSION, "0.11.0"))
+
+
+def test_another_version_makes_the_files_outdated_and_restarts_the_channel(machine):
     machine.installation.complete(etcd=False)
     assert machine.installation.is_current(etcd=False)
     assert not machine.installation.is_current(etcd=True)
-    monkeypatch.setattr(keel, "VERSION", "99.0.0")
+    make_older(machine)
     assert not machine.installation.is_current(etcd=False)
     machine.installation.complete(etcd=False)
     assert [call.argv[1] for call in machine.proc.calls] == ["try-restart"]
@@ -189,9 +194,9 @@ def install_package(machine):
 
 
 @pytest.mark.parametrize("change", [install_package, lambda _: None], ids=["package", "upgrade"])
-def test_an_interrupted_change_is_repeated(machine, monkeypatch, change):
+def test_an_interrupted_change_is_repeated(machine, change):
     machine.installation.complete(etcd=False)
-    monkeypatch.setattr(keel, "VERSION", "99.0.0")
+    make_older(machine)
     change(machine)
     restart = ("systemctl", "try-restart")
     machine.proc.answers[restart] = Completed(returncode=1, stdout=b"", stderr=b"")

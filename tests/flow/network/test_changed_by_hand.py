@@ -10,10 +10,10 @@ import pytest
 from keel.errors import DiskTrouble, ProcFailed
 from keel.mesh.channel.refusals import plain
 from keel.mesh.etcdstate.state import State
-from keel.mesh.handlers import dispatch
 from keel.mesh.monitoring.deciding import status_warnings
+from keel.mesh.monitoring.observing import own_services
 from keel.mesh.monitoring.observing.status import collect_all
-from keel.mesh.node import spec_file
+from keel.mesh.node import spec_file, units as own_units
 from keel.mesh.reconcile import apply
 from keel.ports.units import UnitFailure
 from keel.types import Secret
@@ -55,8 +55,8 @@ def test_a_channel_whose_socket_failed_listens_again_after_the_next_pass(world):
     assert codes(world, "a") == []
 
 
-def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world, monkeypatch):
-    monkeypatch.setattr(dispatch, "receive", lambda *_: (503, plain("disk-trouble", "not now")))
+def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world):
+    world.net.nodes["a"].handler = lambda *_: (503, plain("disk-trouble", "not now"))
     unit = world.net.nodes["a"].units.unit(CHANNEL_UNIT)
     unit.starts = 1
     unit.failure = UnitFailure(result="exit-code", invocation_id=f"{1:032x}", seconds_ago=1.0)
@@ -66,12 +66,13 @@ def test_a_channel_that_refuses_every_request_is_reported_with_its_cause(world, 
     assert "`chown root: /etc/keel " in told.remedy
 
 
-def test_a_signed_refusal_of_the_own_channel_is_a_fault_too(world, monkeypatch):
-    def fail(*_):
-        raise DiskTrouble(world.host("a").paths.mesh, errno.EACCES)
-
-    monkeypatch.setattr(dispatch, "_hello", fail)
-    assert "channel-fails" in codes(world, "a")
+def test_a_signed_refusal_of_the_own_channel_is_a_fault_too(world):
+    """The channel reads the invites after it has authenticated the request."""
+    world.sync("a")
+    host, node = world.host("a"), world.loaded("a")
+    host.paths.invites.mkdir(exist_ok=True)
+    (host.paths.invites / f"{'0' * 32}.json").write_text("damaged")
+    assert own_services.faults(host, node, own_units.inspect_units(host)).keys() == {CHANNEL_UNIT}
 
 
 def test_a_worker_that_keeps_exiting_is_reported_with_the_first_cause(world):
