@@ -42,7 +42,7 @@ $(VENV)/done: pyproject.toml
 venv: $(VENV)/done ## create the pinned Python environment, cached outside the checkout
 
 # The tour has a small environment of its own, because it is a newcomer's first command.
-TOUR_PACKAGES := cryptography msgspec pynacl pytest ruamel.yaml
+TOUR_PACKAGES := cryptography msgspec pynacl pytest ruamel.yaml urllib3
 TOUR_VENV := $(KEEL_CACHE)/tour-$(shell ($(VENV_FACTS); echo $(TOUR_PACKAGES)) | sha256sum 2>/dev/null | cut -c1-12)
 
 .PHONY: tour
