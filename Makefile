@@ -121,9 +121,8 @@ lint: venv ## check style, types, imports and spelling
 	$(PY) -m pytest -m tools tests/house
 
 .PHONY: commands
-commands: venv ## generate docs/commands.md and docs/rules.md from the code
+commands: venv ## generate docs/commands.md from the code
 	$(PY) -m keel.cli.command_reference docs/commands.md
-	$(PY) -m tests.house.rules_page docs/rules.md
 
 .PHONY: format
 format: venv ## format the code with ruff

@@ -1,9 +1,9 @@
 """Constants for the rules that keel's own code tests for.
 
-A rule is the identifier of a refusal (`Refused.rule`). Other programs match rules too, so a value
-never changes. The code that raises a rule and the code that tests for it use the same constant, so
-that the type checker finds a misspelling. Any other rule is written out where it is raised.
-docs/rules.md lists all rules.
+A rule is the identifier of a refusal (`Refused.rule`). The code that raises a rule and the code
+that tests for it use the same constant, so that the type checker finds a misspelling. Any other
+rule is written out where it is raised. A value must stay if docs/rules.md lists it, or if a member
+of the previous release tests for it.
 """
 
 CHANNEL_BEHIND = "channel-behind"

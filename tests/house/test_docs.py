@@ -11,8 +11,7 @@ from keel.mesh.monitoring.alerting import blackout
 from keel.mesh.monitoring.problems.catalog import WARNINGS
 from keel.spec.model import Spec
 from keel.spec.parse import as_document
-from tests.house.docs_kit import DOCS, REPOSITORY
-from tests.house.rules_page import rules
+from tests.house.docs_kit import DOCS, REPOSITORY, raised_rules
 from tests.house.terminal_picture import status_picture
 
 TROUBLE = DOCS / "trouble.md"
@@ -29,9 +28,8 @@ def error_classes(root):
 
 @functools.cache
 def in_code():
-    reasons = set(rules())
     alerts = {*WARNINGS, blackout.CODE}
-    return reasons | alerts | {error.code for error in error_classes(errors.KeelError)}
+    return raised_rules() | alerts | {error.code for error in error_classes(errors.KeelError)}
 
 
 def chapters():

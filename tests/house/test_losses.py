@@ -77,8 +77,8 @@ def in_code():
 
 
 def in_manual():
-    """The generated pages only repeat --help and the messages."""
-    for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS, DOCS / "rules.md"}):
+    """The generated page only repeats --help."""
+    for page in sorted(set(DOCS.glob("*.md")) - {COMMANDS}):
         found = re.split(r"(?:\A#|^##+) (.+)$", page.read_text(), flags=re.MULTILINE)
         for heading, text in zip(found[1::2], found[2::2], strict=True):
             yield heading, " ".join(text.split())

@@ -1,49 +1,34 @@
-"""docs/rules.md has every rule that the code can give."""
+"""docs/rules.md lists only rules that keel raises, and every rule that the playbooks expect."""
 
 import ast
 import re
 
 from keel import rule_names
-from tests.house import rules_page
-from tests.house.docs_kit import DOCS, modules
+from tests.house.docs_kit import DOCS, REPOSITORY, modules, raised_rules
+
+RULE = re.compile(r"[a-z]+(?:-[a-z]+)+")
 
 
-def test_the_page_is_current():
-    stored = (DOCS / "rules.md").read_text()
-    assert stored.splitlines() == rules_page.page().splitlines(), "run `make commands`"
+def listed():
+    cells = re.findall(r"^\| (`.+?) \|", (DOCS / "rules.md").read_text(), flags=re.MULTILINE)
+    return {rule for cell in cells for rule in re.findall(r"`(.+?)`", cell)}
 
 
-def test_exactly_the_rules_without_a_constant_message_have_a_meaning():
-    composed = {
-        rule for rule, uses in rules_page.rules().items() if not rules_page.description(uses)
-    }
-    assert composed == rules_page.meanings().keys()
+def test_keel_raises_every_listed_rule():
+    assert listed() - raised_rules() == set()
 
 
-def test_a_rule_is_found_in_a_call_a_constant_a_table_and_a_default():
-    expected = {"join-expired", "snapshot-not-voter", "rekey-clone", "reset-signature"}
-    assert expected | {"window-open"} <= rules_page.rules().keys()
+def test_every_rule_that_a_playbook_expects_is_listed():
+    tasks = "".join(path.read_text() for path in (REPOSITORY / "ansible/roles").rglob("*.yml"))
+    expected = set(RULE.findall(" ".join(re.findall(r" refusals: (.+)", tasks))))
+    assert expected
+    assert expected - listed() == set()
 
 
-def test_every_function_that_passes_a_rule_on_is_searched():
-    passing = {
-        node.name
-        for tree in modules().values()
-        for node in ast.walk(tree)
-        if isinstance(node, ast.FunctionDef)
-        if {"rule", "reason"} & {argument.arg for argument in node.args.args + node.args.kwonlyargs}
-        if re.search(r"\b(Refused|PeerError)\(", ast.unparse(node))
-    }
-    assert "rejected_as" in passing
-    assert passing <= rules_page.CALLS.keys()
-
-
-def test_each_constant_is_a_rule_or_the_prefix_of_one():
+def test_each_prefix_begins_a_rule():
     for name, value in vars(rule_names).items():
         if name.startswith("ANY_"):
-            assert any(rule.startswith(value) for rule in rules_page.rules()), name
-        elif name.isupper() and isinstance(value, str):
-            assert value in rules_page.rules(), name
+            assert any(rule.startswith(value) for rule in raised_rules()), name
 
 
 def operands_beside_a_rule(node):
