@@ -98,7 +98,7 @@ sequences: venv ## run the sequences that have failed before, and a few seeds
 	$(PY) -m tests.simulation --no-shorten tests/simulation/sequences/*.txt 1-10
 
 .PHONY: compare
-compare: venv ## list what programs saw of the previous release, and no longer see
+compare: venv ## list what the previous release's manual shows, and has changed
 	$(PY) -m tests.compatibility
 
 .PHONY: fuzz

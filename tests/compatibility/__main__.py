@@ -1,5 +1,5 @@
-"""List each exit status, JSON value, alert and metric that the previous release had, and that is
-gone or has changed. The exit status is 1 if accepted.txt does not explain all of them."""
+"""List each exit status, JSON value, alert and metric that the previous release's manual shows, and
+that is gone or has changed. The exit status is 1 if accepted.txt does not explain all of them."""
 
 import argparse
 import json
@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from netns.images import sources
-from tests.compatibility.facts import facts_of, lost
+from tests.compatibility.facts import facts_of, lost, promised, terms_of
 
 HERE = Path(__file__).parent
 SEQUENCES = HERE.parent / "simulation" / "sequences"
@@ -34,7 +34,9 @@ def main():
             _record(commit, records / (commit or "checkout")[:8], sequences)
             for commit in (options.old, options.new)
         )
-    return report(old, new, accepted)
+        sources.unpack_commit(Path(scratch), options.old, only="docs")
+        terms = {term for page in Path(scratch).glob("docs/*.md") for term in terms_of(page)}
+    return report(old, new, terms, accepted)
 
 
 def _record(commit, directory, sequences):
@@ -63,7 +65,7 @@ def accepted_patterns(file=HERE / "accepted.txt"):
     return patterns
 
 
-def report(old, new, accepted):
+def report(old, new, terms, accepted):
     """A sequence that fails on the old release shows a corrected fault, and is not compared."""
     unexplained = explained = compared = 0
     for name, before in old.items():
@@ -74,7 +76,8 @@ def report(old, new, accepted):
             print(f"{name}: not compared, because it fails on the old release: {before['fault']}")
         else:
             compared += 1
-            for difference in sorted(lost(facts_of(before), facts_of(new[name]))):
+            expected = promised(facts_of(before), terms)
+            for difference in sorted(lost(expected, facts_of(new[name]))):
                 line = f"{name}: {difference}"
                 is_accepted = any(pattern.match(line) for pattern in accepted)
                 print(f"{line} (accepted)" if is_accepted else line)

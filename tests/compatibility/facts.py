@@ -37,6 +37,24 @@ def facts_of(record):
     return facts
 
 
+def terms_of(page):
+    """Return the words that a page of the manual has in its code."""
+    code = re.findall(r"`+([^`]+)`+", page.read_text())
+    return set(re.findall(r"[\w-]+", " ".join(code)))
+
+
+def promised(facts, terms):
+    """Leave out each JSON field and each rule that is not among the manual's terms."""
+
+    def is_shown(place, value):
+        field = re.search(r": .*\.(\w+)(\[\])*$", place)
+        if field and field[1] == "rule":
+            return json.loads(value) in terms
+        return not field or field[1] in terms
+
+    return {fact for fact in facts if is_shown(*fact)}
+
+
 def lost(old, new):
     """Return a line for each fact of the old release that the new release has not shown."""
     places = {place for place, _ in new}

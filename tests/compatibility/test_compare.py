@@ -5,6 +5,9 @@ import re
 import pytest
 
 from tests.compatibility.__main__ import accepted_patterns, report
+from tests.compatibility.facts import terms_of
+
+TERMS = {"waits_for", "text", "id", "rule", "window-open"}
 
 
 def run(*, status=0, waits_for="b", subject="b", metrics=('blocked{member="b"} 1.0',), **more):
@@ -29,18 +32,29 @@ BREAKS = {
 
 @pytest.mark.parametrize("line", BREAKS)
 def test_a_break_is_listed_and_fails_unless_it_is_accepted(line, capsys):
-    assert report(run(), run(**BREAKS[line]), accepted_patterns()) == 1
+    assert report(run(), run(**BREAKS[line]), TERMS, accepted_patterns()) == 1
     assert capsys.readouterr().out.splitlines()[:-1] == [f"story: {line}"]
-    assert report(run(), run(**BREAKS[line]), [re.compile("story: ")]) == 0
+    assert report(run(), run(**BREAKS[line]), TERMS, [re.compile("story: ")]) == 0
 
 
 def test_a_new_field_another_sentence_and_another_id_are_no_break():
-    assert report(run(), run(text="new", id="fedcba9876", added=1), []) == 0
+    assert report(run(), run(text="new", id="fedcba9876", added=1), TERMS, []) == 0
+
+
+def test_only_a_field_or_a_rule_that_the_manual_shows_can_break():
+    assert report(run(hidden=[1], rule="form-lost"), run(rule="other"), TERMS, []) == 0
+    assert report(run(rule="window-open"), run(rule="other"), TERMS, []) == 1
+
+
+def test_the_terms_of_a_page_are_the_words_of_its_code(tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text("Read `members[].path` with\n```\njq .token\n```\nor match `not-in-mesh`.\n")
+    assert terms_of(page) == {"members", "path", "jq", "token", "not-in-mesh"}
 
 
 def test_the_check_fails_if_it_has_compared_nothing():
     failed = {"story": {"fault": "a dead end"}}
-    assert report(failed, run(), []) == report(run(), failed, []) == 1
+    assert report(failed, run(), TERMS, []) == report(run(), failed, TERMS, []) == 1
 
 
 @pytest.mark.parametrize(
