@@ -20,6 +20,20 @@ SHOWN_LINES = """(() => {
     range.selectNodeContents(e);
     return new Set([...range.getClientRects()].filter(box => box.width).map(box => box.top)).size;
 })()"""
+BROKEN_WORDS = r"""(() => {
+    const texts = document.createTreeWalker(e, NodeFilter.SHOW_TEXT), broken = [];
+    while (texts.nextNode()) {
+        for (const word of texts.currentNode.data.matchAll(/\S*-\S*/g)) {
+            const range = document.createRange();
+            range.setStart(texts.currentNode, word.index);
+            range.setEnd(texts.currentNode, word.index + word[0].length);
+            const tops = new Set([...range.getClientRects()].map(box => box.top));
+            if (tops.size > 1) broken.push(word[0]);
+        }
+    }
+    return broken;
+})()"""
+FITS_A_PHONE = 30
 QUERIES = Path(__file__).with_name("queries.txt")
 FEWEST_ANSWERS = 42
 
@@ -121,6 +135,16 @@ def test_a_laptop_hides_no_part_of_a_command(tab, site, page):
     is_cut = "e.scrollWidth > e.clientWidth + 1"
     texts = tab.each("article pre:not(.sample) > code", f"{is_cut} && e.textContent")
     assert [text for text in texts if text] == []
+
+
+@pytest.mark.parametrize("width", [LAPTOP, PHONE])
+@pytest.mark.parametrize("page", PAGES)
+def test_no_line_ends_at_a_hyphen_of_inline_code(tab, site, page, width):
+    tab.open(f"{site}{page}.html", width=width)
+    broken = [
+        word for words in tab.each("article :not(pre) > code", BROKEN_WORDS) for word in words
+    ]
+    assert [word for word in broken if width == LAPTOP or len(word) <= FITS_A_PHONE] == []
 
 
 @pytest.mark.parametrize("width", [LAPTOP, PHONE])
