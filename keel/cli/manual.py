@@ -54,7 +54,7 @@ def everything() -> dict[str, str]:
         for path, node in command_tree.TREE.paths().items()
         if path in PAGES and isinstance(node, Group)
     }
-    return {**pages, "keel.spec.5": _spec_page(), **completion.SCRIPTS}
+    return {**pages, "keel.spec.5": _spec_page(), **completion.scripts(command_tree.TREE)}
 
 
 def _group_page(page: str, group: Group) -> str:

@@ -39,11 +39,6 @@ MakeHost = Callable[[parser.Invocation, TextIO], Host]
 def main(
     argv: Sequence[str], *, stdout: TextIO, stderr: TextIO, tree: Group = TREE, make_host: MakeHost
 ) -> int:
-    if argv[:1] == ["--complete"] and len(argv) > 2:  # A shell asks for completions.
-        from keel.cli import completion
-
-        stdout.writelines(f"{word}\n" for word in completion.complete(tree, argv[1:]))
-        return Exit.DONE
     columns = wrapping.columns_of(stderr) or wrapping.DEFAULT_COLUMNS
     if short_help := help_text.short_help(tree, argv, columns):
         _write_note(stderr, short_help)
@@ -241,7 +236,7 @@ def run() -> int:
 
 
 def _compose(call: parser.Invocation, stderr: TextIO) -> Host:
-    # The import is here because --help and the completion do not need the adapters.
+    # The import is here because --help does not need the adapters.
     from keel.entrypoints.composition_root import compose
 
     colour = render.wants_color(call.color, stderr, os.environ)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from keel.cli import command_reference, completion
+from keel.cli import command_reference, parser
 from keel.cli.command_tree import TREE
 from tests.cli.manual_kit import VERBS
 from tests.house.docs_kit import COMMANDS
@@ -23,7 +23,7 @@ def test_every_command_is_in_an_index_and_has_a_section_with_its_options():
         assert f"| [`{words}`](#" in page
         _, rest = page.split(f"\n### {words}\n")
         _, synopsis, text, example, *_ = rest.split("```")
-        offered = completion.complete(TREE, [*words.split(), "--"])
+        offered = parser.build(words, TREE.paths()[words]).long_options()
         options = set(offered) - {"--help", "--verbose", "--color"}
         assert set(re.findall(r"--[a-z0-9-]+", synopsis)) == options
         explained = set(re.findall(r"^\| `(--[a-z0-9-]+)", text, re.MULTILINE))

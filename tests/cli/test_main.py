@@ -8,9 +8,8 @@ import pytest
 
 from keel.cli.command_tree import TREE
 from keel.cli.command_types import RESUME, Command, Entry, Group, Report, argument
-from keel.cli.completion import complete
 from keel.cli.invite import invite
-from keel.cli.parser import parse
+from keel.cli.parser import build, parse
 from keel.cli.suggest import CONSENTS, NEVER_GUESSED, OTHER_TOOLS
 from keel.entrypoints.command import main
 from keel.errors import Exit, KeelError, LockHeld, PeerError, Refused, SpecError, UsageError
@@ -283,7 +282,7 @@ def test_the_word_help_points_to_the_help_option(argv, helps):
 
 def test_the_commands_and_options_that_are_never_suggested_exist():
     assert set(TREE.paths()) >= NEVER_GUESSED
-    options = {name for path in TREE.paths() for name in complete(TREE, [*path.split(), "--"])}
+    options = {name for item in TREE.paths().items() for name in build(*item).long_options()}
     assert options >= CONSENTS
 
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from keel.cli import completion, manual, parser
+from keel.cli import manual, parser
 from keel.cli.command_tree import TREE
 from tests.cli.manual_kit import VERBS
 
@@ -15,6 +15,20 @@ PAGES = {name: text for name, text in MADE.items() if name.endswith(".8")}
 
 def plain(roff):
     return roff.replace("\\-", "-").replace("\\(aq", "'").replace("\\e", "\\")
+
+
+def complete(typed):
+    """Press Tab in bash after the last word. FILE stands for bash's own offer of file names."""
+    tab = """
+        compopt() { COMPREPLY=(FILE); }
+        COMP_WORDS=("$@" later) COMP_CWORD=$(($# - 1))
+        _keel
+        echo "${COMPREPLY[@]}"
+    """
+    argv = ["bash", "-c", MADE["keel.bash"] + tab, "bash", *typed]
+    done = subprocess.run(argv, capture_output=True, text=True, check=True)
+    assert done.stderr == ""
+    return done.stdout.split()
 
 
 def chapters():
@@ -82,9 +96,9 @@ def test_an_example_is_a_command_line_that_parses(words, verb):
 def test_completion_and_chapters_have_every_command_and_the_same_options():
     for words, _ in VERBS:
         *parent, name = words.split()
-        assert name in completion.complete(TREE, [*parent, ""])
+        assert name in complete([*parent, ""])
         documented = re.findall(r"^\.B (--[a-z-]+)", chapters()[words], re.MULTILINE)
-        offered = completion.complete(TREE, [*parent, name, "--"])
+        offered = complete([*parent, name, "--"])
         assert set(offered) == {*documented, "--help", "--verbose", "--color"}
 
 
@@ -108,6 +122,10 @@ def test_completion_and_chapters_have_every_command_and_the_same_options():
         (["keel", "mesh", "join", "--token-file", "t"], ["FILE"]),
         (["keel", "mesh", "etcd", "rotate-ca", "s"], ["start"]),
         (["keel", "mesh", "etcd", "signer", "export", ""], ["FILE"]),
+        (["keel", "mesh", "etcd", "signer", "replace", "--from", ""], ["FILE"]),
+        (["keel", "mesh", "etcd", "rotate-ca", "start", "--algorithm", "p"], ["p256"]),
+        (["keel", "mesh", "etcd", "rotate-ca", "start", "s"], []),
+        (["keel", "*", "it's", "spec", "*"], []),
         (["keel", "spec", "check", ""], ["FILE"]),
         (["keel", "spec", "check", "t"], ["FILE"]),
         (["keel", "spec", "check", "--j"], ["--json"]),
@@ -115,17 +133,12 @@ def test_completion_and_chapters_have_every_command_and_the_same_options():
     ids=lambda typed: " ".join(typed),
 )
 def test_completion_offers_the_words_that_may_follow(typed, expected):
-    assert completion.complete(TREE, typed) == expected
+    assert complete(typed) == expected
 
 
-@pytest.mark.parametrize(("said", "expected"), [("web-1\nweb-2", "web-1 web-2"), ("FILE", "files")])
-def test_bash_completion_shows_keels_words_or_falls_back_to_file_names(tmp_path, said, expected):
-    (tmp_path / "keel").write_text(f'#!/bin/sh\n[ "$*" = "--complete keel a " ] && echo "{said}"\n')
-    (tmp_path / "keel").chmod(0o755)
-    (tmp_path / "keel.bash").write_text(MADE["keel.bash"])
-    code = (
-        f"PATH={tmp_path}:$PATH; compopt() {{ COMPREPLY=(files); }}; source {tmp_path}/keel.bash;"
-        ' COMP_WORDS=(keel a "" b); COMP_CWORD=2; _keel; echo "${COMPREPLY[@]}"'
-    )
-    done = subprocess.run(["bash", "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == expected
+def test_the_completions_program_can_stand_in_single_quotes_of_every_shell():
+    program = MADE["keel.bash"].partition("sh -c '")[2].rpartition("'")[0]
+    assert "keel mesh status" in program
+    assert not set(program) & {"'", "\\"}
+    assert f"sh -c '{program}' " in MADE["_keel"]
+    assert f"sh -c '{program}' " in MADE["keel.fish"]

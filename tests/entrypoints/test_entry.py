@@ -27,9 +27,7 @@ def python(code, *argv):
     )
 
 
-@pytest.mark.parametrize(
-    "argv", [("--version",), ("--help",), ("mesh", "etcd", "--help"), ("--complete", "keel", "")]
-)
+@pytest.mark.parametrize("argv", [("--version",), ("--help",), ("mesh", "etcd", "--help")])
 def test_version_and_help_import_no_library(argv):
     done = python(
         "import sys\n"

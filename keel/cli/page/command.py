@@ -39,7 +39,7 @@ def page(host: Host, *, port: str) -> Iterator[Report]:
 
     To write the page to a file instead, run `keel mesh status --html FILE`.
     """
-    from keel.cli.page import html  # --help and the completion do not need jinja2.
+    from keel.cli.page import html  # --help does not need jinja2.
 
     def current_page() -> Page:
         status = collect_status(host)
