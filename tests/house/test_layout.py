@@ -122,6 +122,7 @@ def test_nothing_is_defined_that_only_tests_use():
     public = (REPOSITORY / "docs/python.md").read_text()
     defined, used = set(), set(re.findall(r"`(\w+)[(`]", public))
     used |= {command.run.__name__ for _, command in VERBS}
+    used |= {"log_message", "verify_request"}  # The standard library's server calls these methods.
     for path in MODULES:
         tree = modules()[path]
         for node in ast.walk(tree):

@@ -77,23 +77,29 @@ REJECTED = {
     "longer-host": (GET.replace("localhost", "localhost.example"), 421),
     "two-hosts": (GET.replace("Host:", "Host: rebound.example\r\nHost:"), 421),
     "no-host": ("GET / HTTP/1.0\r\n\r\n", 421),
-    "proxy-request": (GET.replace("/PAGE", "http://rebound.example/PAGE"), 400),
+    "proxy-request": (GET.replace("/PAGE", "http://rebound.example/PAGE"), 404),
     "not-http": ("example\r\n\r\n", 400),
-    "post": (GET.replace("GET", "POST"), 405),
+    "post": (GET.replace("GET", "POST"), 501),
+    "other-method": (GET.replace("GET", "example"), 501),
+    "no-version": (GET.replace(" HTTP/1.1", ""), 400),
+    "other-version": (GET.replace("1.1", "example"), 400),
+    "path-not-ascii": (GET.replace("/PAGE", "/\u00fc"), 404),
     "other-path": (GET.replace("/PAGE", "/../example"), 404),
     "no-secret": (GET.replace("/PAGE", "/"), 404),
     "longer-secret": (GET.replace("/PAGE", "/PAGE0"), 404),
     "too-large": ("GET /".ljust(MAX_REQUEST_BYTES, "x"), 431),
+    "too-large-header": ("GET / HTTP/1.1\r\nCookie: ".ljust(MAX_REQUEST_BYTES, "x"), 431),
 }
 
 
 @pytest.mark.parametrize(("sent", "status"), REJECTED.values(), ids=REJECTED)
-def test_any_other_request_is_rejected_and_not_repeated(server, sent, status):
+def test_any_other_request_is_rejected_and_not_repeated(server, capsys, sent, status):
     response = ask(server, sent)
     assert response.startswith(f"HTTP/1.1 {status} ")
     assert "<p>" not in response
     assert "example" not in response
     assert path_of(server) not in response
+    assert capsys.readouterr() == ("", "")
 
 
 def test_only_the_url_of_this_server_opens_the_page(server):
