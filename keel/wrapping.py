@@ -30,7 +30,7 @@ _LABEL = re.compile(
 def columns_of(stream: TextIO) -> int | None:
     """Return the width of the stream's terminal, or None if the stream is not a terminal.
 
-    shutil.get_terminal_size() looks only at standard output, and loads three compression libraries.
+    shutil.get_terminal_size() looks only at standard output.
     """
     try:
         if not stream.isatty():

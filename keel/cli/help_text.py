@@ -1,12 +1,12 @@
 """Lays out the text of --help for the terminal: wrapped paragraphs and lists of commands."""
 
-import os
 import re
+import shutil
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from keel.cli.command_types import Argument, Entry, Group
-from keel.wrapping import DEFAULT_COLUMNS, wrap
+from keel.wrapping import wrap
 
 MIN_COLUMNS = 40
 MAX_COLUMNS = 100  # longer lines are hard to read
@@ -68,16 +68,8 @@ def special_paths(tree: Group) -> set[str]:
 
 
 def width() -> int:
-    """Return the length of a line of help.
-
-    shutil.get_terminal_size() would do the same, but its module loads three compression libraries.
-    """
-    try:
-        columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
-    except (OSError, ValueError):
-        columns = 0
-    if columns <= 0:  # a serial console reports 0
-        columns = DEFAULT_COLUMNS
+    """Return the length of a line of help."""
+    columns = shutil.get_terminal_size().columns
     return min(max(columns, MIN_COLUMNS), MAX_COLUMNS) - RIGHT_MARGIN
 
 
