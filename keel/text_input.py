@@ -4,15 +4,8 @@ keel's own state is read by keel.system.files, which accepts only regular files.
 may also be a symbolic link, a named pipe, /dev/stdin or the shell's `<(...)`.
 """
 
-import codecs
+import json
 from pathlib import Path
-
-_BYTE_ORDER_MARKS = {  # the mark of UTF-32 begins with that of UTF-16, so it comes first
-    codecs.BOM_UTF32_LE: "utf-32",
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 
 
 class UnreadableFile(Exception):
@@ -35,19 +28,6 @@ def read_file(path: Path, *, max_bytes: int) -> bytes:
     return raw
 
 
-def encoding_of(raw: bytes) -> str:
-    """Detect UTF-16 and UTF-32, which Windows writes, by the first bytes. The default is UTF-8."""
-    for mark, encoding in _BYTE_ORDER_MARKS.items():
-        if raw.startswith(mark):
-            return encoding
-    match tuple(raw[:2]):  # without a mark, an ASCII character in UTF-16 has one zero byte
-        case (first, 0) if first:
-            return "utf-16-le"
-        case (0, second) if second:
-            return "utf-16-be"
-    return "utf-8"
-
-
-def decode_text(raw: bytes) -> str:
-    """Return the text without its byte order mark. Raises UnicodeDecodeError, a ValueError."""
-    return raw.decode(encoding_of(raw)).removeprefix("\ufeff")
+def decode_text(raw: bytes, errors: str = "strict") -> str:
+    """Decode UTF-8, UTF-16 or UTF-32, and drop the byte order mark. iconv may have doubled it."""
+    return raw.decode(json.detect_encoding(raw), errors).removeprefix("\ufeff")

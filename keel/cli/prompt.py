@@ -4,6 +4,7 @@ Files, standard input and the terminal are all read as bytes, so that a value is
 way whichever way it comes in.
 """
 
+import json
 import os
 import select
 import sys
@@ -17,7 +18,7 @@ from keel import rule_names, wrapping
 from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
-from keel.text_input import encoding_of
+from keel.text_input import decode_text
 from keel.types import Secret
 
 MAX_FILE_BYTES = 256 * 1024  # room for the longest passphrase, in any encoding
@@ -34,7 +35,7 @@ def read_token(source: str | None) -> token.Token:
     with _open(source, "the token", "--token-file") as file:
         if file.isatty():
             return _ask_token(file)
-        return token.parse_token(_decode(file.read(MAX_FILE_BYTES)))
+        return token.parse_token(decode_text(file.read(MAX_FILE_BYTES), "replace"))
 
 
 def read_passphrase(source: str | None, *, twice: bool) -> Secret:
@@ -47,9 +48,10 @@ def read_passphrase(source: str | None, *, twice: bool) -> Secret:
             entered = _ask_passphrase(file, twice=twice and source is None)
         else:
             entered = file.readline(MAX_FILE_BYTES)
-            if encoding_of(entered) != "utf-8":  # in UTF-16, a line does not end at the byte 10
+            # In UTF-16, a line does not end at the byte 10.
+            if not json.detect_encoding(entered).startswith("utf-8"):
                 entered += file.read(MAX_FILE_BYTES - len(entered))
-    if not _decode(entered).strip("\r\n"):
+    if not decode_text(entered, "replace").strip("\r\n"):
         where = "" if source is None else f" in the first line of {_describe(source)}"
         raise UsageError(f"there is no passphrase{where}")
     return Secret(entered)
@@ -77,10 +79,6 @@ def _describe(source: str | None) -> str:
     return "standard input" if source is None or source == "-" else source
 
 
-def _decode(raw: bytes) -> str:
-    return raw.decode(encoding_of(raw), errors="replace")
-
-
 def _ask_passphrase(terminal: BinaryIO, *, twice: bool) -> bytes:
     with _no_echo(terminal):
         typed = _ask_line(terminal, "passphrase (not shown): ")
@@ -97,7 +95,7 @@ def _ask_token(terminal: BinaryIO) -> token.Token:
     prompt = "token (not shown): "
     with _no_echo(terminal):
         while not _ends_input(terminal, line := _ask_line(terminal, prompt), begun=bool(text)):
-            text = f"{text}\n{_decode(line)}".strip()
+            text = f"{text}\n{decode_text(line, 'replace')}".strip()
             try:
                 return token.parse_token(text)
             except Refused as error:

@@ -5,7 +5,6 @@ Invariants:
      removed. If an edit would break this rule, it is refused.
 """
 
-import codecs
 import json
 import re
 from collections.abc import Callable, Sequence
@@ -21,7 +20,7 @@ from keel.errors import SpecError
 from keel.spec import yaml_text
 from keel.spec.model import Overlay
 from keel.spec.parse import parse_spec
-from keel.text_input import decode_text, encoding_of
+from keel.text_input import decode_text
 
 Value = int | str | list[str]
 """A string is a keyword, and is written without quotes. The entries of a list get quotes."""
@@ -81,8 +80,7 @@ def _edit(raw: bytes, setting: str, value: Any, edit_list: _ListEditor, remedy: 
 
 def _checked(raw: bytes, text: str, wanted: Any, setting: str, remedy: str) -> bytes:
     """Return the text in the encoding of `raw`, if it has the wanted values (D1)."""
-    encoding = "utf-8-sig" if raw.startswith(codecs.BOM_UTF8) else encoding_of(raw)
-    changed = text.encode(encoding)
+    changed = text.encode(json.detect_encoding(raw))
     with suppress(SpecError):
         parse_spec(changed)
         if yaml_text.load(changed) == wanted:

@@ -19,7 +19,7 @@ from ruamel.yaml.parser import Parser
 from ruamel.yaml.reader import ReaderError
 
 from keel.errors import SpecError
-from keel.text_input import decode_text, encoding_of
+from keel.text_input import decode_text
 
 MAX_SPEC_BYTES = 64 * 1024
 MAX_DEPTH = 8  # the spec itself has five levels
@@ -49,7 +49,7 @@ def load(raw: bytes) -> object:
         yaml.Parser = _PlainParser
         return yaml.load(text)
     except UnicodeDecodeError as error:
-        raise SpecError("", explain_encoding(raw, error)) from error
+        raise SpecError("", explain_encoding(error)) from error
     except YAMLError as error:
         raise SpecError("", f"invalid YAML: {explain_yaml(text, error)}") from error
     except (ValueError, OverflowError, IndexError) as error:  # for a bad date, number or escape
@@ -85,10 +85,9 @@ def dump(value: object) -> str:
     return out.getvalue()
 
 
-def explain_encoding(raw: bytes, error: UnicodeDecodeError) -> str:
-    encoding = encoding_of(raw)
-    line = raw[: error.start].decode(encoding, errors="replace").count("\n") + 1
-    return f"line {line} is not valid {encoding.upper()}. Save the file as UTF-8"
+def explain_encoding(error: UnicodeDecodeError) -> str:
+    line = error.object[: error.start].decode(error.encoding).count("\n") + 1
+    return f"line {line} is not valid {error.encoding.upper()}. Save the file as UTF-8"
 
 
 def explain_yaml(text: str, error: YAMLError) -> str:

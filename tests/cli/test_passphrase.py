@@ -1,6 +1,7 @@
 """The passphrase of the signer's export: the same words open it, however they are entered."""
 
 import io
+import locale
 import os
 import tarfile
 import threading
@@ -26,6 +27,7 @@ SPELLINGS = {
     "blanks": f" {WORDS}\t\n".encode(),
     "no-break spaces": WORDS.replace(" ", "\u00a0").encode(),
     "decomposed": f"{DECOMPOSED}\n".encode(),
+    "iconv of a file with a mark": f"\ufeff{WORDS}\r\n".encode("utf-16"),
     **{
         encoding: f"{WORDS}\r\n".encode(encoding)
         for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
@@ -109,6 +111,12 @@ def test_a_script_opens_an_export_whose_passphrase_was_typed(world, way):
     assert export(world, "prompt", f"{DECOMPOSED} \n{DECOMPOSED}\n".encode()) == (0, "")
     for name, raw in (SPELLINGS | {"Windows-1252": WORDS.encode("cp1252")}).items():
         assert unlock(world, way, raw) == (0, ""), name
+
+
+def test_an_export_opens_on_a_terminal_with_another_encoding(world, monkeypatch):
+    assert export(world, "file", PLAIN) == (0, "")
+    monkeypatch.setattr(locale, "getpreferredencoding", lambda _=True: "cp850")
+    assert unlock(world, "prompt", f"{WORDS}\n".encode("cp850")) == (0, "")
 
 
 def test_a_wrong_passphrase_does_not_open_the_export(world):

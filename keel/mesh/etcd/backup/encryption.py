@@ -167,8 +167,7 @@ def _format_of(host: Host, file: Path) -> Format | None:
 
 def _read_text(key: Path) -> str:
     """A title in the file may be in any encoding, because the key itself consists of ASCII."""
-    raw = text_input.read_file(key, max_bytes=MAX_KEY_BYTES)
-    return raw.decode(text_input.encoding_of(raw), errors="replace")
+    return text_input.decode_text(text_input.read_file(key, max_bytes=MAX_KEY_BYTES), "replace")
 
 
 def _read_key(host: Host, file: Path, key: Path) -> str:

@@ -24,10 +24,7 @@ _REPLACEMENT = "\ufffd"  # what a program leaves in place of bytes that it could
 
 def for_new_export(entered: Secret) -> Secret:
     """Return the canonical passphrase (P1). Raise an error if the passphrase is unsuitable (P2)."""
-    try:
-        canonical = _canonical(_first_line(_decode(entered.reveal())))
-    except UnicodeDecodeError:  # not chained, because the error contains the passphrase
-        canonical = _REPLACEMENT
+    canonical = _canonical(_first_line(decode_text(entered.reveal(), "replace")))
     if _REPLACEMENT in canonical:
         raise UsageError(
             "the passphrase is not valid text. Save the file as UTF-8, or set the terminal to UTF-8"
@@ -50,27 +47,19 @@ def for_new_export(entered: Secret) -> Secret:
 def candidates(entered: Secret) -> tuple[Secret, ...]:
     """Return the passphrases that an existing export may have, the most likely first (P3)."""
     raw = entered.reveal()
-    try:
-        line = _first_line(_decode(raw))
-    except UnicodeDecodeError:  # A wrong guess does no harm, because it decrypts nothing.
-        line = _first_line(raw.decode("cp1252", errors="replace"))
+    line = _first_line(decode_text(raw, "replace"))
+    by_locale = raw.decode(locale.getpreferredencoding(False), errors="replace")
     canonical = _canonical(line)
     typed = (canonical, line, unicodedata.normalize("NFD", canonical))
     forms = (
         *typed,
         *(f"{form}\r" for form in typed),  # standard input kept the CR of a CRLF
         _first_line(raw.decode(errors="replace")),  # as a file was read
-        raw.decode(locale.getpreferredencoding(False), errors="replace").partition("\n")[0],
+        by_locale.partition("\n")[0],
+        _canonical(_first_line(by_locale)),  # from a terminal that does not use UTF-8
+        _canonical(_first_line(raw.decode("cp1252", errors="replace"))),  # from an old Notepad
     )
     return tuple(Secret(form.encode()) for form in dict.fromkeys(forms))
-
-
-def _decode(raw: bytes) -> str:
-    """Decode as Unicode, or else by the locale, for a terminal that does not use UTF-8."""
-    try:
-        return decode_text(raw)
-    except UnicodeDecodeError:
-        return raw.decode(locale.getpreferredencoding(False))
 
 
 def _first_line(text: str) -> str:
