@@ -8,31 +8,27 @@ Invariants:
      `extra: Mapping[str, object]`, from where it is written back unchanged. A record without
      `extra` rejects unknown fields in both modes.
 (C3) Bytes are written as standard base64, times as RFC 3339 in UTC with a Z, and IPv6 addresses in
-     their compressed form. Fields that are None are left out. The entries of `extra` are written
-     beside the record's other fields.
+     their compressed form. A field that is None is left out, so None must be its default. The
+     entries of `extra` are written beside the record's other fields.
 (C4) `dumps` is deterministic (sorted keys, no white space), so equal values give equal bytes.
 """
 
 import base64
-import functools
-import inspect
 import json
 import math
 import re
-import types
-import typing
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from enum import Enum
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
-from typing import Any, TypeVar, Union
+from typing import Any, TypeVar
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 
 from keel.errors import BadValue, StateCorrupt
 from keel.record_types import fields_of
-from keel.types import FORMATS, Endpoint
+from keel.types import Endpoint
 
 T = TypeVar("T")
 
@@ -40,8 +36,7 @@ MAX_DEPTH = 24
 MAX_STATE_BYTES = 1 << 20
 MAX_INTEGER = 2**64  # etcd's numbers have 64 bits; larger numbers could overflow a calculation
 
-
-_Reader = Callable[[object, str, bool], Any]
+_TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 
 def dumps(value: object) -> bytes:
@@ -103,9 +98,17 @@ def to_json(value: object) -> Any:
 
 def from_json(cls: type[T], value: object, *, path: str = "", strict: bool = True) -> T:
     """Build `cls` from plain JSON values. Raises BadValue with the first bad value's path."""
-    kind: Any = cls
-    result: T = _reader(kind)(value, path, strict)
-    return result
+    try:
+        record = convert(value, cls, dec_hook=_parse_text)
+    except (ValidationError, UnicodeEncodeError) as error:  # JSON can spell a lone surrogate.
+        # msgspec has the path only in the text of its error.
+        problem, _, at = str(error).partition(" - at `$")
+        where = (path + at.removesuffix("`")).removeprefix(".")
+        if missing := re.fullmatch("Object missing required field `(.*)`", problem):
+            raise BadValue(_join(where, missing[1]), "missing") from error
+        raise BadValue(where, problem) from error
+    _compare(record, value, path, strict)
+    return record
 
 
 def format_time(when: datetime) -> str:
@@ -118,13 +121,6 @@ def format_time(when: datetime) -> str:
 def time_text(when: datetime) -> str:
     """Format a time for people, in whole seconds."""
     return format_time(when.replace(microsecond=0))
-
-
-def parse_time(text: str) -> datetime:
-    """Parse the output of `format_time`. Raises ValueError for any other form."""
-    if not re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z", text):
-        raise ValueError("expected a time in the form YYYY-MM-DDTHH:MM:SSZ")
-    return datetime.fromisoformat(text)
 
 
 def _no_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
@@ -145,84 +141,40 @@ def _check_bounds(value: Any, depth: int = 1) -> None:
         raise BadValue("", "a number is out of range")
 
 
-@functools.cache
-def _reader(cls: Any) -> _Reader:
-    """Return the function (value, path, strict) that builds a `cls`.
+def _compare(value: Any, given: Any, path: str, strict: bool) -> None:
+    """Check what msgspec has ignored in `given`: unknown fields (C2), and other spellings (C3)."""
+    match value:
+        case bytes() if to_json(value) != given:
+            raise BadValue(path, "not canonical base64")
+        case datetime() if not _TIME.fullmatch(given):
+            raise BadValue(path, "expected a time in the form YYYY-MM-DDTHH:MM:SSZ")
+        case tuple() | list():
+            for number, item in enumerate(value):
+                _compare(item, given[number], f"{path}[{number}]", strict)
+        case dict():
+            for key, item in value.items():
+                _compare(item, given[key], _join(path, key), strict)
+        case Struct():
+            fields = fields_of(value)
+            extra = fields.pop("extra", None)
+            for key, item in given.items():
+                if key in fields:
+                    _compare(fields[key], item, _join(path, key), strict)
+                elif strict or extra is None or key == "extra":
+                    raise BadValue(_join(path, key), "unknown field")
+                else:
+                    extra[key] = item
+        case _:
+            pass
 
-    The function is cached, because inspecting annotations takes longer than parsing.
-    """
-    if cls in _TEXTS:
-        return _text_reader(_TEXTS[cls])
-    if isinstance(cls, typing.NewType):
-        return _reader(cls.__supertype__)
-    origin = typing.get_origin(cls)
-    options = typing.get_args(cls)
-    if origin in (Union, types.UnionType):
-        (only,) = set(options) - {type(None)}  # no other union is supported
-        read = _reader(only)
-        return lambda value, path, strict: None if value is None else read(value, path, strict)
-    if origin is frozenset or (origin is tuple and options[1:] == (Ellipsis,)):
-        read = _reader(options[0])
-        return lambda value, path, strict: origin(
-            read(item, f"{path}[{n}]", strict) for n, item in enumerate(_expect(list, value, path))
-        )
-    if origin in (dict, Mapping):
-        read = _reader(options[1])
-        return lambda value, path, strict: {
-            key: read(item, _join(path, key), strict)
-            for key, item in _expect(dict, value, path).items()
-        }
+
+def _parse_text(cls: type, value: object) -> object:
+    """Build a type that msgspec does not know."""
     if cls is object:
-        return lambda value, _path, _strict: value
-    if cls in _KINDS:
-        return lambda value, path, _strict: _expect(cls, value, path)
-    return _text_reader(cls) if issubclass(cls, Enum) else _record_reader(cls)
-
-
-def _record_reader(cls: Any) -> _Reader:
-    fields = dict(inspect.signature(cls).parameters)
-    keeps_extra = fields.pop("extra", None) is not None
-    readers = {name: _reader(field.annotation) for name, field in fields.items()}
-    optional = {name for name in fields if type(None) in typing.get_args(fields[name].annotation)}
-    required = {name for name, field in fields.items() if field.default is field.empty}
-
-    def read(value: object, path: str, strict: bool) -> Any:
-        given = _expect(dict, value, path)
-        unknown = {key: item for key, item in given.items() if key not in readers}
-        if unknown and (strict or not keeps_extra):
-            raise BadValue(_join(path, min(unknown)), "unknown field")
-        known: dict[str, Any] = {"extra": unknown} if keeps_extra else {}
-        for name, read_field in readers.items():
-            if name in given:
-                known[name] = read_field(given[name], _join(path, name), strict)
-            elif name in optional:
-                known[name] = None
-            elif name in required:
-                raise BadValue(_join(path, name), "missing")
-        try:
-            return cls(**known)
-        except ValueError as error:  # raised by the record's __post_init__
-            raise BadValue(path, str(error)) from error
-
-    return read
-
-
-def _text_reader(parse_text: Callable[[str], Any]) -> _Reader:
-    def read(value: object, path: str, _strict: bool) -> Any:
-        text = _expect(str, value, path)
-        try:
-            return parse_text(text)
-        except ValueError as error:
-            raise BadValue(path, str(error)) from error
-
-    return read
-
-
-def _parse_base64(text: str) -> bytes:
-    raw = base64.b64decode(text, validate=True)
-    if base64.b64encode(raw).decode() != text:
-        raise ValueError("not canonical base64")
-    return raw
+        return value
+    if not isinstance(value, str):
+        raise TypeError("expected a string")
+    return _TEXTS[cls](value)
 
 
 def _parse_address(text: str) -> IPv6Address:
@@ -232,31 +184,11 @@ def _parse_address(text: str) -> IPv6Address:
     return address
 
 
-def _expect(cls: type[T], value: Any, path: str) -> T:
-    """Check a plain JSON type. A bool does not count as an int, but an int counts as a float."""
-    if cls is float and type(value) is int:
-        value = float(value)
-    if not isinstance(value, cls) or (isinstance(value, bool) and cls is not bool):
-        raise BadValue(path, f"expected {_KINDS[cls]}")
-    return value
-
-
 def _join(path: str, key: str) -> str:
     return f"{path}.{key}" if path else key
 
 
-_KINDS: Mapping[Any, str] = {
-    str: "a string",
-    bool: "true or false",
-    int: "an integer",
-    float: "a number",
-    dict: "an object",
-    list: "a list",
-}
 _TEXTS: Mapping[Any, Callable[[str], Any]] = {
-    **FORMATS,
-    bytes: _parse_base64,
-    datetime: parse_time,
     Endpoint: Endpoint.parse,
     IPv4Address: IPv4Address,
     IPv4Network: IPv4Network,

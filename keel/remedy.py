@@ -99,7 +99,7 @@ class Condition(Struct, frozen=True):
 class NextCommand(Struct, frozen=True, kw_only=True):
     """The fields appear in JSON."""
 
-    on: str | None
+    on: str | None = None
     """The name of a member, a `Place`, or None for a new machine."""
     command: str
     """A word in capitals stands for a value that only the operator has: FILE."""

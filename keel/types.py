@@ -2,37 +2,41 @@
 
 from __future__ import annotations
 
-import functools
 import hmac
 import re
-from collections.abc import Callable, Mapping
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, ip_address
-from typing import NewType
+from typing import Annotated, Final, NewType
 
-from msgspec import Struct
+from msgspec import Meta
 
-MeshId = NewType("MeshId", str)
+_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
+_WG_KEY = "[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]="  # The last digit's two unused bits must be zero.
+_Hex8 = Annotated[str, Meta(pattern=r"^[0-9a-f]{16}\Z")]
+_Hex16 = Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")]
+_Hex32 = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+
+MeshId = NewType("MeshId", _Hex16)
 """The first 16 bytes of SHA-256 over the genesis payload, as 32 lower-case hex digits."""
 
-SigningKey = NewType("SigningKey", str)
+SigningKey = NewType("SigningKey", _Hex32)
 """An Ed25519 public key as 64 lower-case hex digits. This key is a member's identity."""
 
-WgKey = NewType("WgKey", str)
+WgKey = NewType("WgKey", Annotated[str, Meta(pattern=rf"^{_WG_KEY}\Z")])
 """A WireGuard (X25519) public key as `wg` prints it: 44 characters of base64."""
 
-NodeName = NewType("NodeName", str)
-Fingerprint = NewType("Fingerprint", str)
+NodeName = NewType("NodeName", Annotated[str, Meta(pattern=rf"^{_LABEL}\Z")])
+Fingerprint = NewType("Fingerprint", _Hex32)
 """SHA-256 over a certificate's DER, as 64 lower-case hex digits."""
 
-RecordHash = NewType("RecordHash", str)
+RecordHash = NewType("RecordHash", _Hex32)
 """SHA-256 over a record's exact payload bytes, as 64 lower-case hex digits."""
 
-InviteId = NewType("InviteId", str)  # 16 random bytes as 32 lower-case hex digits
+InviteId = NewType("InviteId", _Hex16)  # 16 random bytes as 32 lower-case hex digits
 
-Nonce = NewType("Nonce", str)  # 16 random bytes as 32 lower-case hex digits
+Nonce = NewType("Nonce", _Hex16)  # 16 random bytes as 32 lower-case hex digits
 
-FormationId = NewType("FormationId", str)
+FormationId = NewType("FormationId", _Hex8)
 """8 random bytes as 16 lower-case hex digits. The ID names one attempt to bootstrap a cluster."""
 
 EtcdMemberId = NewType("EtcdMemberId", int)
@@ -47,7 +51,6 @@ RELAY_NETWORK = IPv4Network("245.0.0.0/8")
 _BROADCAST = IPv4Address("255.255.255.255")
 MAX_HOST_NAMES = 4  # endpoints with a host name, for each member
 MAX_HOST_NAME_CHARACTERS = 253
-_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 
 
 class Mode(StrEnum):
@@ -87,15 +90,27 @@ class Secret:
         return hash((Secret, len(self._value)))
 
 
-class Endpoint(Struct, frozen=True, kw_only=True):
+class Endpoint:
     """The IP address and UDP port at which a WireGuard socket is reachable from outside the mesh.
 
     Host names are rejected, because WireGuard resolves a name only once, when the peer is set.
     keel.mesh.reach.host_names resolves the host names in a spec.
+
+    This class is not a Struct, for which msgspec would expect an object instead of a string.
     """
 
-    host: IPv4Address | IPv6Address
-    port: int
+    def __init__(self, *, host: IPv4Address | IPv6Address, port: int) -> None:
+        self.host: Final = host
+        self.port: Final = port
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Endpoint) and (self.host, self.port) == (other.host, other.port)
+
+    def __hash__(self) -> int:
+        return hash((self.host, self.port))
+
+    def __repr__(self) -> str:
+        return f"Endpoint({self})"
 
     @classmethod
     def parse(cls, text: str) -> Endpoint:
@@ -147,8 +162,7 @@ def parse_hex(text: str, *, size: int) -> str:
 
 def parse_wg_key(text: str) -> WgKey:
     """Accept a WireGuard key in canonical base64, or raise ValueError."""
-    # 32 bytes leave two bits of the 43rd character unused. Those bits must be zero.
-    if not re.fullmatch("[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=", text):
+    if not re.fullmatch(_WG_KEY, text):
         raise ValueError("expected a WireGuard key, which is 44 characters of base64")
     return WgKey(text)
 
@@ -198,18 +212,6 @@ def split_host_name(text: str) -> tuple[str, int]:
     if not re.fullmatch(r"[1-9][0-9]{0,4}", port) or int(port) > 65535:
         raise ValueError("the port must be a number from 1 to 65535")
     return name, int(port)
-
-
-_hex8, _hex16, _hex32 = (functools.partial(parse_hex, size=size) for size in (8, 16, 32))
-
-FORMATS: Mapping[object, Callable[[str], str]] = {
-    **dict.fromkeys((SigningKey, Fingerprint, RecordHash), _hex32),
-    **dict.fromkeys((MeshId, InviteId, Nonce), _hex16),
-    FormationId: _hex8,
-    WgKey: parse_wg_key,
-    NodeName: parse_name,
-}
-"""The parser with which keel.codec checks each of these types."""
 
 
 def parse_version(text: str) -> tuple[int, ...]:

@@ -63,9 +63,9 @@ class Measured(Struct, frozen=True, kw_only=True):
     mode: Mode
     capability: Capability
     keel: str
-    etcd: str | None
+    etcd: str | None = None
     free_bytes: int
-    mtu: int | None
+    mtu: int | None = None
     foreign: ForeignEtcd
     links: tuple[Link, ...] = ()  # empty unless the sender is a trust root of the member
     sync_seconds: float | None = None  # the median duration of fsync on the disk for etcd's data

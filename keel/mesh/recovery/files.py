@@ -39,7 +39,7 @@ class AskPiece(Struct, frozen=True, kw_only=True):
 
 
 class PieceAnswer(Struct, frozen=True, kw_only=True):
-    piece: bytes | None
+    piece: bytes | None = None
     """None if the member does not have the file. Empty beyond the end of the file."""
 
 

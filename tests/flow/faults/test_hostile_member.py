@@ -21,7 +21,6 @@ from keel.mesh.membership import dsse, members, roster
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.node import store
 from keel.mesh.reach.relay_addresses import is_relayed
-from keel.record_types import replace
 from keel.rule_names import JOIN_KEY_REMOVED
 from keel.types import Endpoint
 from tests.flow.arranged import given
@@ -62,12 +61,8 @@ NOWHERE = {
 def test_unusable_endpoints_are_skipped_and_do_not_stop_the_sync(world, endpoint):
     bad = endpoint or inside(world)
     good = world.net.nodes["b"].endpoint(51820)
-    tell(
-        world,
-        "b",
-        "a",
-        says(world, "b", endpoints=(bad, replace(bad, port=7), good, replace(good, port=9))),
-    )
+    also_bad, also_good = Endpoint(host=bad.host, port=7), Endpoint(host=good.host, port=9)
+    tell(world, "b", "a", says(world, "b", endpoints=(bad, also_bad, good, also_good)))
     world.net.nodes["b"].power_off()
     tried = set()
     world.net.clock.sleep(SILENT_SECONDS)
@@ -75,7 +70,7 @@ def test_unusable_endpoints_are_skipped_and_do_not_stop_the_sync(world, endpoint
     for _ in range(12):
         world.find_paths("a", seconds=1)
         tried.add(peer_of(world, "a", "b"))
-    assert {each for each in tried if not is_relayed(each)} == {good, replace(good, port=9)}
+    assert {each for each in tried if not is_relayed(each)} == {good, also_good}
     assert world.loaded("c").address in world.peers("a")
 
 
@@ -133,7 +128,7 @@ def test_a_machine_with_very_many_addresses_joins_and_syncs(world):
     first = node.machine.hosts[0]
     node.machine.hosts = (
         first,
-        *(replace(first, host=IPv4Address(f"198.51.100.{n}")) for n in range(1, 40)),
+        *(Endpoint(host=IPv4Address(f"198.51.100.{n}"), port=first.port) for n in range(1, 40)),
     )
     world.admit("d")
     world.sync("d")

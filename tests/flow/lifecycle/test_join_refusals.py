@@ -16,7 +16,7 @@ from keel.mesh.membership.key_pairs import signing_pair
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
 from keel.record_types import replace
-from keel.types import Capability, NodeName, Nonce, Secret
+from keel.types import Capability, Endpoint, NodeName, Nonce, Secret
 from tests.cases import cases
 from tests.fakes.wireguard import public_of
 from tests.flow.arranged import arranged, given
@@ -53,7 +53,7 @@ def refuse(world, who, token, *, by="a"):
 
 def test_a_token_whose_only_endpoint_is_inside_the_mesh_is_refused(world):
     token = world.tokens["b"]
-    inside = replace(token, endpoints=(replace(token.endpoints[0], host=token.address),))
+    inside = replace(token, endpoints=(Endpoint(host=token.address, port=51820),))
     assert refuse(world, "b", inside).rule == "endpoint-inside-mesh"
 
 

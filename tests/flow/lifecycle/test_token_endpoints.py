@@ -9,7 +9,7 @@ def test_an_endpoint_inside_the_mesh_is_never_given_to_wireguard(world):
     world.mesh("a", spare="b", mode="cloud")
     token = world.invite("a")
     outside = token.endpoints[0]
-    inside = replace(outside, host=token.address)
+    inside = Endpoint(host=token.address, port=outside.port)
     wireguard = world.net.nodes["b"].wireguard
     set_peer, endpoints = wireguard.set_peer, set()
 

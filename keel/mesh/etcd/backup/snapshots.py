@@ -65,7 +65,7 @@ class SnapshotNote(StateRecord, frozen=True, kw_only=True):
 
     cluster_id: EtcdClusterId
     revision: int
-    keys: int | None
+    keys: int | None = None
     etcd_version: str
     without_leader: bool = False
     problem: str = ""
