@@ -258,14 +258,15 @@ class EtcdError(KeelError):
     exit = Exit.INCOMPLETE
     for_others = None
 
-    def __init__(self, grpc_code: int, message: str, *, member: str = "") -> None:
+    def __init__(self, grpc_code: int, message: str, *, member: str = "", remedy: str = "") -> None:
         self.grpc_code = grpc_code
         self.message = "".join(char if char.isprintable() else "?" for char in message)
         request = f"etcd request to {member}" if member else "etcd request"
         where = f" on {member}" if member else ""
         super().__init__(
             f"{request} failed: {self.message}",
-            f"run `keel mesh etcd status` and `journalctl -u etcd`{where}. Fix the problem that"
+            remedy
+            or f"run `keel mesh etcd status` and `journalctl -u etcd`{where}. Fix the problem that"
             " they show, then try again",
         )
 

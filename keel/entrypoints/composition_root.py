@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
-from keel.mesh.etcdclient import ClientFiles, GatewayClient, Ports
 from keel.mesh.etcdstate.numbered import newest_complete
 from keel.paths import Paths
 from keel.ports import Host
@@ -30,6 +29,9 @@ from keel.system.wireguard import WireGuardTools
 from keel.types import LOCALHOST
 
 if TYPE_CHECKING:
+    from ipaddress import IPv6Address
+
+    from keel.mesh.etcdclient import ClientFiles, GatewayClient
     from keel.ports.links import Links
     from keel.ports.page_server import Page, PageServer
 
@@ -46,7 +48,12 @@ def compose(
     units = Systemd(proc)
     machine = LinuxMachine(proc, clock)
 
-    # The next functions import modules that status and sync do not need.
+    # The next functions import modules that most runs of the sync do not need.
+    def etcd_at(address: IPv6Address) -> GatewayClient:
+        from keel.mesh.etcdclient import GatewayClient
+
+        return GatewayClient(address, newest_client_files(host), clock)
+
     def run_here(request: str) -> bytes:
         from keel.mesh.handlers import worker
 
@@ -74,6 +81,8 @@ def compose(
 
     # The private etcd is a second, temporary etcd that runs on a copy of a member's data.
     def private_client(port: int) -> tuple[GatewayClient, Path]:
+        from keel.mesh.etcdclient import GatewayClient, Ports
+
         pems = newest_client_files(host)
         return GatewayClient(LOCALHOST, pems, clock, ports=Ports(client=port)), pems.member
 
@@ -94,7 +103,7 @@ def compose(
         links=links,
         console=console,
         channel=HttpChannel(clock),
-        etcd_at=lambda address: GatewayClient(address, newest_client_files(host), clock),
+        etcd_at=etcd_at,
         alerts=Notifiers(proc),
         snapshots=SnapshotDisk(),
         open_snapshot=open_snapshot,
@@ -109,6 +118,8 @@ def compose(
 
 def newest_client_files(host: Host) -> ClientFiles:
     """Return the paths of this node's newest complete certificates, and of the trusted roots."""
+    from keel.mesh.etcdclient import ClientFiles
+
     number = newest_complete(host, "leaf")
     return ClientFiles(
         client=host.paths.client_credential(number),

@@ -1,4 +1,4 @@
-"""Reads one HTTP response from a member or from etcd, with limits on its total size and time.
+"""Reads one HTTP response from a member, with limits on its total size and time.
 
 http.client is not used, because it limits only single reads and is slow to import.
 """

@@ -34,5 +34,7 @@ def require_listener(port: int, user: str, *, table: Path = TABLE) -> None:
     with table.open() as lines:
         rows = (line.split() for line in lines if f":{port:04X} " in line)
         owners = {int(row[7]) for row in rows if row[1] in addresses and row[3] == LISTEN}
-    if not owners or not owners <= trusted:
+    if not owners:
+        raise ConnectionRefusedError(f"nothing listens on the port {port}")
+    if not owners <= trusted:
         raise ConnectionRefusedError(f"the port {port} does not belong to the user {user}")

@@ -4,7 +4,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -19,14 +19,16 @@ from tests.fakes.clock import VirtualClock
 
 @dataclass
 class Gateway:
-    """Records the requests, and sends the HTTP answers in order. The last answer is repeated."""
+    """Records the requests, and sends the HTTP answers in order. The last answer is repeated.
+
+    After an answer without a length, the connection is closed. An answer may be a function, which
+    gets the socket.
+    """
 
     files: ClientFiles
     port: int
-    answers: list[bytes] = field(default_factory=list)
+    answers: list = field(default_factory=list)
     requests: list[bytes] = field(default_factory=list)
-    each: int = 1
-    """How many requests of a connection are answered before it is closed."""
     connections: int = 0
     clock: VirtualClock = field(default_factory=VirtualClock)
 
@@ -56,7 +58,7 @@ def write_files(scratch: Path, *, generation: int = 1) -> ClientFiles:
 
 @contextmanager
 def serve(scratch: Path, *, latest: ssl.TLSVersion | None = None) -> Iterator[Gateway]:
-    """Serve one connection at a time until the block ends."""
+    """Serve until the block ends."""
     files = write_files(scratch)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.member)
@@ -79,18 +81,24 @@ def _serve(listener: socket.socket, context: ssl.SSLContext, gateway: Gateway) -
             plain, _ = listener.accept()
         except OSError:
             return
-        try:
-            with plain, context.wrap_socket(plain, server_side=True) as tls:
-                tls.settimeout(5)
-                gateway.connections += 1
-                for _ in range(gateway.each):
-                    gateway.requests.append(_read_request(tls))
-                    answer = gateway.answers[0]
-                    if len(gateway.answers) > 1:
-                        gateway.answers.pop(0)
-                    tls.sendall(answer)
-        except (OSError, IndexError):
-            continue
+        threading.Thread(target=_answer, args=(plain, context, gateway), daemon=True).start()
+
+
+def _answer(plain: socket.socket, context: ssl.SSLContext, gateway: Gateway) -> None:
+    with suppress(OSError, IndexError), plain, context.wrap_socket(plain, server_side=True) as tls:
+        tls.settimeout(5)
+        gateway.connections += 1
+        while True:
+            gateway.requests.append(_read_request(tls))
+            answer = gateway.answers[0]
+            if len(gateway.answers) > 1:
+                gateway.answers.pop(0)
+            if callable(answer):
+                answer(tls)
+                return
+            tls.sendall(answer)
+            if b"Content-Length" not in answer and b"chunked" not in answer:
+                return
 
 
 def _read_request(tls: ssl.SSLSocket) -> bytes:

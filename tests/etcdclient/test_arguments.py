@@ -12,6 +12,9 @@ from keel.mesh.etcdclient import GatewayClient, KeyValue
 class Recording(GatewayClient):
     request = None
 
+    def __init__(self):
+        pass
+
     def _post(self, path, request, *_, **__):
         self.request = request
 
@@ -38,7 +41,7 @@ CALLS = {
 
 @pytest.mark.parametrize("text", CALLS)
 def test_a_wrong_type_is_refused(text):
-    client = Recording("fd00::1", files=None, clock=None)
+    client = Recording()
     with pytest.raises(KeelError) as refusal:
         CALLS[text](client)
     assert isinstance(refusal.value, TypeError)
@@ -47,12 +50,12 @@ def test_a_wrong_type_is_refused(text):
 
 @pytest.mark.parametrize("seconds", [60, 60.0, "60"])
 def test_a_number_with_one_meaning_is_converted(seconds):
-    client = Recording("fd00::1", files=None, clock=None)
+    client = Recording()
     client.grant_lease(2**63 + 1, seconds)
     assert client.request == {"ID": str(2**63 + 1), "TTL": "60"}
 
 
 def test_any_buffer_is_a_key_or_a_value():
-    client = Recording("fd00::1", files=None, clock=None)
+    client = Recording()
     client.put(bytearray(b"key"), memoryview(b"value"))
     assert client.request == {"key": b"key", "value": b"value"}

@@ -105,8 +105,10 @@ def test_a_single_key_may_be_larger_than_a_page(gateway):
     assert (len(page.keys[0].value), page.count) == (6 << 20, 9)
     assert asked(gateway)[2]["range_end"] == "Yg=="
     gateway.says(answer)
-    with pytest.raises(EtcdError, match="the response is too large"):
-        gateway.client.read_range(b"a", b"b", limit=2, revision=5)
+    assert len(gateway.client.get(b"a")) == 6 << 20
+    error = error_of(lambda: gateway.client.read_range(b"a", b"b", limit=2, revision=5))
+    assert "too large with limit=2" in error.summary()
+    assert "a smaller `limit`" in error.remedy()
 
 
 @pytest.mark.parametrize(("value", "quota"), [(b"2.68435456e+08", 256 << 20), (b"-1", None)])
@@ -193,11 +195,8 @@ def test_keys_are_written_in_one_transaction_whose_answer_must_cover_them_all(ga
 
 def test_a_lease_is_granted_under_its_old_id(gateway):
     gateway.says(b'{"ID":"7587", "TTL":"60"}')
-    gateway.says(b'{"ID":"7587", "TTL":"31", "grantedTTL":"60"}')
     gateway.client.grant_lease(7587, 60)
     assert asked(gateway)[2] == {"ID": "7587", "TTL": "60"}
-    assert gateway.client.lease_seconds(7587) == 60
-    assert asked(gateway)[2] == {"ID": "7587"}
 
 
 def test_a_status_is_read_with_its_64_bit_numbers(gateway):
@@ -220,18 +219,16 @@ def test_a_status_is_read_with_its_64_bit_numbers(gateway):
 MEMBERS = f'{{{HEADER}, "members":[{STARTED}]}}'
 
 
-@pytest.mark.parametrize(("each", "connections"), [(2, 1), (1, 2)], ids=["kept open", "closed"])
-def test_look_requests_the_status_and_the_linearizable_member_list(gateway, each, connections):
-    gateway.each = each
+def test_look_requests_the_status_and_the_linearizable_member_list(gateway):
     gateway.says(STATUS.encode())
     gateway.says(MEMBERS.encode())
     found = gateway.client.look()
     assert found.leader == 18202867056464259622
     assert found.members is not None
     assert [one.learner for one in found.members] == [False]
-    assert gateway.connections == connections
+    assert gateway.connections == 1
     first, asked_with, body = asked(gateway)
-    assert first == "POST /v3/cluster/member/list HTTP/1.0"
+    assert first == "POST /v3/cluster/member/list HTTP/1.1"
     assert asked_with["grpc-timeout"] == "15000m"
     assert body == {"linearizable": True}
 
@@ -245,7 +242,6 @@ def test_look_requests_no_member_list_without_a_leader(gateway):
 
 
 def test_look_returns_the_status_when_the_member_list_times_out(gateway):
-    gateway.each = 2
     gateway.says(STATUS.encode())
     gateway.says(b'{"code":4,"message":"etcdserver: request timed out"}', status=504)
     found = gateway.client.look()
@@ -315,7 +311,7 @@ def test_each_call_uses_etcds_path_and_a_timeout_below_the_clients(gateway, call
     gateway.says(STATUS.encode())
     call(gateway.client)
     first, headers, body = asked(gateway)
-    assert (first, body) == (f"POST /v3/{path} HTTP/1.0", sent)
+    assert (first, body) == (f"POST /v3/{path} HTTP/1.1", sent)
     assert headers["grpc-timeout"] == "15000m"
 
 
@@ -332,7 +328,7 @@ def test_the_data_hash_is_read_as_a_plain_number(gateway):
     header = b'"header":{"cluster_id":"1","member_id":"2","revision":"7"}'
     gateway.says(b"{" + header + b',"hash":3735928559,"compact_revision":"4"}')
     assert gateway.client.data_hash() == (7, 4, 0xDEADBEEF)
-    assert asked(gateway)[0] == "POST /v3/maintenance/hashkv HTTP/1.0"
+    assert asked(gateway)[0] == "POST /v3/maintenance/hashkv HTTP/1.1"
 
 
 def test_a_hash_that_is_not_a_number_is_an_error(gateway):
@@ -360,7 +356,7 @@ def test_keys_and_values_are_bytes(gateway):
 def test_a_cluster_version_shows_that_there_was_a_leader(gateway, version, led):
     gateway.says(f'{{"etcdserver":"3.5.16","etcdcluster":"{version}"}}'.encode())
     assert gateway.client.had_leader() is led
-    assert asked(gateway)[0] == "GET /version HTTP/1.0"
+    assert asked(gateway)[0] == "GET /version HTTP/1.1"
 
 
 def status_with(*errors, **fields):
@@ -371,7 +367,6 @@ def status_with(*errors, **fields):
 def test_the_alarms_come_from_etcds_list_whatever_their_texts_are(gateway, call):
     gateway.says(status_with("a format of the future"))
     if call is GatewayClient.look:
-        gateway.each = 2
         gateway.says(MEMBERS.encode())
     listed = [
         {"memberID": str(2**64 - 1), "alarm": "NOSPACE"},
@@ -383,7 +378,7 @@ def test_the_alarms_come_from_etcds_list_whatever_their_texts_are(gateway, call)
     assert status.alarms == ((NAMELESS, Alarm.CORRUPT), (2**64 - 1, Alarm.FULL))
     assert corrupt_members(status) == {NAMELESS}
     first, _, body = asked(gateway)
-    assert (first, body) == ("POST /v3/maintenance/alarm HTTP/1.0", {"action": "GET"})
+    assert (first, body) == ("POST /v3/maintenance/alarm HTTP/1.1", {"action": "GET"})
 
 
 def test_a_status_without_errors_adds_nothing_to_etcds_log(gateway):

@@ -1,6 +1,7 @@
 """A client for etcd's JSON gateway, for keel and for other programs.
 
-`gateway` makes the calls through `transport`. `answers` and `handshake` parse what etcd sends.
+`gateway` makes the calls through `transport` and `tls`. `answers` and `handshake` parse what etcd
+sends.
 """
 
 from keel.errors import EtcdError

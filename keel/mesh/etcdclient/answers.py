@@ -101,7 +101,6 @@ class Answer(_Bounded, frozen=True, kw_only=True):
     responses: tuple[object, ...] = ()
     hash: Number = 0
     compact_revision: int = 0  # -1 before the first compaction
-    grantedTTL: Number = 0
     etcdcluster: str = ""
     alarms: tuple[AlarmEntry, ...] = ()
 

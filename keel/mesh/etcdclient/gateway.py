@@ -4,8 +4,9 @@ Debian's gateway differs from upstream's. It writes 64-bit numbers as strings, o
 zero, silently ignores unknown fields in a request, and has two formats for errors.
 
 Invariants:
-* Each call opens a new connection. One deadline covers the call, from connecting to the last byte
-  of the response.
+* Only calls for keys, leases and the member list share connections. Every other call begins with a
+  handshake, because etcd checks a certificate only then. So a status shows what a new client meets.
+* A call that may change something is sent once.
 * Every request has a Grpc-Timeout that is shorter than keel's deadline. Without that header,
   `member/remove` hangs forever while there is no leader (seen in etcd 3.5.16).
 * Responses have a size limit, and are parsed into the records of keel.ports.etcd. No raw JSON
@@ -16,7 +17,6 @@ Invariants:
   without a subject alternative name.
 """
 
-import ssl
 from collections.abc import Sequence
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -25,7 +25,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from keel.errors import EtcdError, Internal
-from keel.mesh.etcd.errors import Cause, cause_of
+from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
 from keel.mesh.etcd.ids import CLIENT_PORT, METRICS_PORT, PEER_PORT
 from keel.mesh.etcdclient.answers import (
     Answer,
@@ -39,7 +39,7 @@ from keel.mesh.etcdclient.answers import (
     parse_transfers,
 )
 from keel.mesh.etcdclient.arguments import number, read
-from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, Json, Transport
+from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, Connections, Json, TooLarge, Transport
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline
 from keel.ports.etcd import (
@@ -56,8 +56,6 @@ from keel.ports.etcd import (
     Transfers,
 )
 from keel.record_types import fields_of, replace
-from keel.system import sockets
-from keel.system.etcd import OWNER
 
 T = TypeVar("T")
 # A single key has higher limits, because an operator may have raised etcd's request limit.
@@ -65,6 +63,8 @@ ONE_KEY_BYTES = 32 << 20
 ONE_KEY_SECONDS = 120.0
 ALARM_SECONDS = 2.0  # A status must not wait long for a quorum that may just have been lost.
 NOT_DECIDED = "not_decided"
+SHARED_READS = ("kv/range", "cluster/member/list")
+SHARED_WRITES = ("kv/put", "kv/txn", "lease/grant")
 
 
 class ClientFiles(Struct, frozen=True, kw_only=True):
@@ -93,10 +93,7 @@ class GatewayClient:
         self._files = files
         self._clock = clock
         self._ports = ports or Ports()
-
-    @property
-    def _transport(self) -> Transport:
-        return Transport(self._address, self._files.trust, self._clock)
+        self._transport = Transport(self._address, files.trust, clock)
 
     def status(
         self, *, credential: Path | None = None, timeout_seconds: float = 20.0
@@ -104,28 +101,25 @@ class GatewayClient:
         """Query the status. `credential` is a PEM file with a certificate and a key, to use instead
         of keel's own."""
         deadline = Deadline.after(self._clock, timeout_seconds)
-        presented = credential or self._files.client
-        with self._transport.connect(self._ports.client, presented, deadline) as sock:
-            answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
+        with self._connections(credential) as own:
+            answer = self._call(own, "maintenance/status", {}, deadline, StatusAnswer)
         return self._with_alarm_list(answer.to_status(), deadline)
 
     def look(self, *, timeout_seconds: float = 20.0) -> EtcdStatus:
         """Query the status, and also the members if this etcd is a voter and has a leader. Both
-        requests share one connection, unless etcd closes it."""
+        requests use one connection."""
         deadline = Deadline.after(self._clock, timeout_seconds)
         status = None
         members = None
         try:
-            with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
-                answer = self._call(sock, "maintenance/status", {}, deadline, StatusAnswer)
+            with self._connections() as own:
+                answer = self._call(own, "maintenance/status", {}, deadline, StatusAnswer)
                 status = answer.to_status()
                 if status.leader and not status.learner:
-                    path = "cluster/member/list"
                     request = {"linearizable": True}
-                    try:
-                        members = self._call(sock, path, request, deadline, Answer).members
-                    except (ConnectionError, ssl.SSLError):  # etcd closed the connection
-                        members = self.members(timeout_seconds=deadline.remaining(self._clock))
+                    members = self._call(
+                        own, "cluster/member/list", request, deadline, Answer
+                    ).members
         except EtcdError:
             if status is None:
                 raise
@@ -230,7 +224,7 @@ class GatewayClient:
 
     def get(self, key: bytes, *, timeout_seconds: float = 20.0) -> bytes | None:
         """Return the key's value from a linearizable read, or None if the key does not exist."""
-        kvs = self._post("kv/range", {"key": _key(key)}, timeout_seconds).kvs
+        kvs = self._post("kv/range", {"key": _key(key)}, timeout_seconds, ONE_KEY_BYTES).kvs
         return kvs[0].value if kvs else None
 
     def count_keys(self, *, revision: int = 0, local: bool = False) -> KeyCount:
@@ -241,14 +235,12 @@ class GatewayClient:
 
     def read_key(self, key: bytes, *, revision: int = 0, timeout_seconds: float) -> KeyRead:
         """Read one key with a linearizable read. Revision 0 is the newest."""
-        deadline = Deadline.after(self._clock, timeout_seconds)
         request = {"key": _key(key), "revision": number("revision", revision)}
-        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
-            return self._call(sock, "kv/range", request, deadline, KeyAnswer).to_read()
+        return parse_answer(self._send("kv/range", request, timeout_seconds), KeyAnswer).to_read()
 
     def read_range(self, start: bytes, end: bytes, *, limit: int, revision: int) -> KeyPage:
         """Read up to `limit` keys from this member's own data, from `start` to before `end`. With a
-        limit of 0, the keys are only counted."""
+        limit of 0, the keys are only counted. Several keys together may have about 3 MB."""
         limit = read("limit", limit, int)
         request = {
             "key": _key(start),
@@ -260,7 +252,16 @@ class GatewayClient:
         seconds, max_bytes = (
             (ONE_KEY_SECONDS, ONE_KEY_BYTES) if limit == 1 else (20.0, MAX_ANSWER_BYTES)
         )
-        answer = self._post("kv/range", request | limits, seconds, max_bytes=max_bytes)
+        try:
+            answer = self._post("kv/range", request | limits, seconds, max_bytes)
+        except TooLarge as error:
+            if limit == 1:
+                raise
+            raise EtcdError(
+                GrpcCode.EXHAUSTED,
+                f"the response is too large with limit={limit}: it exceeds {max_bytes >> 20} MB",
+                remedy="pass a smaller `limit`, and start the next call after the last key",
+            ) from error
         return KeyPage(keys=answer.kvs, count=answer.count)
 
     def write_keys(self, puts: Sequence[KeyValue], deletes: Sequence[bytes]) -> None:
@@ -297,37 +298,33 @@ class GatewayClient:
         if not self._address.is_loopback:
             return parse_transfers(self._metrics(timeout_seconds))
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._transport.connect_plain(self._ports.metrics, deadline) as sock:
-            sockets.require_listener(self._ports.metrics, OWNER)  # This port has no TLS.
-            return parse_transfers(self._transport.metrics(sock, deadline))
+        with self._transport.plain_connections(self._ports.metrics) as own:
+            return parse_transfers(self._transport.metrics(own, deadline))
 
     def peer_port_members(self, *, timeout_seconds: float = 20.0) -> tuple[EtcdMember, ...]:
         """Read this etcd's own copy of the member list from the peer port, which also responds on a
         learner and during the start."""
-        deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._transport.connect(self._ports.peer, self._files.member, deadline) as sock:
-            raw = self._transport.request(sock, deadline, "GET /members")
+        raw = self._from_peer_port("/members", timeout_seconds)
         listed = parse_answer(raw, tuple[PeerPortMember, ...])
         return tuple(EtcdMember(**fields_of(member)) for member in listed)
 
     def _metrics(self, timeout_seconds: float) -> bytes:
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
-            return self._transport.metrics(sock, deadline)
+        with self._connections() as own:
+            return self._transport.metrics(own, deadline)
+
+    def _from_peer_port(self, path: str, timeout_seconds: float) -> bytes:
+        deadline = Deadline.after(self._clock, timeout_seconds)
+        with self._transport.connections(self._ports.peer, self._files.member) as own:
+            return self._transport.request(own, deadline, path)
 
     def grant_lease(self, lease: int, seconds: int) -> None:
         self._post("lease/grant", {"ID": number("lease", lease), "TTL": number("seconds", seconds)})
 
-    def lease_seconds(self, lease: int) -> int:
-        """The TTL that the lease was granted with, or 0 if the lease has expired."""
-        return self._post("lease/timetolive", {"ID": number("lease", lease)}).grantedTTL
-
     def had_leader(self, *, timeout_seconds: float = 20.0) -> bool:
         """Whether this etcd has ever seen a leader. The request goes to the peer port, because the
         client port does not respond before the first leader is elected."""
-        deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._transport.connect(self._ports.peer, self._files.member, deadline) as sock:
-            answer = parse_answer(self._transport.request(sock, deadline, "GET /version"), Answer)
+        answer = parse_answer(self._from_peer_port("/version", timeout_seconds), Answer)
         # The first leader writes the cluster's version to the log, and the version stays set.
         return answer.etcdcluster not in ("", NOT_DECIDED)
 
@@ -350,27 +347,39 @@ class GatewayClient:
         deadline = Deadline.after(self._clock, timeout_seconds)
         return self._transport.handshake(self._ports.peer, self._files.member, deadline)[1]
 
+    def _connections(self, credential: Path | None = None) -> Connections:
+        return self._transport.connections(self._ports.client, credential or self._files.client)
+
     def _post(
         self,
         path: str,
         request: Json,
         timeout_seconds: float = 20.0,
-        *,
         max_bytes: int = MAX_ANSWER_BYTES,
     ) -> Answer:
+        return parse_answer(self._send(path, request, timeout_seconds, max_bytes), Answer)
+
+    def _send(
+        self, path: str, request: Json, timeout_seconds: float, max_bytes: int = MAX_ANSWER_BYTES
+    ) -> bytes:
         deadline = Deadline.after(self._clock, timeout_seconds)
-        with self._transport.connect(self._ports.client, self._files.client, deadline) as sock:
-            raw = self._transport.request(
-                sock, deadline, f"POST /v3/{path}", request, max_bytes=max_bytes
-            )
-        return parse_answer(raw, Answer)
+        if path not in (*SHARED_READS, *SHARED_WRITES):
+            with self._connections() as own:
+                return self._transport.request(own, deadline, f"/v3/{path}", request)
+        return self._transport.post_shared(
+            self._ports.client,
+            self._files.client,
+            deadline,
+            f"/v3/{path}",
+            request,
+            is_read=path in SHARED_READS,
+            max_bytes=max_bytes,
+        )
 
     def _call(
-        self, sock: ssl.SSLSocket, path: str, request: Json, deadline: Deadline, kind: type[T]
+        self, own: Connections, path: str, request: Json, deadline: Deadline, kind: type[T]
     ) -> T:
-        return parse_answer(
-            self._transport.request(sock, deadline, f"POST /v3/{path}", request), kind
-        )
+        return parse_answer(self._transport.request(own, deadline, f"/v3/{path}", request), kind)
 
 
 def _key(key: bytes) -> bytes:

@@ -1,34 +1,68 @@
-"""Opens connections to one etcd, and sends HTTP requests on them.
+"""Sends HTTP requests to one etcd, on connections from urllib3.
 
-The invariants are those of keel.mesh.etcdclient.gateway.
+A call uses either connections of its own, or those that the process shares.
+
+Invariants:
+* One deadline covers a call, from connecting to the last byte of the response.
+* A shared connection is used only with the certificate and the roots that it was opened with, and
+  only by the process that opened it.
+* A shared connection to a member that is silent for CONNECT_SECONDS fails, also while it is idle.
+* After a network error, no connection from before that error is used again.
+* Only a request that the caller marks as a read is sent twice.
 """
 
+import os
 import socket
-import ssl
 import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from urllib3 import HTTPConnectionPool, HTTPSConnectionPool, Timeout
+from urllib3.exceptions import HTTPError
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import GrpcCode
+from keel.mesh.etcdclient import tls
 from keel.mesh.etcdclient.answers import MAX_ERROR_WORDS, parse_error
-from keel.mesh.etcdclient.handshake import CERTIFICATE_REQUEST, authorities
+from keel.parallel import MAX_THREADS
 from keel.ports import Clock, Deadline
-from keel.system.http_answer import TooLarge, connect, read_answer
+from keel.system import sockets
+from keel.system.etcd import OWNER
 
 Json = Mapping[str, Any]
+Connections = HTTPConnectionPool
 MAX_ANSWER_BYTES = 4 << 20
-CONNECT_SECONDS = 10.0
+CONNECT_SECONDS = 10
 GZIP_MAGIC = b"\x1f\x8b"
 GZIP_FORMAT = 16 + zlib.MAX_WBITS
 GRPC_SHARE = 0.75
 """Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
 own request timeout with keel's election timeout."""
+SHARED_OPTIONS = [
+    (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+    (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, CONNECT_SECONDS // 2),
+    (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1),
+    (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, CONNECT_SECONDS * 1000),
+]
+
+_shared: dict[tuple[IPv6Address, int], tuple[object, Connections]] = {}
+"""The connections to each port, with the process and the files that they were opened with."""
+
+
+class TooLarge(EtcdError):
+    def __init__(self) -> None:
+        super().__init__(GrpcCode.EXHAUSTED, "the response is too large")
+
+
+class _NetworkError(EtcdError):
+    """The request or the response was lost. The text has no address, because the caller knows the
+    member's name."""
 
 
 class Transport:
@@ -37,95 +71,118 @@ class Transport:
         self._trust = trust
         self._clock = clock
 
-    @contextmanager
-    def connect(self, port: int, credential: Path, deadline: Deadline) -> Iterator[ssl.SSLSocket]:
-        address = self._address.compressed
-        context = self._context(credential)
-        with (
-            self.connect_plain(port, deadline) as plain,
-            context.wrap_socket(plain, server_hostname=address.encode()) as secured,
-        ):
-            yield secured
+    def connections(self, port: int, credential: Path, **options: Any) -> Connections:
+        """Return new connections, which begin with a handshake. The caller closes them."""
+        context = tls.new_context(credential, self._trust)
+        return HTTPSConnectionPool(self._address.compressed, port, ssl_context=context, **options)
 
-    @contextmanager
-    def connect_plain(self, port: int, deadline: Deadline) -> Iterator[socket.socket]:
+    def plain_connections(self, port: int) -> Connections:
+        """The same for a port of ::1 that has no TLS, and that any user could have taken."""
         with _network_errors("the connection"):
-            timeout = min(CONNECT_SECONDS, deadline.timeout(self._clock))
-            with connect(self._address, port, timeout) as plain:
-                yield plain
+            sockets.require_listener(port, OWNER)
+        return HTTPConnectionPool(self._address.compressed, port)
+
+    def post_shared(
+        self,
+        port: int,
+        credential: Path,
+        deadline: Deadline,
+        path: str,
+        request: Json,
+        *,
+        is_read: bool,
+        max_bytes: int = MAX_ANSWER_BYTES,
+    ) -> bytes:
+        """Send a request on a shared connection. A read that fails on an old connection is sent
+        again on a new one, because the member may have restarted."""
+        place = (self._address, port)
+        origin = (os.getpid(), _version_of(credential), _version_of(self._trust))
+        known, connections = _shared.get(place, (None, None))
+        may_repeat = is_read
+        while True:
+            if connections is None or known != origin:
+                may_repeat = False
+                connections = self.connections(
+                    port, credential, maxsize=MAX_THREADS, socket_options=SHARED_OPTIONS
+                )
+                _shared[place] = (origin, connections)
+            try:
+                return self.request(connections, deadline, path, request, max_bytes=max_bytes)
+            except _NetworkError as error:
+                _shared.pop(place, None)  # urllib3 closes the connections once nobody uses them.
+                connections = None
+                if not may_repeat or error.grpc_code == GrpcCode.DEADLINE:
+                    raise
 
     def request(
         self,
-        sock: socket.socket,
+        connections: Connections,
         deadline: Deadline,
-        what: str,
+        path: str,
         request: Json | None = None,
         *,
         max_bytes: int = MAX_ANSWER_BYTES,
-        headers: tuple[str, ...] = (),
+        encoding: str = "identity",
     ) -> bytes:
-        body = "" if request is None else msgspec.json.encode(request).decode()  # bytes as base64
-        left = deadline.timeout(self._clock)
-        head = (
-            f"{what} HTTP/1.0",  # with HTTP/1.1, long responses would be chunked
-            "Connection: keep-alive",
-            "Content-Type: application/json",
-            f"Content-Length: {len(body)}",
-            f"Grpc-Timeout: {round(left * GRPC_SHARE * 1000)}m",
-            *headers,
-        )
-        sock.settimeout(left)
-        sock.sendall("\r\n".join((*head, "", body)).encode("ascii"))
-        status, raw = read_answer(sock, self._clock, deadline, max_bytes=max_bytes)
-        if status != 200:
-            raise parse_error(status, raw)
+        """Send `request` with POST, or else a GET. Returns the body of the response."""
+        with self._until(deadline), _network_errors("the connection"):
+            left = deadline.timeout(self._clock)
+            response = connections.urlopen(
+                "GET" if request is None else "POST",
+                path,
+                body=None if request is None else msgspec.json.encode(request),  # bytes as base64
+                headers={
+                    "Content-Type": "application/json",
+                    "Accept-Encoding": encoding,
+                    "Grpc-Timeout": f"{round(left * GRPC_SHARE * 1000)}m",
+                },
+                timeout=Timeout(total=left, connect=CONNECT_SECONDS),
+                retries=False,
+                redirect=False,
+                preload_content=False,
+                decode_content=False,
+            )
+            with response:  # This closes the connection, unless the response was read to its end.
+                raw = response.read(max_bytes + 1)
+                if len(raw) > max_bytes:
+                    raise TooLarge
+                response.read(1)  # This read fails if the response is truncated.
+        if response.status != 200:
+            raise parse_error(response.status, raw)
         return raw
 
-    def metrics(self, sock: socket.socket, deadline: Deadline) -> bytes:
+    def metrics(self, connections: Connections, deadline: Deadline) -> bytes:
         """The metrics have 171 kB, which take too long on a narrow link. With gzip they have 12."""
-        raw = self.request(sock, deadline, "GET /metrics", headers=("Accept-Encoding: gzip",))
+        raw = self.request(connections, deadline, "/metrics", encoding="gzip")
         return _unpacked(raw) if raw.startswith(GZIP_MAGIC) else raw
-
-    def _context(self, credential: Path) -> ssl.SSLContext:
-        """Create a new TLS context for each call, because certificates change while keel runs."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.set_alpn_protocols(["http/1.1"])  # the peer port breaks HTTP/2 streams
-        try:
-            if self._trust.is_fifo() or credential.is_fifo():
-                raise OSError("a file is a named pipe")  # OpenSSL would wait for a writer
-            context.load_verify_locations(self._trust)
-            context.load_cert_chain(credential)
-        except OSError as error:  # this includes ssl.SSLError
-            text = f"cannot load keel's certificate or trusted roots: {error.strerror or error}"
-            raise EtcdError(GrpcCode.UNAUTHENTICATED, text) from error
-        return context
 
     def handshake(
         self, port: int, credential: Path, deadline: Deadline
     ) -> tuple[bytes, frozenset[bytes]]:
-        """Return the server's certificate, and the CAs that the server accepts. The certificate is
-        not verified, because its root may not be trusted any more."""
-        messages: dict[int, bytes] = {}
+        """Return the server's unverified certificate, and the CAs that the server accepts."""
+        context = tls.new_context(credential, self._trust)
+        with self._until(deadline), _network_errors("the TLS handshake"):
+            return tls.inspect(self._address, port, context)
 
-        def trace(*event: Any) -> None:
-            *_, kind, message = event
-            messages[kind] = message
+    @contextmanager
+    def _until(self, deadline: Deadline) -> Iterator[None]:
+        token = tls.seconds_left.set(partial(deadline.timeout, self._clock))
+        try:
+            yield
+        finally:
+            tls.seconds_left.reset(token)
 
-        context = self._context(credential)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-        context._msg_callback = trace  # type: ignore[attr-defined]  # `ssl` has no public API
-        with (
-            _network_errors("the TLS handshake"),
-            connect(self._address, port, deadline.timeout(self._clock)) as plain,
-            context.wrap_socket(plain) as secured,
-        ):
-            leaf = secured.getpeercert(binary_form=True) or b""
-        return leaf, authorities(messages.get(CERTIFICATE_REQUEST, b""))
+
+def _version_of(file: Path) -> tuple[int, int, int]:
+    try:
+        status = file.stat()
+    except OSError as error:
+        raise tls.unreadable(error) from error
+    return status.st_ino, status.st_ctime_ns, status.st_size
 
 
 def _unpacked(packed: bytes) -> bytes:
+    """urllib3 limits the unpacked size only since its release 2.6."""
     unpacker = zlib.decompressobj(GZIP_FORMAT)
     try:
         raw = unpacker.decompress(packed, MAX_ANSWER_BYTES + 1)
@@ -134,20 +191,26 @@ def _unpacked(packed: bytes) -> bytes:
     if len(raw) > MAX_ANSWER_BYTES:
         raise TooLarge
     if not unpacker.eof:
-        raise ConnectionAbortedError("the response is truncated")
+        raise EtcdError(GrpcCode.UNAVAILABLE, "the response is truncated")
     return raw
 
 
 @contextmanager
 def _network_errors(what: str) -> Iterator[None]:
-    """Convert a network error into an EtcdError. The text has no address, because the caller knows
-    the member's name."""
+    """TLS 1.3 reports a rejected certificate at the first read, as a network error."""
     try:
         yield
-    except TimeoutError as error:
-        raise EtcdError(GrpcCode.DEADLINE, f"{what} timed out") from error
-    except TooLarge as error:
-        raise EtcdError(GrpcCode.EXHAUSTED, "the response is too large") from error
-    except OSError as error:  # also a rejected certificate, which TLS 1.3 reports at the first read
-        text = f"{what} failed: {error.strerror or error}"
-        raise EtcdError(GrpcCode.UNAVAILABLE, text[:MAX_ERROR_WORDS]) from error
+    except (OSError, HTTPError) as error:
+        cause = _first_cause(error)
+        if isinstance(cause, TimeoutError):
+            raise _NetworkError(GrpcCode.DEADLINE, f"{what} timed out") from error
+        reason = (cause.strerror or cause) if isinstance(cause, OSError) else "invalid response"
+        text = f"{what} failed: {reason}"[:MAX_ERROR_WORDS]
+        raise _NetworkError(GrpcCode.UNAVAILABLE, text) from error
+
+
+def _first_cause(error: BaseException) -> BaseException:
+    """Return the socket's error, which urllib3 has wrapped in errors of its own."""
+    while isinstance(error, HTTPError) and (inner := error.__cause__ or error.__context__):
+        error = inner
+    return error
