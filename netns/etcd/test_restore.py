@@ -13,7 +13,7 @@ import pytest
 
 from keel.entrypoints.composition_root import compose
 from keel.errors import EtcdError, Refused
-from keel.mesh.etcd.backup import restore_checks, restore_writes
+from keel.mesh.etcd.backup import restore_batches, restore_checks
 from keel.mesh.etcd.backup.compare import Change
 from keel.mesh.etcd.backup.key_reader import NARROW, read_all
 from keel.mesh.etcd.backup.salvage import REVISION_BUMP
@@ -62,7 +62,7 @@ def opened(file: Path) -> AbstractContextManager[SnapshotContent]:
 def write(etcd: GatewayClient, keys: Iterable[KeyValue]) -> restore_checks.Demand:
     """Write the keys as a restore does."""
     demand = restore_checks.Demand()
-    for batch in restore_writes.batches(Change(key.key, key, None) for key in keys):
+    for batch in restore_batches.batches(Change(key.key, key, None) for key in keys):
         demand.add(batch)
         etcd.write_keys(batch.puts, batch.deletes)
     return demand
@@ -176,7 +176,7 @@ def test_keel_reads_a_snapshot_with_users_and_with_revoked_and_extreme_leases(
 def test_creating_keys_changes_no_key_that_exists(network: Network, layer: str) -> None:
     _, etcd = start(network, layer)
     etcd.grant_lease(7, 600)
-    old = [KeyValue(key=b"a/%03d" % n, value=b"old", lease=7) for n in range(restore_writes.BATCH)]
+    old = [KeyValue(key=b"a/%03d" % n, value=b"old", lease=7) for n in range(restore_batches.BATCH)]
     newer = KeyValue(key=old[0].key, value=b"new")
     etcd.write_keys([newer, KeyValue(key=old[1].key), KeyValue(key=b"a"), KeyValue(key=b"a0")], ())
     etcd.write_keys((), [old[1].key])

@@ -39,12 +39,12 @@ from keel.mesh.etcd.backup import (
     encryption,
     restore_checks,
     restore_record,
-    restore_writes,
     retention,
     snapshots,
 )
 from keel.mesh.etcd.backup.compare import Change, Progress, differences, one_line, printable
 from keel.mesh.etcd.backup.key_reader import prefix_range, read_all
+from keel.mesh.etcd.backup.restore_batches import Batch, batches
 from keel.mesh.etcd.backup.restore_protection import (
     DECLARATIONS,
     Declared,
@@ -52,7 +52,7 @@ from keel.mesh.etcd.backup.restore_protection import (
     declared,
 )
 from keel.mesh.etcd.backup.restore_record import Begun, Order, Scope
-from keel.mesh.etcd.backup.restore_writes import Batch
+from keel.mesh.etcd.backup.restore_writes import Writer
 from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.mesh.node import store
 from keel.mesh.node.store import Node
@@ -205,8 +205,7 @@ def restore(host: Host, request: Request, confirm: Callable[[Survey], bool]) -> 
             restore_record.begin(host, order, undo)
             host.console.say(f"The snapshot {undo} has the data from before the restore.")
             changes = _compare(host, request, snapshot, revision, "Restoring the keys")
-            for batch in _batches(order, changes, done):
-                restore_writes.write(host, snapshot, batch)
+            Writer(host, snapshot).write(_batches(order, changes, done))
         if has_work:
             restore_record.complete(host, order, undo, current)
         else:
@@ -299,7 +298,7 @@ def _compare(
 
 def _batches(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator[Batch]:
     wanted = _wanted(order, changes, survey)
-    return restore_writes.batches(wanted, only_missing=order.scope.only_missing)
+    return batches(wanted, only_missing=order.scope.only_missing)
 
 
 def _wanted(order: Order, changes: Iterator[Change], survey: Survey) -> Iterator[Change]:

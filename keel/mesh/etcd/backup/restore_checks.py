@@ -21,7 +21,7 @@ from msgspec import Struct, field
 from keel.errors import EtcdError, Refused
 from keel.mesh.channel import rpc
 from keel.mesh.etcd.backup.compare import one_line, printable
-from keel.mesh.etcd.backup.restore_writes import OPERATION_BYTES, Batch
+from keel.mesh.etcd.backup.restore_batches import OPERATION_BYTES, Batch
 from keel.mesh.etcd.ca.health_probe import capable_others
 from keel.mesh.etcd.errors import Cause, cause_of
 from keel.mesh.etcdmsg.formmessages import REPORT, Measure, Measured

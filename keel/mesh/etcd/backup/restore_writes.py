@@ -1,90 +1,130 @@
-"""Groups a restore's changes into transactions, and writes them to etcd.
+"""Writes a restore's transactions to etcd, several at a time.
 
 A transaction sets keys to fixed values, so it is safe to retry after any failure.
+
+Invariants:
+* The number of transactions in flight, the window, grows only while transactions commit well within
+  the election timeout. So a narrow link carries one at a time, and has room for heartbeats.
+* After a failure the window is 1, so that retries do not add to a congestion.
+* An error of etcd is raised only when no transaction is in flight any more.
 """
 
-from collections.abc import Iterable, Iterator
+import threading
+from collections import deque
+from collections.abc import Iterator
+from queue import SimpleQueue
 
 from msgspec import Struct
 
 from keel.errors import EtcdError
-from keel.mesh.etcd.backup.compare import Change
+from keel.mesh.etcd.backup.restore_batches import Batch
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
+from keel.mesh.etcd.local import in_use
+from keel.parallel import in_parallel
 from keel.ports import Deadline, Host
-from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
+from keel.spec.model import DEFAULT_ELECTION_MS
 from keel.types import LOCALHOST
 
-BATCH = 100  # etcd accepts 128 changes in one transaction
-BATCH_BYTES = 256 << 10  # on a bad link, more would not commit within etcd's timeout
-OPERATION_BYTES = 32
-"""The largest overhead that an operation adds to a request, apart from its key and value."""
 RETRY_SECONDS = 120.0  # enough for several leader elections
+MAX_WINDOW = 32
+PROMPT_SHARE = 0.4
+"""A transaction that takes more than this share of the election timeout has waited in a queue."""
+INSTANT_SECONDS = 0.002
+"""A transaction that takes less has no wait that a second transaction could use."""
 
 
-class Batch(Struct):
-    """One transaction. Its keys share at most one lease, which is granted just before the write.
-    Otherwise a short lease could expire while many other leases are granted."""
-
-    puts: list[KeyValue] = []
-    deletes: list[bytes] = []
-    size: int = 0
-    lease: int = 0
-    only_missing: bool = False
-    """etcd skips each key that exists. Such a batch has no deletions."""
-
-    def __len__(self) -> int:
-        return len(self.puts) + len(self.deletes)
+class _Attempt(Struct, frozen=True):
+    batch: Batch
+    seconds: float
+    error: BaseException | None
 
 
-def batches(changes: Iterable[Change], *, only_missing: bool = False) -> Iterator[Batch]:
-    batch = Batch(only_missing=only_missing)
-    for change in changes:
-        put = change.then
-        size = OPERATION_BYTES + len(change.key) + (len(put.value) if put else 0)
-        if only_missing:  # the condition names the key again
-            size += OPERATION_BYTES + len(change.key)
-        lease = put.lease if put else 0
-        other_lease = lease and batch.lease and lease != batch.lease
-        if batch and (len(batch) == BATCH or batch.size + size > BATCH_BYTES or other_lease):
-            yield batch
-            batch = Batch(only_missing=only_missing)
-        if put:
-            batch.puts.append(put)
-        else:
-            batch.deletes.append(change.key)
-        batch.size += size
-        batch.lease = lease or batch.lease
-    if batch:
-        yield batch
+class Writer:
+    def __init__(self, host: Host, snapshot: SnapshotContent) -> None:
+        loaded = in_use.loaded_settings(host)
+        election_ms = loaded.election_ms if loaded else DEFAULT_ELECTION_MS
+        self._host = host
+        self._snapshot = snapshot
+        self._prompt_seconds = PROMPT_SHARE * election_ms / 1000
+        self._window = 1
+        self._in_flight = 0
+        self._ended: SimpleQueue[_Attempt] = SimpleQueue()
+        self._retries: deque[Batch] = deque()
+        self._give_up: Deadline | None = None
+        """Set by the first failure since the last success."""
 
-
-def write(host: Host, snapshot: SnapshotContent, batch: Batch) -> None:
-    """Write one transaction. Retries during a leader election, and if the lease has expired."""
-    deadline = Deadline.after(host.clock, RETRY_SECONDS)
-    while True:
-        try:
-            if batch.lease:
-                _grant(host, batch.lease, snapshot.lease_seconds(batch.lease))
-            if batch.only_missing:
-                host.etcd_at(LOCALHOST).create_keys(batch.puts)
+    def write(self, batches: Iterator[Batch]) -> None:
+        """Write all transactions. Retries during a leader election, and if a lease has expired."""
+        while True:
+            while self._in_flight < self._window and (batch := self._next(batches)):
+                self._in_flight += 1
+                # With other threads than daemons, the exit after Ctrl-C would wait for etcd.
+                threading.Thread(target=self._attempt, args=(batch,), daemon=True).start()
+            if not self._in_flight:
+                return
+            attempt = self._wait()
+            if attempt.error is None:
+                self._succeeded(attempt.seconds)
             else:
-                host.etcd_at(LOCALHOST).write_keys(batch.puts, batch.deletes)
+                self._failed(attempt.batch, attempt.error)
+
+    def _next(self, batches: Iterator[Batch]) -> Batch | None:
+        return self._retries.popleft() if self._retries else next(batches, None)
+
+    def _wait(self) -> _Attempt:
+        attempt = self._ended.get()
+        self._in_flight -= 1
+        return attempt
+
+    def _succeeded(self, seconds: float) -> None:
+        self._give_up = None
+        if seconds > self._prompt_seconds:
+            self._window = max(1, self._window - 1)
+        elif seconds > INSTANT_SECONDS:
+            self._window = min(MAX_WINDOW, self._window + 1)
+
+    def _failed(self, batch: Batch, error: BaseException) -> None:
+        clock = self._host.clock
+        self._window = 1
+        self._give_up = self._give_up or Deadline.after(clock, RETRY_SECONDS)
+        if (
+            not isinstance(error, EtcdError)
+            or not _is_transient(error)
+            or self._give_up.passed(clock)
+        ):
+            while self._in_flight:
+                self._wait()
+            raise error
+        # Of several short leases, another one might expire during each attempt.
+        self._retries += batch.by_lease() if cause_of(error) is Cause.NO_LEASE else [batch]
+        self._host.console.waiting(f"Retrying a write: {error.message[:60]}")
+        if not self._in_flight:
+            clock.sleep(1.0)
+
+    def _attempt(self, batch: Batch) -> None:
+        started = self._host.clock.monotonic()
+        failure = None
+        try:
+            in_parallel(self._grant, batch.leases)
+            etcd = self._host.etcd_at(LOCALHOST)
+            if batch.only_missing:
+                etcd.create_keys(batch.puts)
+            else:
+                etcd.write_keys(batch.puts, batch.deletes)
+        except BaseException as error:  # noqa: BLE001  # `write` raises it
+            failure = error
+        self._ended.put(_Attempt(batch, self._host.clock.monotonic() - started, failure))
+
+    def _grant(self, lease: int) -> None:
+        """Grant the lease with its old ID and TTL, unless it still exists."""
+        try:
+            self._host.etcd_at(LOCALHOST).grant_lease(lease, self._snapshot.lease_seconds(lease))
         except EtcdError as error:
-            is_unavailable = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
-            is_transient = is_unavailable or cause_of(error) is Cause.NO_LEASE
-            if deadline.passed(host.clock) or not is_transient:
+            if cause_of(error) is not Cause.ALREADY_THERE:
                 raise
-            host.console.waiting(f"Retrying a write: {error.message[:60]}")
-            host.clock.sleep(1.0)
-        else:
-            return
 
 
-def _grant(host: Host, lease: int, seconds: int) -> None:
-    """Grant the lease with its old ID and TTL, unless it still exists."""
-    try:
-        host.etcd_at(LOCALHOST).grant_lease(lease, seconds)
-    except EtcdError as error:
-        if cause_of(error) is not Cause.ALREADY_THERE:
-            raise
+def _is_transient(error: EtcdError) -> bool:
+    is_unavailable = error.grpc_code in (GrpcCode.UNAVAILABLE, GrpcCode.DEADLINE)
+    return is_unavailable or cause_of(error) is Cause.NO_LEASE

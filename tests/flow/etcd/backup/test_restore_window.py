@@ -1,0 +1,114 @@
+"""How many transactions a restore has in flight, against an etcd that only takes its time."""
+
+import threading
+from collections import Counter
+from types import SimpleNamespace
+
+import pytest
+
+from keel.errors import EtcdError
+from keel.mesh.etcd.backup.compare import Change
+from keel.mesh.etcd.backup.restore_batches import BATCH, BATCH_LEASES, batches
+from keel.mesh.etcd.backup.restore_writes import MAX_WINDOW, Writer
+from keel.mesh.etcd.errors import GrpcCode
+from keel.ports.etcd import KeyValue
+from keel.record_types import replace
+from tests.flow.arranged import given
+from tests.flow.growing import three_in_a_cluster
+
+world = given(three_in_a_cluster)
+PATIENCE = 30
+SNAPSHOT = SimpleNamespace(lease_seconds=lambda lease: 60)
+
+
+class ThreadClock(threading.local):
+    """Each thread has its own time, so a transaction's duration depends on no other thread."""
+
+    seconds = 0.0
+
+    def monotonic(self):
+        return self.seconds
+
+    def sleep(self, seconds):
+        self.seconds += seconds
+
+
+class Etcd:
+    """`meanwhile` gets the number of each transaction, and may wait or raise."""
+
+    def __init__(self, seconds, meanwhile=lambda number, puts: None):
+        self.clock = ThreadClock()
+        self.seconds, self.meanwhile = seconds, meanwhile
+        self.lock = threading.Lock()
+        self.begun, self.ended, self.most = 0, 0, 0
+        self.written, self.granted = Counter(), set()
+
+    def grant_lease(self, lease, seconds):
+        self.granted.add(lease)
+
+    def write_keys(self, puts, deletes):
+        with self.lock:
+            self.begun += 1
+            number = self.begun
+        try:
+            self.clock.sleep(self.seconds)
+            assert {put.lease for put in puts} - {0} <= self.granted
+            self.meanwhile(number, puts)
+            with self.lock:
+                self.written.update(put.key for put in puts)
+        finally:
+            with self.lock:
+                self.ended += 1
+
+    def restore(self, world, count, *, leased=False):
+        keys = [KeyValue(key=b"%05d" % n, lease=leased * (n + 1)) for n in range(count)]
+        host = replace(world.host("a"), clock=self.clock, etcd_at=lambda address: self)
+        all_batches = batches(Change(key.key, key, None) for key in keys)
+        Writer(host, SNAPSHOT).write(self._counted(all_batches))
+        assert self.written == Counter(key.key for key in keys)
+
+    def _counted(self, all_batches):
+        for number, batch in enumerate(all_batches, 1):
+            self.most = max(self.most, number - self.ended)
+            yield batch
+
+
+def test_a_long_link_carries_several_transactions_at_a_time(world):
+    together = threading.Barrier(8, timeout=PATIENCE)
+    etcd = Etcd(0.5, lambda number, puts: 20 < number <= 28 and together.wait())
+    etcd.restore(world, 100 * BATCH)
+    assert 8 <= etcd.most <= MAX_WINDOW
+
+
+def test_a_narrow_link_carries_one_transaction_at_a_time(world):
+    etcd = Etcd(2.5)
+    etcd.restore(world, 20 * BATCH)
+    assert etcd.most == 1
+
+
+def test_transactions_that_fail_together_are_all_repeated(world):
+    def election(number, puts):
+        if 10 <= number < 30:
+            raise EtcdError(GrpcCode.UNAVAILABLE, "etcdserver: no leader")
+
+    Etcd(0.5, election).restore(world, 50 * BATCH)
+
+
+def test_a_lasting_error_is_raised_after_the_last_transaction_has_ended(world):
+    def full(number, puts):
+        if number == 20:
+            raise EtcdError(GrpcCode.EXHAUSTED, "mvcc: database space exceeded")
+        threading.Event().wait(0.01)
+
+    etcd = Etcd(0.5, full)
+    with pytest.raises(EtcdError, match="space exceeded"):
+        etcd.restore(world, 200 * BATCH)
+    assert etcd.ended == etcd.begun < 200
+
+
+def test_leases_that_never_last_together_are_written_one_by_one(world):
+    def one_expires(number, puts):
+        if len(puts) > 1:
+            raise EtcdError(GrpcCode.NOT_FOUND, "etcdserver: requested lease not found")
+
+    Etcd(0.5, one_expires).restore(world, 3 * BATCH_LEASES, leased=True)
