@@ -24,6 +24,7 @@ from netns.benches import (
     alone,
     bare,
     bootstrap,
+    client,
     congestion,
     cuts,
     database,
@@ -87,6 +88,7 @@ class Part(StrEnum):
     ALERT = "alert"
     REPLACE = "replace"
     KEYS = "keys"
+    CLIENT = "client"
     PATHS = "paths"
     RELAY = "relay"
     RELAY_SLOW = "relay-slow"
@@ -123,6 +125,7 @@ parts:
   alert      time from the loss of the quorum to the alert
   replace    time from `keel mesh replace` of a dead signer to three voters
   keys       duration of `compare` and of a restore's dry run with many keys
+  client     duration of restores and cost of the Python client, compared with a script and etcd3gw
   paths      time until members find a path after a join, a cut and a move
   relay      throughput and CPU time, direct and relayed, compared with wireguard-go and Nebula
   relay-slow only the relayed transfers over the slow link, in {relay.SLOW_ROUNDS} rounds
@@ -248,6 +251,7 @@ def measure(asked: Wanted) -> Iterator[Row]:
         Part.JOURNAL: logged,
         Part.ALERT: alerted,
         Part.KEYS: many_keys,
+        Part.CLIENT: client_and_restores,
     }
     for part, run in separate.items():
         if part in asked.parts:
@@ -428,6 +432,14 @@ def many_keys(asked: Wanted) -> list[Row]:
         lab.up(members=len(THREE), link=SHORT)
         mesh.join_all(lab, THREE)
         return keys.measure(lab, THREE, asked.rounds)
+
+
+def client_and_restores(asked: Wanted) -> Iterator[Row]:
+    with BenchLab(f"{_instance()}-client") as lab:
+        lab.up(members=len(THREE), link=SHORT, base="etcd3gw")
+        mesh.join_all(lab, THREE)
+        out(lab.describe())
+        yield from client.measure(lab, THREE, asked.rounds, out)
 
 
 def idle_traffic(asked: Wanted) -> list[Row]:

@@ -28,6 +28,7 @@ Each layer is named by a hash of its recipe.
     engines     on appliance: podman, Docker and Compose (netns.steps.engines)
     clients     on appliance: HAProxy, nginx, wget, and what rootless podman needs; in its `repo/`
     nebula      on appliance: Nebula and iperf3, for the benchmark of throughput
+    etcd3gw     on appliance: the client library, for the benchmark of keel's client
     venv        on appliance: python3-venv (netns.images.wheels)
     guest       on appliance: Debian's kernel, and the tools that run a lab in QEMU (`make vm`)
     uml         on appliance: the tools that run a lab in User-Mode Linux (netns.uml)
@@ -192,6 +193,7 @@ CLIENTS = Recipe(
     name="clients", parent=APPLIANCE, packages=("haproxy", "nginx", "wget", *FOR_ROOTLESS)
 )
 NEBULA = Recipe(name="nebula", parent=APPLIANCE, packages=("nebula", "iperf3"))
+ETCD3GW = Recipe(name="etcd3gw", parent=APPLIANCE, packages=("python3-etcd3gw",))
 VENV = Recipe(name="venv", parent=APPLIANCE, packages=("python3-venv",))
 GUEST = Recipe(
     name="guest",
@@ -266,7 +268,7 @@ _ALL = (
     *(BOOKWORM, TESTING, PLAIN, VECTOR, NEXT_DATABASE, QRENCODE, NEXT),
     *(BARE, APPLIANCE, TEST, BUILD, MAIL, PATRONI, UFW, NEBULA, VENV, GUEST, NEWER, OLDER),
     *(MANAGED, FIREWALLD, LAPTOP, LINTER, MONITORING, DATABASE, S3, ENGINES, OLD_ANSIBLE),
-    *(CLIENTS, UML, BANS, DNSMASQ),
+    *(CLIENTS, UML, BANS, DNSMASQ, ETCD3GW),
 )
 RECIPES = {one.name: one for one in _ALL}
 
