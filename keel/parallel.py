@@ -21,19 +21,20 @@ def in_parallel(
 ) -> dict[K, T]:
     """Return the result for each item, in the order of the items.
 
-    `meanwhile` runs in the calling thread. The first exception is raised after all threads have
-    finished.
+    `meanwhile` runs in the calling thread. The exception of the earliest item that has failed is
+    raised after all threads have finished.
     """
     results: dict[K, T] = {}
-    errors: list[BaseException] = []
+    errors: dict[K, BaseException] = {}
     pending = iter(items)
 
     def work() -> None:
-        try:
-            for item in pending:
+        for item in pending:
+            try:
                 results[item] = function(item)
-        except BaseException as error:  # noqa: BLE001  # raised again below
-            errors.append(error)
+            except BaseException as error:  # noqa: BLE001  # raised again below
+                errors[item] = error
+                return
 
     # The threads are daemons. Otherwise the exit after Ctrl-C would wait for an offline member.
     count = min(MAX_THREADS, len(items))
@@ -47,5 +48,5 @@ def in_parallel(
         for thread in threads:
             thread.join()
     if errors:
-        raise errors[0]
+        raise next(errors[item] for item in items if item in errors)
     return {item: results[item] for item in items}

@@ -37,6 +37,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.node.store import Node
 from keel.outcome import StepResult, done, nothing, waits
+from keel.parallel import in_parallel
 from keel.ports import Host, attempts
 from keel.ports.etcd import Alarm, EtcdApi, EtcdStatus
 from keel.remedy import Case, Remedy, in_manual, join_names, run, when
@@ -76,6 +77,7 @@ class Defragmented(Struct, frozen=True, kw_only=True):
 
 def defragment(host: Host, node: Node) -> Defragmented:
     """Defragment every member, and disarm a quota alarm once there is room."""
+    host.console.waiting("Checking that every member is healthy")
     databases, down = _survey(host, node)
     alarms = {alarm for db in databases for alarm in db.status.alarms}
     full = sorted(member for member, alarm in alarms if alarm is Alarm.FULL)
@@ -87,7 +89,7 @@ def defragment(host: Host, node: Node) -> Defragmented:
     _refuse_small_disks(host, node, before, is_repair=bool(full))
     leader = before[-1].address
     # A compaction makes lagging watchers start over, so it is otherwise left to etcd's hourly one.
-    compacts = bool(full) or any(_is_filling(host, db) for db in before)
+    compacts = bool(full) or _is_any_filling(host, before)
     reason = "etcd is full" if full else "etcd is nearly full"
     host.begin(
         (compacts, "compact", "old revisions", f"compact old revisions, because {reason}"),
@@ -115,7 +117,8 @@ def defragment(host: Host, node: Node) -> Defragmented:
 
 def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> None:
     """A former leader may still be sending, so every member is asked (E5)."""
-    for db in databases:
+
+    def refuse(db: Database) -> None:
         try:
             names = data_copy.ask_receivers(host, node, db.address)
         except EtcdError as error:
@@ -132,11 +135,20 @@ def _refuse_sender(host: Host, node: Node, databases: Sequence[Database]) -> Non
                 f"run this command again when the copy has ended. Or {how_to_end(names)}",
             )
 
+    in_parallel(refuse, databases)
 
-def _is_filling(host: Host, db: Database) -> bool:
+
+def _is_any_filling(host: Host, databases: Sequence[Database]) -> bool:
     """Deleted keys leave such a database only through a compaction."""
-    quota_mb = in_use.quota_mb(host, db.address)
-    return quota_mb is not None and percent(quota_mb, db.size) >= FILLING_PERCENT
+    quotas = _quotas(host, databases)
+    limited = (db for db in databases if db.name in quotas)
+    return any(percent(quotas[db.name], db.size) >= FILLING_PERCENT for db in limited)
+
+
+def _quotas(host: Host, databases: Sequence[Database]) -> dict[str, int]:
+    """Return the quota in MB of each member that has one."""
+    found = in_parallel(lambda db: in_use.quota_mb(host, db.address), databases)
+    return {db.name: quota_mb for db, quota_mb in found.items() if quota_mb}
 
 
 @after_change()
@@ -157,7 +169,7 @@ def _disarm(
 
 def _refuse_still_full(host: Host, databases: Sequence[Database], down: Collection[str]) -> None:
     """Compare each database with the quota that its own etcd runs with."""
-    quotas = {db.name: mb for db in databases if (mb := in_use.quota_mb(host, db.address))}
+    quotas = _quotas(host, databases)
     for db in databases:
         if db.name not in quotas or db.size < quotas[db.name] << 20:
             continue
@@ -264,10 +276,10 @@ def _survey(host: Host, node: Node) -> tuple[tuple[Database, ...], dict[IPv6Addr
         raise listed.refusal(rule_names.SPACE_NO_LEADER)
     databases = []
     down = {}
-    for member in listed.members:
-        address = member.address or LOCALHOST
+    addresses = [member.address or LOCALHOST for member in listed.members]
+    statuses = in_parallel(lambda address: _status_if_serving(host.etcd_at(address)), addresses)
+    for address, status in statuses.items():
         name = member_list.name_at(node, address)
-        status = _status_if_serving(host.etcd_at(address))
         if status is None:
             down[address] = name
         else:
@@ -313,8 +325,8 @@ def _defragment(host: Host, address: IPv6Address, leader: IPv6Address, name: str
         etcd.defragment(timeout_seconds=DEFRAGMENT_SECONDS)
     for _ in attempts(host.clock, CATCH_UP_SECONDS, pause=0.5):
         with contextlib.suppress(EtcdError):
-            status = host.etcd_at(address).status()
-            leading = host.etcd_at(leader).status()
+            statuses = in_parallel(lambda at: host.etcd_at(at).status(), {address, leader})
+            status, leading = statuses[address], statuses[leader]
             if status.leader and leading.raft_index - status.applied_index <= MAX_LAG:
                 return
     raise DeadlinePassed("the defragmentation", f"{name} to catch up")
