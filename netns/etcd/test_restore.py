@@ -23,6 +23,7 @@ from keel.mesh.etcdclient import GatewayClient
 from keel.paths import Paths
 from keel.ports.etcd import KeyValue
 from keel.ports.snapshots import SnapshotContent
+from keel.system.clock import SystemClock
 from keel.system.snapshots import SnapshotDisk
 from netns.etcd.cluster import Member, Network, until
 from netns.images import image
@@ -100,7 +101,7 @@ def test_keel_reads_from_etcds_files_what_etcd_serves(network: Network, layer: s
     with opened(file) as keys:
         assert list(keys) == []
     held = history(etcd)
-    assert list(read_all(etcd, etcd.count_keys().revision)) == held
+    assert list(read_all(etcd, SystemClock(), etcd.count_keys().revision)) == held
     etcdctl(member, "snapshot", "save", str(file))
     with opened(file) as keys:
         assert (keys.verified, list(keys)) == (True, held)
@@ -127,7 +128,7 @@ def test_keel_reads_the_snapshots_of_a_cluster_that_was_reset_twice(
         etcdctl(member, "snapshot", "save", str(file))
         list(SnapshotDisk().read_through(file, file))
         with opened(file) as keys:
-            assert list(keys) == list(read_all(etcd, etcd.count_keys().revision))
+            assert list(keys) == list(read_all(etcd, SystemClock(), etcd.count_keys().revision))
 
     for turn in (b"first", b"second"):  # the first reset has no keys
         assert_readable()
@@ -169,7 +170,10 @@ def test_keel_reads_a_snapshot_with_users_and_with_revoked_and_extreme_leases(
     etcdctl(member, "role", "add", "root")
     etcdctl(member, "snapshot", "save", str(file))
     with opened(file) as keys:
-        assert (len(keys), list(keys)) == (4, list(read_all(etcd, etcd.count_keys().revision)))
+        assert (len(keys), list(keys)) == (
+            4,
+            list(read_all(etcd, SystemClock(), etcd.count_keys().revision)),
+        )
 
 
 @pytest.mark.parametrize("layer", ["appliance", "newer"])
@@ -184,7 +188,10 @@ def test_creating_keys_changes_no_key_that_exists(network: Network, layer: str) 
     etcd.create_keys(old, rehearse=True)
     assert etcd.count_keys() == before
     etcd.create_keys(old)
-    assert list(read_all(etcd, etcd.count_keys().revision, prefix=b"a/")) == [newer, *old[1:]]
+    assert list(read_all(etcd, SystemClock(), etcd.count_keys().revision, prefix=b"a/")) == [
+        newer,
+        *old[1:],
+    ]
     with pytest.raises(EtcdError) as error:
         etcd.create_keys([KeyValue(key=b"k", value=bytes(1_800_000))], rehearse=True)
     assert cause_of(error.value) is Cause.TOO_LARGE
@@ -197,7 +204,9 @@ def test_a_range_with_many_keys_is_halved_and_read_whole(network: Network) -> No
     _, etcd = start(network)
     names = sorted(b"/tenant/%d/%d" % (n % 3, n) for n in range(2 * NARROW))
     write(etcd, (KeyValue(key=name) for name in names))
-    assert [found.key for found in read_all(etcd, etcd.count_keys().revision)] == names
+    assert [
+        found.key for found in read_all(etcd, SystemClock(), etcd.count_keys().revision)
+    ] == names
 
 
 @pytest.mark.parametrize("layer", ["appliance", "newer"])

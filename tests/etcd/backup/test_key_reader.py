@@ -9,6 +9,7 @@ from keel.errors import EtcdError
 from keel.mesh.etcd.backup.key_reader import MAX_PAGE, read_all
 from keel.mesh.etcd.errors import GrpcCode
 from keel.ports.etcd import KeyCount, KeyPage, KeyValue
+from tests.fakes.clock import VirtualClock
 
 READ_COST = 100
 """Reading a key costs etcd at least as much as counting this many."""
@@ -20,6 +21,7 @@ class Index:
     def __init__(self, keys, large=()):
         self.keys, self.large = sorted(set(keys)), dict.fromkeys(large, bytes(1 << 20))
         self.requests = self.cost = self.compacted = 0
+        self.clock = VirtualClock()
 
     def count_keys(self):
         return KeyCount(revision=self.compacted, count=len(self.keys))
@@ -39,7 +41,7 @@ class Index:
 
 
 def read(index):
-    assert [found.key for found in read_all(index, 1)] == index.keys
+    assert [found.key for found in read_all(index, index.clock, 1)] == index.keys
     return index
 
 
@@ -61,7 +63,7 @@ def test_ten_times_the_keys_cost_at_most_twelve_times_as_much(shape):
         for count in (20_000, 200_000)
     )
     assert many.cost / len(many.keys) <= 1.2 * few.cost / len(few.keys)
-    assert many.requests <= 3 * len(many.keys) // MAX_PAGE
+    assert many.requests <= 5 * len(many.keys) // MAX_PAGE
 
 
 def test_pages_grow_again_after_large_values():
@@ -76,9 +78,34 @@ def test_the_first_and_the_last_possible_keys_are_read(keys):
 
 def test_a_compaction_fails_only_a_read_that_needs_the_exact_revision():
     index = Index(b"%d" % number for number in range(500))
-    exact, newer = read_all(index, 1), read_all(index, 1, or_newer=True)
+    exact = read_all(index, index.clock, 1)
+    newer = read_all(index, index.clock, 1, or_newer=True)
     next(exact), next(newer)
     index.compacted = 2
     assert len(list(newer)) == 499
     with pytest.raises(EtcdError, match="compacted"):
         list(exact)
+
+
+class Remote(Index):
+    """Each value has 3 kB, and a page takes a round trip and the time of its bytes."""
+
+    def __init__(self, count, bytes_per_second):
+        super().__init__(b"%06d" % number for number in range(count))
+        self.rate = bytes_per_second
+        self.longest = 0.0
+
+    def read_range(self, start, end, *, limit, revision):
+        page = super().read_range(start, end, limit=limit, revision=revision)
+        seconds = 0.25 + 3000 * len(page.keys) / self.rate
+        self.clock.sleep(seconds)
+        self.longest = max(self.longest, seconds)
+        keys = tuple(KeyValue(key=one.key, value=bytes(3000)) for one in page.keys)
+        return KeyPage(keys=keys, count=page.count)
+
+
+@pytest.mark.parametrize("rate", [32_000, 1_700_000])
+def test_pages_fill_a_long_link_and_stay_far_below_the_timeout(rate):
+    remote = read(Remote(20_000, rate))
+    assert remote.clock.monotonic() < 1.25 * 20_000 * 3000 / rate
+    assert remote.longest < 8

@@ -66,14 +66,14 @@ def with_member(host: Host, node: Node, name: str) -> Iterator[Change]:
     revision = min(own.revision, other.revision)
     progress = Progress(host, f"Comparing the keys with {name}", own.count + other.count)
     return differences(
-        progress.counted(_keys_of(node.name, own_etcd, revision)),
-        progress.counted(_keys_of(name, other_etcd, revision)),
+        progress.counted(_keys_of(host, node.name, own_etcd, revision)),
+        progress.counted(_keys_of(host, name, other_etcd, revision)),
     )
 
 
-def _keys_of(name: str, etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
+def _keys_of(host: Host, name: str, etcd: EtcdApi, revision: int) -> Iterator[KeyValue]:
     with _errors_naming(name):
-        yield from read_all(etcd, revision)
+        yield from read_all(etcd, host.clock, revision)
 
 
 @contextmanager

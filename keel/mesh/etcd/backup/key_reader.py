@@ -11,14 +11,18 @@ from functools import cache
 
 from keel.errors import EtcdError
 from keel.mesh.etcd.errors import Cause, GrpcCode, cause_of
+from keel.ports import Clock
 from keel.ports.etcd import EtcdApi, KeyPage, KeyValue
 
 FIRST = b"\0"
 OPEN = b"\0"
 """As the end of a range, this means all further keys."""
-FIRST_PAGE, MAX_PAGE = 64, 1024
-PAGE_BYTES = 512 << 10  # 16 s at 43 KB/s, the slowest link that keel is designed for
-NARROW = 16 * MAX_PAGE
+FIRST_PAGE, MAX_PAGE = 64, 8192
+PAGE_BYTES = 2560 << 10  # As JSON, a page must fit into the client's 4 MB.
+RECORD_BYTES = 80  # JSON adds about this much to each key, before base64.
+PAGE_SECONDS = 4.0
+"""A page that takes this long wastes little time on its round trip, and is far from the timeout."""
+NARROW = 4 * MAX_PAGE
 """etcd counts this many keys in little time, compared with the time to read one page."""
 
 
@@ -28,14 +32,14 @@ def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
 
 
 def read_all(
-    etcd: EtcdApi, revision: int, *, prefix: bytes = b"", or_newer: bool = False
+    etcd: EtcdApi, clock: Clock, revision: int, *, prefix: bytes = b"", or_newer: bool = False
 ) -> Iterator[KeyValue]:
     """Yield every key at `revision` that begins with `prefix`.
 
     etcd may compact that revision during the read. With `or_newer`, the remaining keys are then
     read at the newest revision. Without it, the read fails.
     """
-    reader = _Reader(etcd, revision, or_newer)
+    reader = _Reader(etcd, clock, revision, or_newer)
     start, end = prefix_range(prefix)
     ends = [end]  # the ends of the nested ranges, with the innermost last
     while ends:
@@ -52,15 +56,17 @@ def read_all(
 
 
 class _Reader:
-    def __init__(self, etcd: EtcdApi, revision: int, or_newer: bool) -> None:
+    def __init__(self, etcd: EtcdApi, clock: Clock, revision: int, or_newer: bool) -> None:
         self._etcd = etcd
+        self._clock = clock
         self._or_newer = or_newer
         self._revision = revision
         self._limit = FIRST_PAGE
 
     def page(self, start: bytes, end: bytes) -> KeyPage:
-        """Read one page. The number of keys on a page adapts to the size of the values."""
+        """Read one page. The number of keys on a page adapts to the values and to the link."""
         while True:
+            started = self._clock.monotonic()
             try:
                 page = self._range(start, end, self._limit)
             except EtcdError as error:
@@ -69,9 +75,11 @@ class _Reader:
                     raise
                 self._limit = max(1, self._limit // 8)
                 continue
-            if size := sum(len(found.key) + len(found.value) for found in page.keys):
-                fitting = max(1, PAGE_BYTES * len(page.keys) // size)
-                self._limit = min(fitting, 2 * self._limit, MAX_PAGE)
+            if size := sum(RECORD_BYTES + len(found.key) + len(found.value) for found in page.keys):
+                seconds = self._clock.monotonic() - started
+                fullness = max(size / PAGE_BYTES, seconds / PAGE_SECONDS)
+                fitting = max(1, int(len(page.keys) / fullness))
+                self._limit = min(fitting, 4 * self._limit, MAX_PAGE)
             return page
 
     def halve(self, last: bytes, end: bytes, count: int) -> bytes | None:

@@ -225,7 +225,8 @@ def _order(host: Host, node: Node, request: Request, in_snapshot: Declared) -> O
     # This comes first, because it explains why etcd would reject the read.
     restore_checks.refuse_alarms(snapshots.etcd_status(host))
     etcd = host.etcd_at(LOCALHOST)
-    in_cluster = read_all(etcd, etcd.count_keys().revision, prefix=DECLARATIONS, or_newer=True)
+    revision = etcd.count_keys().revision
+    in_cluster = read_all(etcd, host.clock, revision, prefix=DECLARATIONS, or_newer=True)
     return Order(
         mesh=node.mesh,
         source=request.file.name,
@@ -289,7 +290,7 @@ def _compare(
 ) -> Iterator[Change]:
     """Yield the differences within the request's scope (R5)."""
     etcd, scope = host.etcd_at(LOCALHOST), request.scope
-    keys = read_all(etcd, revision, prefix=scope.prefix, or_newer=True)
+    keys = read_all(etcd, host.clock, revision, prefix=scope.prefix, or_newer=True)
     live = etcd.read_range(*prefix_range(scope.prefix), limit=0, revision=0)
     progress = Progress(host, what, len(snapshot) + live.count)
     changes = differences(progress.counted(snapshot), progress.counted(keys))
