@@ -15,6 +15,7 @@ record's `extra` (keel.codec). tests/state has the samples.
 | 0.1        | a stored CRL may not be in the roster    | the signer issues the next CRL           |
 | 0.1        | both ports of etcd serve the same leaf   | accepted: `serves_one_leaf`              |
 | up to 0.2  | a copy is named NODE-WEEKDAY             | never deleted: `is_weekday_copy`         |
+| up to 0.2  | a certificate lacks the name NAME.keel   | accepted, and replaced: `in_domain`      |
 | up to 0.2  | `Copied` has no `recipient`              | the copy is made again, with a new name  |
 | up to 0.3  | `Copied` has no `cluster_id`             | the snapshot's note has the ID           |
 | up to 0.3  | a snapshot's note has no `problem`       | the snapshot counts as readable          |

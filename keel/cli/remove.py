@@ -114,9 +114,7 @@ def remove(
     spec = spec_file.load(host)
     recovery = None
     if key is not None:
-        node = store.require(host)
-        recovery = recovery_key.unlock(host, node, key).signing
-        recovery_key.refuse_older_members(host, node, store.others(node))
+        recovery = recovery_key.unlock(host, store.require(host), key).signing
     may_ask = sys.stdin.isatty() and not as_json
     outcome = remove_flow.remove(
         host,

@@ -7,14 +7,6 @@ from tests.house.docs_kit import REPOSITORY, modules
 OLD_RELEASE = re.compile(r"\b(keel|release|version|before) 0\.\d", re.IGNORECASE)
 NOT_ABOUT_OLD_STATE = {
     "keel/cli/replace.py": "scripts that were written for an old release",
-    "keel/mesh/channel/exchange.py": "messages of older members",
-    "keel/mesh/etcd/rotation/phases.py": "messages of older members",
-    "keel/mesh/etcd/rotation/signer.py": "what older members accept",
-    "keel/mesh/etcd/signer/catch_up.py": "messages of older members",
-    "keel/mesh/etcdpki/profile.py": "what older members accept",
-    "keel/mesh/membership/announced.py": "messages of older members",
-    "keel/mesh/membership/records.py": "messages of older members",
-    "keel/mesh/node/hosts_block.py": "what an old release reads after a downgrade",
     "keel/old_formats.py": "the table itself",
 }
 

@@ -78,7 +78,6 @@ CAUSES = {
     "member-blocked": ("lifecycle/test_remove", "a member removes one that it did not admit"),
     "member-down": ("mesh_status", "a member is cut off"),
     "member-suspect": ("monitoring/test_warning_causes", "a member is cut off"),
-    "member-too-old": ("monitoring/test_lowest_version", "a member has the words of 0.6"),
     "mode-kept": ("monitoring/test_status", "a voter's mode is changed in its spec"),
     "name-twice": (
         "monitoring/test_warning_causes",

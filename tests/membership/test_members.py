@@ -38,7 +38,7 @@ def test_a_members_newest_self_record_applies():
     found = member("a", A, MESH.said("a", counter=2), newest)
     assert (found.lived, found.self_record and found.self_record.counter) == (3, 3)
     assert (found.capability, found.roots) == (Capability.ETCD, (key("b"),))
-    assert found.speaks("self")
+    assert found.speaks("log-end")
     assert found.exact_name == f"{found.name}~{found.key[:4]}"
 
 

@@ -22,9 +22,9 @@ def path(member, how):
     return MemberPath(member=member, kind=PathKind.RELAYED, relay=how)
 
 
-def topology(members, paths, *, old=""):
-    """Both ends report `paths`, and a direct path to all others. `old` members run keel 0.2."""
-    current = [member for member in members if member not in old]
+def topology(members, paths, *, unable=""):
+    """Both ends report `paths`, and a direct path to all others. `unable` members cannot relay."""
+    current = [member for member in members if member not in unable]
     reports = {
         one: {
             other: path(other, paths.get(one + other) or paths.get(other + one) or DIRECT)
@@ -41,13 +41,13 @@ def behind_nat(members, how):
 
 
 @cases(
-    "members, voters, paths, old, failures, limited_by",
+    "members, voters, paths, unable, failures, limited_by",
     {
         "all direct": ("abc", "abc", {}, "", 1, None),
         "two never meet": ("abc", "abc", {"bc": NONE}, "", 0, "a"),
         "a voter relays": ("abc", "abc", {"bc": "a"}, "", 0, "a"),
         "a second relay can take over": ("abcr", "abc", {"bc": "a"}, "", 1, None),
-        "the second runs keel 0.2": ("abcr", "abc", {"bc": "a"}, "r", 0, "a"),
+        "the second cannot relay": ("abcr", "abc", {"bc": "a"}, "r", 0, "a"),
         "the second is relayed itself": ("abcr", "abc", {"bc": "a", "cr": "a"}, "", 0, "a"),
         "a possible relay is no path": ("abcr", "abc", {"bc": NONE}, "", 0, "a"),
         "the only relay is no voter": ("abcr", "abc", behind_nat("abc", "r"), "", 0, "r"),
@@ -55,13 +55,13 @@ def behind_nat(members, how):
         "five with two relays": ("abcde", "abcde", behind_nat("cde", "a"), "", 1, "ab"),
         "five with three relays": ("abcde", "abcde", {"de": "a"}, "", 2, None),
         "only a star": ("abcde", "abcde", behind_nat("bcde", NONE), "", 0, ""),
-        "two run keel 0.2": ("abc", "abc", {}, "bc", 1, None),
-        "one end runs keel 0.2": ("abc", "abc", {"bc": NONE}, "c", 0, "a"),
+        "two cannot relay": ("abc", "abc", {}, "bc", 1, None),
+        "one end cannot relay": ("abc", "abc", {"bc": NONE}, "c", 0, "a"),
         "two voters": ("abr", "ab", {"ab": "r"}, "", 0, None),
     },
 )
-def test_examples(members, voters, paths, old, failures, limited_by):
-    found = fault_tolerance(topology(members, paths, old=old), voters, len(voters) // 2 + 1)
+def test_examples(members, voters, paths, unable, failures, limited_by):
+    found = fault_tolerance(topology(members, paths, unable=unable), voters, len(voters) // 2 + 1)
     expected = None if limited_by is None else frozenset(limited_by)
     assert found == Tolerance(failures=failures, limited_by=expected)
 

@@ -103,7 +103,7 @@ def rotate_ca(
         plan = stop.plan
     rotation = _status(host, follow=follow and not dry_run)
     if step is None and rotation.phase is RotationPhase.IDLE:
-        plan = signer.preview(host, store.require(host), key_type)
+        plan = signer.preview(host, store.require(host))
     return _report(host, rotation, plan, dry_run=step is not None)
 
 

@@ -38,7 +38,7 @@ class Hello(Struct, frozen=True, kw_only=True):
 
     @property
     def confirms(self) -> bool:
-        """Whether the hello completes the sender's join. Up to keel 0.8, every hello does."""
+        """Whether the hello completes the sender's join."""
         return self.digest != NO_CONFIRMATION
 
 

@@ -90,8 +90,8 @@ def template_for(
     """Return the template for one kind of certificate.
 
     `name` is the number of an intermediate, or the name of a program. For SERVER it is the member's
-    name, or empty if several members have that name. `in_domain` adds NAME.keel, which keel 0.2
-    rejects.
+    name, or empty if several members have that name. `in_domain` adds NAME.keel, which a stored
+    certificate may lack (keel.old_formats).
     """
     addresses = [x509.IPAddress(address), x509.IPAddress(LOCALHOST)]
     match kind:

@@ -191,10 +191,10 @@ def _lock_out(
 
 
 def _tell(host: Host, node: Node, records: tuple[bytes, ...]) -> list[Member]:
-    """Return the members on which the removal now counts. An old keel may only store it."""
+    """Return the members on which the removal now counts."""
     others = store.others(node)
     reached, _ = broadcast.push_records(host, node, others, records)
-    return [one for one in others if one.display in reached and not one.is_too_old]
+    return [one for one in others if one.display in reached]
 
 
 def _enforce(

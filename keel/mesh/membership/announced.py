@@ -79,7 +79,7 @@ def _number(lowest: int, highest: int, text: str) -> int:
 QUOTA = Value("etcd.quota_mb", "quota=", partial(_number, 1, 1 << 40))
 """The quota with which etcd runs, which may differ from the spec (keel.mesh.node.space_sample)."""
 STATED_QUOTA = Value("etcd.quota_mb", "spec-quota=", partial(_number, MIN_QUOTA_MB, MAX_QUOTA_MB))
-"""The quota from `systemctl edit etcd` or the spec, or `none`. keel 0.8 and older lack the word."""
+"""The quota from `systemctl edit etcd` or the spec, or `none`."""
 ELECTION = Value(
     "etcd.election_ms", "election=", partial(_number, MIN_ELECTION_MS, DEFAULT_ELECTION_MS)
 )

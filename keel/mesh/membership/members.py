@@ -25,7 +25,6 @@ from keel import rule_names
 from keel.errors import Refused
 from keel.mesh.membership import announced
 from keel.mesh.membership.records import (
-    REQUIRED_FEATURE,
     Admission,
     Genesis,
     RecoveryKey,
@@ -103,17 +102,9 @@ class Member(Struct, frozen=True, kw_only=True):
     def ipv4_range(self) -> IPv4Network | None:
         return announced.IPV4_RANGE.value_in(words_of(self))
 
-    @property
-    def is_too_old(self) -> bool:
-        """Whether the member's keel is known to be older than `records.LOWEST_VERSION`.
-
-        A joining member has no self record yet, and is treated like any other member.
-        """
-        return self.self_record is not None and not self.speaks(REQUIRED_FEATURE)
-
     def speaks(self, kind: str) -> bool:
-        """Return whether the member's version of keel supports this kind of record or message."""
-        return self.self_record is not None and f"{kind}.v1" in self.self_record.versions
+        """Whether the member announces this new kind of message, or this word about its disk."""
+        return f"{kind}.v1" in words_of(self)
 
 
 class RosterWarning(Struct, frozen=True):
@@ -218,11 +209,7 @@ def quota_of(member: Member) -> int | None:
 
 
 def stated_quota_of(member: Member) -> int | None:
-    """Return the member's own quota. For an older keel, assume the running quota."""
-    words = words_of(member)
-    if announced.STATED_QUOTA.word_in(words) is None:
-        return quota_of(member)
-    return announced.STATED_QUOTA.value_in(words)
+    return announced.STATED_QUOTA.value_in(words_of(member))
 
 
 def election_of(member: Member) -> int | None:
@@ -242,16 +229,6 @@ def shared_election_ms(members: Iterable[Member]) -> int:
 
 def list_names(members: Iterable[Member]) -> str:
     return ", ".join(sorted(member.display for member in members))
-
-
-def refuse_too_old(members: Iterable[Member], rule: str, action: str) -> None:
-    """Refuse a change that a member with an older keel might ignore or misread."""
-    if names := list_names(member for member in members if member.is_too_old):
-        raise Refused(
-            rule,
-            f"cannot {action}: keel on {names} is too old",
-            f"upgrade keel on {names} and run `keel mesh sync` there. Then run this command again",
-        )
 
 
 def short_list(members: Iterable[Member]) -> str:

@@ -11,7 +11,6 @@ from ipaddress import IPv6Address
 
 from msgspec import Struct
 
-from keel.mesh.membership.features import FEATURES
 from keel.types import (
     Capability,
     Endpoint,
@@ -39,10 +38,8 @@ RECOVERY_KEY = "recovery-key"
 KEY_REMOVAL = "key-removal"
 SIGNER_COPY = "signer-copy"
 
-# These are kinds of messages, not of records. Members list all of them in `versions`, because
-# keel 0.9 sends some kinds only to members that list them.
+# These are kinds of messages, not of records.
 RESTART = "restart"  # asks a voter whether this node may restart its etcd
-HANDOVER = "handover"  # moves the signer's keys to another member
 CREDENTIALS = "credentials"  # requests or revokes the certificate of a program
 ROTATION = "rotation"  # asks for a member's progress in a rotation of the root
 ROTATION_PHASE = "rotation-phase"  # asks the signer where a rotation stands
@@ -56,7 +53,7 @@ ELECTION = "election"  # asks for the election timeout of a member's etcd
 RECOVERY_FILE = "recovery-file"  # asks for a piece of an encrypted recovery file
 RECOVERY_SEED = "recovery-seed"  # delivers the encrypted seed of a new recovery key
 REPLACEMENT = "replacement"  # asks for a member's consent to `keel mesh replace`
-REACH = "reach"  # asks for a member's paths; a member that lists this kind also relays
+REACH = "reach"  # asks for a member's paths
 CALL_BACK = "call-back"  # asks a member for packets that test the sender's firewall
 SOCKETS = "sockets"  # asks a member whether its kernel can close connections
 PORT_CERTIFICATE = "port-certificate"  # asks for the certificate of a member's client port
@@ -67,10 +64,10 @@ LOG_END = "log-end"  # asks how far a member's raft log goes, before the sender'
 COMMANDS = "commands"  # asks whether a member runs the --run command of a program
 TERMS = "terms"  # asks for the terms of the committed entries in a member's raft log
 
-LOWEST_VERSION = "0.7"
-"""An older member is reported as too old. Only the previous release is tested with this one."""
-REQUIRED_FEATURE = SOCKETS
-"""A self record has no release number, so this word identifies LOWEST_VERSION and later."""
+VERSIONS = tuple(
+    f"{word}.v1" for word in (SOCKETS, "formation", DATA_COPY, LOG_END, TERMS, COMMANDS)
+)
+"""The previous release looks for the first three words, and lacks the other kinds of message."""
 
 # keel.mesh.membership.announced has the words for a member's settings and disks.
 
@@ -408,34 +405,6 @@ exchanged again.
 UNKNOWN = RecordKind(body=None, max_bytes=16 * _KIB, per_signer=16, total=256)
 """The limits of all unknown kinds together."""
 MAX_RECORD_BYTES = max(kind.max_bytes for kind in KINDS.values())
-_MESSAGES = (
-    RESTART,
-    HANDOVER,
-    CREDENTIALS,
-    ROTATION,
-    ROTATION_PHASE,
-    REFUSED_CLIENTS,
-    TYPED,
-    ALERT_LOG,
-    HISTORY,
-    HEALTH,
-    PACKAGE,
-    ELECTION,
-    RECOVERY_FILE,
-    RECOVERY_SEED,
-    REPLACEMENT,
-    REACH,
-    CALL_BACK,
-    SOCKETS,
-    PORT_CERTIFICATE,
-    SETTINGS,
-    QUOTA,
-    DATA_COPY,
-    LOG_END,
-    TERMS,
-    COMMANDS,
-)
-VERSIONS = tuple(f"{kind}.v1" for kind in sorted((*KINDS, *_MESSAGES, *FEATURES)))
 
 
 def check_length(items: Sequence[object], limit: int, what: str) -> None:

@@ -7,8 +7,7 @@ Invariants:
 * (W1) A self record of this node is foreign if this boot did not sign it, its time is not before
   this boot's first record, and its counter is not below that of this boot's last record.
 * A machine answers a foreign record with two records that have the same counter. Every member that
-  has both shows the warning `clone`, even if it runs an earlier release
-  (keel.mesh.membership.members).
+  has both shows the warning `clone` (keel.mesh.membership.members).
 * The other machine finds those two records foreign, and answers in the same way. After
   QUIET_SECONDS without such an answer, a single record clears the warning.
 * (W2) The note is written before its records. So after a crash, a record of this machine never

@@ -16,8 +16,7 @@ Invariants:
   machine, that the system reserves, or that a resolver could read as an IPv4 address.
 * (H4) A name that two members have points to neither of them.
 * A member's IPv4 line follows its IPv6 line, because some resolvers read only the first line.
-* (H5) NAME.ipv4.keel has a line of its own. Release 0.5.0 treats a line with that name as the
-  operator's. If that line also had NAME.keel, release 0.5.0 would no longer write that name.
+* NAME.ipv4.keel has a line of its own.
 """
 
 import re
@@ -182,7 +181,6 @@ def _entry(name: NodeName, address: IPv4Address | IPv6Address, *, short: bool) -
 
 
 def _ipv4_only_entry(name: NodeName, address: IPv4Address) -> bytes:
-    # Release 0.5.0 needs this name on a line of its own (H5).
     return f"{address} {name}.{_IPV4_DOMAIN}".encode()
 
 

@@ -59,7 +59,7 @@ def topology(
     }
     own = current_paths(host, node, device)
     reports[node.key] = {key: path for key, path in own.items() if key not in down}
-    current = frozenset(m.key for m in node.view.members if m.self_record and not m.is_too_old)
+    current = frozenset(m.key for m in node.view.members if m.self_record)
     unable = {member.key for member, answer in answers.items() if not answer.can_relay}
     if host.files.exists(host.paths.cannot_relay):
         unable.add(node.key)

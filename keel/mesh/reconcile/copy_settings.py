@@ -57,7 +57,7 @@ def propose(host: Host, source: Member, *, exact: bool = False) -> Proposal:
     removed.refuse_removed(host, node)
     commit_confirm.refuse_pending(host)
     own = spec_file.read_strict(host)
-    _refuse_source(host, node, source)
+    _refuse_source(node, source)
     host.console.waiting(f"Fetching the settings of {source.display}")
     offer = rpc.call(host, node, source, SETTINGS, Ask(), Offer).body
     comparison = _compare(host, own, offer, source, exact=exact)
@@ -98,7 +98,7 @@ def _write(host: Host, proposal: Proposal) -> None:
         spec_file.write(host, _edited(host, changes))
 
 
-def _refuse_source(host: Host, node: Node, source: Member) -> None:
+def _refuse_source(node: Node, source: Member) -> None:
     name = source.display
     if source.key == node.key:
         raise Refused(
@@ -111,13 +111,6 @@ def _refuse_source(host: Host, node: Node, source: Member) -> None:
             "copy-blocked",
             f"cannot copy the settings of {name}, which is blocked on this node",
             f"name another member, or run `keel mesh unblock {name}` first",
-        )
-    if source.is_too_old:
-        raise Refused(
-            "copy-too-old",
-            f"cannot copy the settings of {name}: keel on {name} is too old",
-            f"upgrade keel on {name} and run `keel mesh sync` there. Then run"
-            f" `keel spec copy {name}` on this node. Or edit {host.paths.spec} yourself",
         )
 
 

@@ -1,7 +1,7 @@
 """Makes a member without etcd a client of the cluster.
 
 Such a member gets the same intermediate certificate as a voter. So renewal, revocation and a new
-root work in the same way, also with a signer of an earlier release.
+root work in the same way.
 
 Invariants:
 * The member requests its first certificate only when a command needs it. A member that never uses

@@ -16,7 +16,6 @@ Invariants:
 
 import hashlib
 import re
-from collections.abc import Iterable
 from pathlib import Path
 
 from msgspec import Struct
@@ -28,7 +27,6 @@ from keel.mesh.etcdstate.signer import revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.key_pairs import KEY_BYTES, SigningPair, WgPair, signing_pair, wg_pair
-from keel.mesh.membership.members import Member, refuse_too_old
 from keel.mesh.membership.records import KINDS, RECOVERY_KEY, RecoveryKey
 from keel.mesh.node import removed, store
 from keel.mesh.node.store import Node
@@ -101,7 +99,6 @@ def create(
         host.begin()
         return False
     previous = _authorize(host, node, replace=replace, old_key=old_key)
-    refuse_older_members(host, node, store.others(node))
     which = "the given key" if file is None else f"the key in {file}"
     instead = "" if current is None else ", instead of the current key"
     name_key = f"make {which} the recovery key of the mesh{instead}"
@@ -115,15 +112,6 @@ def create(
         recipient = _write_key(host, node, file)
     _publish(host, recipient, previous, replaces=current)
     return True
-
-
-def refuse_older_members(
-    host: Host, node: Node, members: Iterable[Member], action: str = "use a recovery key"
-) -> None:
-    """A member with an older keel might ignore the key. An offline member is not waited for."""
-    older = [member for member in members if member.is_too_old]
-    responding = broadcast.answered(broadcast.ping(host, node, older))
-    refuse_too_old(responding, "recovery-too-old", action)
 
 
 def _recipient_of_earlier_run(host: Host, node: Node, file: Path) -> str | None:

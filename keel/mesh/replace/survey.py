@@ -293,7 +293,6 @@ def _ask_members(host: Host, found: Survey) -> tuple[Member, ...]:
     """Check, here and on every survivor at the same time, that the dead members are offline."""
     node, asked = found.node, found.request(consent.Stage.CHECK)
     consent.check(host, node, node.key, asked)
-    recovery_key.refuse_older_members(host, node, store.others(node), "replace a member")
     for _ in attempts(host.clock, SYNC_SECONDS, pause=PAUSE_SECONDS):
         silence.forget(host)  # This request decides which members count as survivors.
         replies = rpc.call_all(

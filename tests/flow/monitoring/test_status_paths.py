@@ -15,7 +15,6 @@ from keel.ports import Completed
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.held import codes, status_json, warned
 from tests.flow.monitoring.agreement_kit import assert_one_story
 from tests.flow.steady import expect
@@ -149,12 +148,6 @@ def test_etcd_survives_the_loss_that_the_status_has_promised(world):
     assert down["remedy"].startswith("check that a is running and online")
 
 
-def test_a_member_that_is_too_old_does_not_count_as_a_relay(world):
-    add_public_member(world)
-    age(world, "d")
-    assert tolerances(world, "a") == [(0, ["a"])]
-
-
 def test_a_voter_without_a_report_is_apart_by_the_report_of_the_other_end(tmp_path):
     world = behind_nat(tmp_path, search=False)
     world.net.unanswered.add(("c", HEALTH))
@@ -165,7 +158,7 @@ def test_a_voter_without_a_report_is_apart_by_the_report_of_the_other_end(tmp_pa
 
 def test_voters_without_a_possible_relay_need_a_reachable_member(tmp_path):
     world = behind_nat(tmp_path, search=False)
-    age(world, "a")
+    world.host("a").paths.cannot_relay.touch()
     (apart,) = (one for one in warned(world) if one["code"] == "etcd-voters-apart")
     assert apart["remedy"].startswith("no member that can relay has a direct path to both")
 

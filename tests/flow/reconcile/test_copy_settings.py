@@ -7,10 +7,7 @@ import pytest
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.membership import announced
 from keel.mesh.membership.members import words_of
-from keel.mesh.membership.records import REQUIRED_FEATURE, SELF
-from keel.mesh.node import store
 from keel.ports.links import Link
-from keel.record_types import replace
 from tests.cli.typed import Typed
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -37,16 +34,6 @@ def refused(world, name, line, status=3):
     found, error = document(world, name, line)
     assert (found, machines(world)) == (status, before)
     return error
-
-
-def make_old(world, name):
-    """Let a member announce a release that is too old, until its next sync."""
-    node = world.loaded(name)
-    last = node.me.self_record
-    versions = tuple(word for word in last.versions if word != f"{REQUIRED_FEATURE}.v1")
-    record = node.seal(SELF, replace(last, versions=versions, counter=last.counter + 1))
-    for member in "abc":
-        store.merge_into(world.host(member), world.loaded(member), [record])
 
 
 def test_the_settings_are_copied_applied_and_announced_and_the_comments_stay(world):
@@ -195,8 +182,6 @@ def test_an_exact_copy_follows_the_removal_of_every_setting(world):
 def test_refusals_change_nothing(world):
     assert refused(world, "b", "spec copy b")["rule"] == "copy-from-self"
     assert refused(world, "b", "spec copy z")["rule"] == "member-unknown"
-    make_old(world, "c")
-    assert refused(world, "b", "spec copy c")["rule"] == "copy-too-old"
     world.host("a").paths.spec.write_text("etdc: {}\n")
     assert "spec.yaml is not valid" in refused(world, "b", "spec copy a", 4)["summary"]
     assert refused(world, "a", "spec copy b", 2)["code"] == "spec-invalid"
@@ -333,13 +318,3 @@ def test_there_is_no_question_without_settings_or_with_json(world, inviter, opti
         0,
         "",
     )
-
-
-def test_a_join_succeeds_although_the_inviter_is_too_old_for_a_copy(world):
-    line = invited(world)
-    make_old(world, "a")
-    world.node("a").units.on_start.clear()  # No sync announces the new release again.
-    assert with_pasted_token(world, "d", line, "y\n")[0] == 0
-    status, _, notes = typed(world, "d", f"{line} --copy-settings")
-    assert (status, "keel on a is too old" in str(notes)) == (4, True)
-    assert world.member("a", "d")

@@ -4,8 +4,6 @@ import shutil
 
 import pytest
 
-from keel.mesh.membership.members import stated_quota_of
-from keel.record_types import replace
 from keel.unit_names import ETCD_UNIT
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -194,18 +192,3 @@ def test_a_quota_from_systemctl_edit_is_inherited_until_it_is_deleted(world, edi
         edit_unit(world, name, None)
     world.timers(*"abc", rounds=2)
     assert quota_shown(world, "c") == (inherited, 256, "default")
-
-
-@pytest.mark.parametrize(
-    ("words", "stated"),
-    [
-        (("spec-quota=deleted", "quota=512"), None),
-        (("spec-quota=none", "quota=512"), None),
-        (("spec-quota=1024", "quota=512"), 1024),
-        (("quota=512",), 512),
-    ],
-)
-def test_the_words_of_earlier_releases_are_understood(world, words, stated):
-    member = world.member("a", "b")
-    older = replace(member, self_record=replace(member.self_record, versions=words))
-    assert stated_quota_of(older) == stated

@@ -11,7 +11,7 @@ from keel.mesh.recovery import key as recovery_key, rollout, seed_offer
 from tests.cases import cases
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.rotation.rotation_kit import age, trusted
+from tests.flow.etcd.rotation.rotation_kit import trusted
 from tests.flow.etcd.signer.missed_kit import assert_caught_up, follows, rounds, until_phase
 from tests.flow.growing import three_voters
 from tests.flow.held import codes
@@ -151,14 +151,6 @@ def test_replace_creates_a_new_root_if_no_member_has_the_newest_key(tmp_path, de
     assert_caught_up(world, hosts, "b")
     assert_whole(world, hosts, "abc")
     run(world, "x", f"mesh recovery-key --check {key(world)}")
-
-
-def test_no_new_root_is_made_while_a_survivor_is_too_old_to_accept_it(tmp_path):
-    world = root_not_copied(tmp_path)
-    adopt_and_die(world, "b")
-    age(world, "c", told="b")
-    status, error = document(world, "b", f"mesh replace a --key {key(world)} --yes")
-    assert (status, error["rule"]) == (3, "recovery-too-old")
 
 
 def test_a_survivor_that_is_behind_names_the_member_that_can_take_over(tmp_path):

@@ -10,8 +10,6 @@ from keel.mesh.etcd.backup import encryption
 from keel.mesh.membership.records import (
     KINDS,
     RECOVERY_KEY,
-    REQUIRED_FEATURE,
-    VERSIONS,
     RecoveryKey,
 )
 from keel.mesh.recovery import key as recovery_key
@@ -21,7 +19,6 @@ from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
-from tests.flow.held import says
 from tests.flow.recovery.key_kit import (
     assert_current,
     disk,
@@ -34,7 +31,7 @@ from tests.flow.recovery.key_kit import (
     stored,
     type_first,
 )
-from tests.flow.threats.threats_kit import keep, run, three_without_etcd
+from tests.flow.threats.threats_kit import run, three_without_etcd
 
 pytestmark = pytest.mark.lives
 
@@ -318,17 +315,6 @@ def test_only_the_senior_member_creates_the_first_key(plain):
     assert refused(plain, "x", line, "recovery-key-not-senior") == "run this command on b"
     run(plain, "b", line)
     assert works(plain, "x", file)
-
-
-def test_an_older_member_must_be_upgraded_first(plain):
-    versions = tuple(version for version in VERSIONS if not version.startswith(REQUIRED_FEATURE))
-    for name in "ac":
-        keep(plain, name, [says(plain, "c", versions=versions)])
-    line = f"{COMMAND} {key_file(plain)}"
-    hint = refused(plain, "a", line, "recovery-too-old")
-    assert hint.startswith("upgrade keel on c")
-    type_first(plain, "c", hint, "mesh sync")
-    run(plain, "a", line)
 
 
 def test_a_missing_directory_is_refused(plain):

@@ -5,7 +5,7 @@ import pytest
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
-from keel.mesh.membership.records import REQUIRED_FEATURE, SIGNER_COPY, VERSIONS
+from keel.mesh.membership.records import SIGNER_COPY
 from keel.mesh.recovery import signer_copy
 from keel.record_types import replace
 from tests.cases import cases
@@ -14,7 +14,7 @@ from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import until
 from tests.flow.growing import days, three_in_a_cluster
-from tests.flow.held import codes, says, status_json, warned
+from tests.flow.held import codes, status_json, warned
 from tests.flow.monitoring.warning_causes_kit import hint_of
 from tests.flow.recovery.key_kit import (
     key_file,
@@ -108,14 +108,6 @@ def test_a_copy_of_another_root_is_reported(world):
     other = replace(copy, counter=copy.counter + 1, root="ab" * 32)
     keep(world, "c", [world.loaded("a").seal(SIGNER_COPY, other)])
     assert "older than the root certificate" in recovery(world, "c")["why"]
-
-
-def test_a_member_with_an_older_keel_is_reported(world):
-    versions = tuple(version for version in VERSIONS if not version.startswith(REQUIRED_FEATURE))
-    keep(world, "a", [says(world, "c", versions=versions)])
-    assert recovery(world, "a")["remedy"] == "upgrade keel on c"
-    world.net.clock.leap(3600)
-    assert "recovery-outdated" not in codes(world, "a")
 
 
 def test_an_export_that_a_new_root_made_useless_is_reported_at_once(exported):

@@ -9,8 +9,6 @@ from keel.mesh.reconcile import sync
 from tests.fakes import age as fake_age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.rotation.rotation_kit import age
-from tests.flow.growing import three_voters
 from tests.flow.replace.replace_kit import (
     command,
     die,
@@ -113,29 +111,6 @@ def test_there_must_be_room_for_the_invites(tmp_path):
     world.settle()
     die(world, "c")
     assert refused(world, "b", "mesh replace c")["rule"] == "invite-too-many"
-
-
-def test_the_recovery_key_needs_the_lowest_version_on_every_survivor(world):
-    for told in "bc":
-        age(world, "c", told=told)
-    error = refused(world, "b", f"mesh replace a --key {key(world)}")
-    assert error["rule"] == "recovery-too-old"
-    assert error["remedy"].startswith("upgrade keel on c ")
-
-
-def test_without_a_recovery_key_a_survivor_must_not_be_too_old_either(tmp_path):
-    world = three_voters(tmp_path)
-    die(world, "c")
-    for told in "ab":
-        age(world, "b", told=told)
-    assert refused(world, "a", "mesh replace c")["rule"] == "recovery-too-old"
-
-
-def test_a_dead_member_that_is_too_old_can_be_replaced(tmp_path):
-    world = three_voters(tmp_path)
-    age(world, "c", told="a")
-    die(world, "c")
-    assert list(tokens(replace(world, "a", "c", ""))) == ["c"]
 
 
 def test_a_survivor_that_has_just_booted_is_waited_for(world):

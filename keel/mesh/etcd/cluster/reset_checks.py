@@ -27,7 +27,7 @@ from keel.mesh.etcdstate.signer import (
 )
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
-from keel.mesh.membership.members import Member, list_names, refuse_too_old
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.node.catch_up import is_catching_up
 from keel.mesh.node.store import Node
 from keel.remedy import Case, Place, Remedy, run, when
@@ -102,7 +102,6 @@ def refuse_answers(
     logs: Collection[Member],
     again: Again,
 ) -> None:
-    refuse_too_old((m for m in listed if m in answers), "reset-too-old", "reset the cluster")
     if alive := list_names(m for m in gone if m in (me, *answers)):
         raise Refused(
             "reset-not-dead",

@@ -190,9 +190,8 @@ def until_sent(host: Host, node: Node, what: str) -> Waiting | None:
 
 def ask(host: Host, node: Node, members: Iterable[Member]) -> dict[Member, DataCopy]:
     """Return the copies that these members are receiving."""
-    asked = [member for member in members if member.speaks(DATA_COPY)]
     answers = rpc.poll(
-        host, node, asked, Ask(), DATA_COPY, CopyAnswer, timeout_seconds=PROBE_SECONDS
+        host, node, members, Ask(), DATA_COPY, CopyAnswer, timeout_seconds=PROBE_SECONDS
     )
     return {member: answer.copy for member, answer in answers.items() if answer.copy}
 

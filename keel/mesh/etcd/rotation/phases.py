@@ -82,12 +82,12 @@ class RotationSummary(Struct, frozen=True, kw_only=True):
     phase: RotationPhase
     since: datetime  # the time of the signing record
     waits_for: tuple[str, ...] = ()
-    """Members, and then perhaps OPERATOR and the exporters. Older members reject a new field."""
+    """Members, and then perhaps OPERATOR and the exporters. A message never gains a field."""
 
     @property
     def members(self) -> tuple[str, ...]:
-        """The value for programs, which names the exporters too. keel 0.7 and 0.8 send none."""
-        return tuple(sorted(set(self.waits_for) - {OPERATOR})) or self.waits_for
+        """The value for programs, which names the exporters too."""
+        return tuple(sorted(set(self.waits_for) - {OPERATOR}))
 
     @property
     def text(self) -> str:

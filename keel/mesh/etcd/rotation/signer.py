@@ -43,7 +43,7 @@ from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.signer import roots
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
-from keel.mesh.membership.members import Member, list_names, refuse_too_old
+from keel.mesh.membership.members import Member, list_names
 from keel.mesh.membership.records import ROTATION, Direction, SigningRecord
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
@@ -117,7 +117,7 @@ def start(
 ) -> None:
     """Create a new root, and have every member trust it beside the old root."""
     record = files.load_signing_record(host)
-    plan = preview(host, node, algorithm)
+    plan = preview(host, node)
     if len(_etcd_members(host, node)) == 2 and not two_voters:
         raise Refused(
             "rotation-two-voters",
@@ -134,7 +134,7 @@ def start(
         decide(host, node, signs=generation_of(old), roots=(new.certificate, old))
 
 
-def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
+def preview(host: Host, node: Node) -> Plan:
     """Return the plan of a rotation. Refuse if something would stop the rotation halfway."""
     require_ready(State(host, node))
     phase = fetch_status(host, node).phase
@@ -152,10 +152,6 @@ def preview(host: Host, node: Node, algorithm: Algorithm | None = None) -> Plan:
         )
     commit_confirm.refuse_pending(host, "rotation-window")
     listed = _etcd_members(host, node)
-    # Version 0.1 treats a record with an RSA signature as damaged, even on a node without etcd.
-    affected = node.view.members if algorithm is Algorithm.RSA4096 else listed
-    others = [peer for peer in affected if peer.key != node.key]
-    refuse_too_old(others, "rotation-older-keel", "start a rotation")
     _refuse_unhealthy(host, node, listed)
     names = list_names(listed)
     root = f"g{_next_root_number(host, node)}"

@@ -196,19 +196,9 @@ def _recover_credentials(host: Host, node: Node, keys: Collection[SigningKey]) -
     return programs.keys() & ports.keys()
 
 
-def _still_claiming(host: Host, node: Node) -> list[Member]:
-    """A member before 0.9.1 reports its certificate of a replaced root until it has a new one."""
-    doubted = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
-    if not doubted:
-        return []
-    answers = rpc.bodies(ask(host, node, doubted))
-    claiming = stale_signer.claimants(State(host, node), answers)
-    return [member for member in doubted if member in claiming or member not in answers]
-
-
 def _report_unproven(host: Host, node: Node) -> None:
     """Report unproven claims as a failure, although they do not suspend signing."""
-    claimants = _still_claiming(host, node)
+    claimants = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
     if names := list_names(claimants):
         has_key = node.view.recovery_key is not None
         options = ("--stolen", *commands.KEY_OPTION) if has_key else ()

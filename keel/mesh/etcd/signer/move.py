@@ -36,7 +36,7 @@ from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, records, roster
 from keel.mesh.membership.key_pairs import seal, unseal
-from keel.mesh.membership.members import Member, refuse_too_old
+from keel.mesh.membership.members import Member
 from keel.mesh.node import store, units
 from keel.mesh.node.store import Node
 from keel.outcome import Waiting
@@ -168,7 +168,6 @@ def _check_move(host: Host, node: Node, to: Member) -> None:
             f"{to.display} cannot become the signer, because that member cannot run etcd",
             "name a member that `keel mesh etcd status` lists",
         )
-    refuse_too_old([to], "signer-unfit", "move the signer")
 
 
 def _activate(host: Host, node: Node, to: Member, record: bytes) -> None:

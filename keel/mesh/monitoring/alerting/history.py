@@ -9,7 +9,6 @@ from keel.mesh.channel import rpc
 from keel.mesh.channel.handler_types import Request
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.etcdstate import files
-from keel.mesh.membership.features import FORMATION
 from keel.mesh.membership.members import call_old, join_names
 from keel.mesh.membership.records import HISTORY
 from keel.mesh.monitoring.alerting import alert_state
@@ -22,10 +21,7 @@ from keel.record_types import replace
 
 
 def answer(request: Request) -> History:
-    """An older member would show the formation as an alert."""
-    own = _own(request.host)
-    is_understood = request.member.speaks(FORMATION)
-    return _with_formation(request.host, request.node, own) if is_understood else own
+    return _with_formation(request.host, request.node, _own(request.host))
 
 
 def _with_formation(host: Host, node: Node, seen: History) -> History:

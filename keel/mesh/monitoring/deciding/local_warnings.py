@@ -38,9 +38,6 @@ def warnings(spec: Spec, mesh: MeshReport) -> Iterator[Problem]:
     yield from _files(local, mesh.node.name)
     if spec.unread:
         yield warn(Code.SPEC_INVALID, detail=spec.unread)
-    for member in mesh.others:
-        if member.is_too_old:
-            yield warn(Code.MEMBER_TOO_OLD, subject=member.display)
     yield from _unfinished_commands(mesh)
     yield from ipv4_warnings.warnings(spec, mesh)
     if local.heartbeat_error:

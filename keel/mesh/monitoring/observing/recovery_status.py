@@ -15,7 +15,6 @@ from keel.mesh.etcdstate import exposed_root, lost_records
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import record_builder
-from keel.mesh.membership.members import join_names
 from keel.mesh.membership.records import (
     Direction,
     SelfRecord,
@@ -47,7 +46,7 @@ def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
         return RecoverySummary(recoverable=False, why=missing, remedy=create_key_remedy(node)), None
     copy = signer_copy.newest(state)
     problem = _problem(state)
-    why, remedy = problem or _too_old(node) or (None, None)
+    why, remedy = problem or (None, None)
     summary = RecoverySummary(
         recoverable=why is None,
         recipient=key.recipient,
@@ -80,13 +79,6 @@ def _is_root_uncopied(state: State) -> bool:
     record = state.signing_record
     at_once = record is not None and record.direction is Direction.NOW
     return at_once and root_copy.uncopied(state) is not None
-
-
-def _too_old(node: Node) -> tuple[str, str] | None:
-    """Like `_problem`, for the cause that has a warning of its own: `member-too-old`."""
-    if names := join_names(member.display for member in node.view.members if member.is_too_old):
-        return f"the version of keel on {names} is too old", f"upgrade keel on {names}"
-    return None
 
 
 def _problem(state: State) -> tuple[str, str] | None:

@@ -32,7 +32,6 @@ class Code(StrEnum):
     MEMBER_BLOCKED = "member-blocked"
     MEMBER_DOWN = "member-down"
     MEMBER_SUSPECT = "member-suspect"
-    MEMBER_TOO_OLD = "member-too-old"
     MODE_KEPT = "mode-kept"
     NAME_TWICE = "name-twice"
     NODE_REMOVED = "node-removed"

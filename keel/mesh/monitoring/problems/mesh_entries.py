@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 
-from keel.mesh.membership.records import LOWEST_VERSION
 from keel.mesh.monitoring.problems.codes import BLOCKED_TRAFFIC, Code
 from keel.mesh.monitoring.problems.links import Links, When, always
 from keel.mesh.monitoring.problems.problem import AT_ONCE, Entry, Scope, Topic, critical, warning
@@ -69,10 +68,6 @@ ENTRIES: Mapping[Code, Entry] = {
         explained_by=_WHY_SILENT,
         implied_by={Code.UDP_SILENT: When.ALWAYS},
         scope=Scope.OUTAGE,
-    ),
-    Code.MEMBER_TOO_OLD: warning(
-        f"keel on {{subject}} is older than {LOWEST_VERSION}, and may not work with this release",
-        "upgrade keel on {subject}, then run `keel mesh sync` there",
     ),
     Code.PATH_MTU: critical(
         "{detail} drops full-size packets. Small messages arrive, but joins, membership updates and"

@@ -34,7 +34,6 @@ from tests.fakes.raftlog import ENTRY, file_of, message
 from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.member_replacement_kit import refused
 from tests.flow.etcd.cluster.reset_kit import RESET_DONE, reset
-from tests.flow.etcd.rotation.rotation_kit import age
 from tests.flow.faults.stories_reset import die, led, two_left
 from tests.flow.growing import three_voters
 from tests.raises import raises
@@ -200,14 +199,6 @@ def test_a_reset_is_refused_while_the_log_of_a_survivor_cannot_be_read(tmp_path)
     assert refused(lambda: reset(world, "a", "c", "d", at="b")) == "reset-not-dead"
     node.files.remove(node.paths.etcd_data)
     assert reset(world, "c", "d", at="b") == RESET_DONE
-
-
-def test_a_member_whose_keel_is_too_old_is_named(tmp_path):
-    world = two_left(tmp_path)
-    age(world, "a", told="b")
-    with pytest.raises(Refused, match="keel on a is too old") as caught:
-        reset(world, "c", "d", at="b")
-    assert caught.value.rule == "reset-too-old"
 
 
 def waits_for_a_member(world, name):

@@ -9,7 +9,6 @@ from keel.mesh.etcd.ids import id_text
 from keel.mesh.etcd.local import data_copy
 from keel.mesh.etcd.local.copy_progress import DataCopy, seconds_left
 from keel.mesh.etcdstate import Lived, Stage, files
-from keel.mesh.membership.records import DATA_COPY, VERSIONS
 from keel.mesh.monitoring.alerting.alert_watch import load_alerts
 from keel.ports.etcd import Transfers
 from keel.record_types import replace
@@ -71,14 +70,6 @@ def test_every_member_shows_the_copy(copying, at):
     assert (row["total_bytes"] >> 20, row["seconds_left"]) == (4, 302)
     for command in ("mesh status", "mesh etcd status"):
         assert f"etcd on c is {PROGRESS}" in typed(copying, at, command)[1]
-
-
-def test_a_member_of_the_previous_release_is_not_asked(copying):
-    host, node, member = copying.host("a"), copying.loaded("a"), copying.member("a", "c")
-    words = tuple(word for word in VERSIONS if word != f"{DATA_COPY}.v1")
-    older = replace(member, self_record=replace(member.self_record, versions=words))
-    assert data_copy.ask(host, node, [member])
-    assert not data_copy.ask(host, node, [older])
 
 
 def test_a_copy_that_cannot_fit_says_so(copying):

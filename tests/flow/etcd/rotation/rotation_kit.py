@@ -10,10 +10,6 @@ from keel.mesh.etcd.rotation import signer
 from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
-from keel.mesh.membership import dsse
-from keel.mesh.membership.records import REQUIRED_FEATURE, SELF, VERSIONS, SelfRecord
-from keel.mesh.node import self_record, store
-from keel.record_types import replace
 
 
 def phase(world):
@@ -83,17 +79,6 @@ def refused(act, world):
         act(world)
     assert files.load_signing_record(world.host("a")) == before
     return caught.value.rule
-
-
-def age(world, name="b", *, told="a"):
-    """Make `name` look like a release that is too old to the member `told`."""
-    host, node, older = world.host(told), world.loaded(told), world.loaded(name)
-    raw = self_record.newest_of(node, older.key) or b""
-    record = dsse.open_as(SelfRecord, dsse.decode(raw, max_bytes=len(raw)), SELF, older.key)
-    versions = tuple(one for one in VERSIONS if not one.startswith(REQUIRED_FEATURE))
-    newer = replace(record, versions=versions, counter=record.counter + 1)
-    with store.locked(host):
-        store.merge_into(host, node, (dsse.encode(dsse.seal(SELF, newer, older.identity.signing)),))
 
 
 def fingerprint(world, directory):

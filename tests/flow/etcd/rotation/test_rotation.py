@@ -25,7 +25,6 @@ from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import (
     accepted,
     acknowledge,
-    age,
     drop_old,
     fingerprint,
     issuer,
@@ -203,7 +202,6 @@ def alarm(world):
         (silence, "rotation-unhealthy"),
         (leaderless, "rotation-unhealthy"),
         (alarm, "rotation-unhealthy"),
-        (age, "rotation-older-keel"),
     ],
 )
 def test_a_rotation_does_not_start_if_it_could_not_finish(world, happens, rule):

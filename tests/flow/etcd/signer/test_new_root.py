@@ -3,10 +3,6 @@
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.etcdpki import certs
-from keel.mesh.etcdstate import files
-from keel.record_types import replace
-from tests.flow.answers import lies
 from tests.flow.commands import document, typed
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted
 from tests.flow.etcd.signer.move_and_replace_kit import (
@@ -153,17 +149,3 @@ def test_a_new_root_ends_the_unfinished_replacement_of_the_dead_signer(tmp_path,
     (root,) = trusted(world, "b")
     assert {(issuer(world, name), loaded(world, name)) for name in survivors} == {(root, 1)}
     assert the_cluster(world).leader
-
-
-@pytest.mark.lives
-def test_an_older_member_is_not_suspected_for_its_unfinished_replacement(tmp_path):
-    def with_any_serial(reply):
-        _, granted = files.load_intermediate(world.host("c"))
-        return replace(reply, intermediate=certs.serial_of(granted.certificate))
-
-    world = three_voters(tmp_path)
-    lies(world, "c", probe=with_any_serial)
-    dies_while_it_replaces_the_root(world, "bc")
-    assert typed(world, "b", REPLACE)[0] == 0
-    rounds(world, "cb", 4)
-    signs_for_all(world, "b", "bc")
