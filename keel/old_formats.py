@@ -5,15 +5,11 @@ record's `extra` (keel.codec). tests/state has the samples.
 
 | written by | what differs                             | how it is read                           |
 |------------|------------------------------------------|------------------------------------------|
-| 0.1        | a network change has a stage             | `stage_of_change`                        |
-| 0.1        | an invite counts bad MACs                | `is_locked_invite`                       |
-| 0.1        | channels.json has secret URLs            | deleted: `obsolete_files`                |
 | 0.1        | etcd.env has the quota                   | accepted: `etcd_overrides.FREE`          |
 | 0.1        | the ledger may end in half a line        | that line is dropped: `whole_lines`      |
 | 0.1        | a queue has `revoke` and `confirmation`  | accepted: `pending.Wanted`               |
 | 0.1        | a learner has `heard` and `replaces`     | kept in `extra`, and not used            |
 | 0.1        | a stored CRL may not be in the roster    | the signer issues the next CRL           |
-| 0.1        | both ports of etcd serve the same leaf   | accepted: `serves_one_leaf`              |
 | up to 0.2  | a copy is named NODE-WEEKDAY             | never deleted: `is_weekday_copy`         |
 | up to 0.2  | a certificate lacks the name NAME.keel   | accepted, and replaced: `in_domain`      |
 | up to 0.2  | `Copied` has no `recipient`              | the copy is made again, with a new name  |
@@ -29,30 +25,11 @@ record's `extra` (keel.codec). tests/state has the samples.
 """
 
 import re
-from collections.abc import Mapping
-from pathlib import Path
-
-from keel.paths import Paths
 
 UNPROTECTED_RESTORE = (
     "An older keel began the interrupted restore, and may have reverted protected keys."
 )
 _WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
-_MOST_BAD_MACS = 10
-
-
-def stage_of_change(extra: Mapping[str, object]) -> str:
-    """Return `armed`, unless keel 0.1 was interrupted at `confirmed` or `undoing`."""
-    return str(extra.get("stage") or "armed")
-
-
-def is_locked_invite(extra: Mapping[str, object]) -> bool:
-    """Whether keel 0.1 locked the invite after ten requests with a bad MAC."""
-    return extra.get("bad_macs") == _MOST_BAD_MACS
-
-
-def obsolete_files(paths: Paths) -> tuple[Path, ...]:
-    return (paths.mesh / "channels.json",)
 
 
 def is_weekday_copy(name: str, node: str, suffix: str) -> bool:
@@ -63,8 +40,3 @@ def is_weekday_copy(name: str, node: str, suffix: str) -> bool:
 def whole_lines(ledger: bytes) -> bytes:
     """Drop an incomplete last line. keel 0.1 appended in place, so a crash could leave one."""
     return ledger[: ledger.rfind(b"\n") + 1]
-
-
-def serves_one_leaf(of_client_port: bytes, of_peer_port: bytes) -> bool:
-    """An etcd that keel 0.1 started serves the member's leaf on both ports until it restarts."""
-    return of_client_port == of_peer_port

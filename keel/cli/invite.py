@@ -210,7 +210,7 @@ def _row(state: invite_state.InviteState, now: datetime) -> dict[str, str]:
     phase = invite_state.InvitePhase.EXPIRED if expired else state.phase
     return {
         "invite": state.invite,
-        "state": "frozen" if state.frozen and phase in invite_state.OPEN else phase.value,
+        "state": phase.value,
         "node": state.claim.name if state.claim else "",
         "expires": codec.format_time(state.expires),
     }

@@ -314,21 +314,15 @@ def _steps(state: State, spec: Spec, result: Replaced, joined: Collection[str]) 
         token = "the token" if len(awaited) == 1 else "each machine's token"
         names = join_names(awaited)
         yield f"run `keel mesh join` on the new {names} before {expires}, with {token}"
-    moves = []
-    for one in result.next_commands:
-        step = f"run `{one.command}` on {one.on} ({one.why})"
-        if one.command.startswith(next_commands.MOVE_SIGNER):
-            moves.append(step)
-        elif one.on:
-            yield step
     if (new := join_names({*awaited, *joined})) and sharing.offer_of(spec).values:
         yield f"run `keel spec copy {state.node.name}` on the new {new}"
     yield from _erase_disks(state, result.found)
-    yield from moves
+    for one in result.next_commands:
+        if one.on:
+            yield f"run `{one.command}` on {one.on} ({one.why})"
 
 
 def _erase_disks(state: State, found: Survey) -> Iterator[str]:
-    """These steps are not in `next`, because a script for keel 0.4 runs every command there."""
     signer = signer_member(state)
     holders = {one.name for one in found.targets if exposed_root.holders(state, (one.key,))}
     for name in sorted({target.name for target in found.targets}):

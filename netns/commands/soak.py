@@ -91,12 +91,12 @@ def is_quiet(lab: Lab, name: Name) -> bool:
 
 
 def replace_lost_data(lab: Lab, report: Report, name: Name) -> None:
-    """Delete a member's data in a running cluster, and run `recover --replace`."""
+    """Delete a member's data in a running cluster, and run `recover`."""
     before = etcdcluster.cluster(lab, A)
     lose = "systemctl stop etcd.service; rm -rf /var/lib/keel-etcd/data"
     lab.exec(name, etcdcluster.without_passes("sh", "-euc", lose))
     begun = time.monotonic()
-    argv = ["keel", "mesh", "etcd", "recover", "--replace"]
+    argv = ["keel", "mesh", "etcd", "recover"]
     lab.exec(name, [*argv, "--dry-run"])
     report.expect(etcdcluster.cluster(lab, A) == before, "the dry run changes nothing")
     lab.exec(name, argv)

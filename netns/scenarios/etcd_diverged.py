@@ -27,7 +27,7 @@ A, B, C = EVERYONE = names(3)
 RIGHT, WRONG = "the-right-value", "a-wrong-value.."
 MEMBER = "/var/lib/keel-etcd/data/member"
 TEND = ("systemctl", "start", "keel-mesh-etcd.service")
-RECOVER = ("keel", "mesh", "etcd", "recover", "--replace")
+RECOVER = ("keel", "mesh", "etcd", "recover")
 
 
 def run(lab: Lab, report: Report) -> None:

@@ -120,7 +120,7 @@ def shrink(lab: Lab, report: Report, name: Name) -> str:
 def restore_disk(lab: Lab, report: Report, name: Name, snapshot: str, stolen: str) -> None:
     """Restore a member's disk from before d joined.
 
-    The member's etcd does not start, the revocations still hold, and `recover --replace` makes the
+    The member's etcd does not start, the revocations still hold, and `recover` makes the
     node a member again.
     """
     left = (A, B, C)
@@ -160,11 +160,11 @@ def restore_disk(lab: Lab, report: Report, name: Name, snapshot: str, stolen: st
     )
 
 
-RECOVER = ["keel", "mesh", "etcd", "recover", "--replace", "--json"]
+RECOVER = ["keel", "mesh", "etcd", "recover", "--json"]
 
 
 def recovered(lab: Lab, report: Report, name: Name) -> bool:
-    """Run `recover --replace`, and return whether it succeeded.
+    """Run `recover`, and return whether it succeeded.
 
     On a busy machine the other members may briefly seem offline. Only that refusal is retried.
     """

@@ -49,7 +49,7 @@ def replacement(lab: Lab, report: Report) -> None:
     before = etcdcluster.cluster(lab, A)
     etcdcluster.restart_around(lab, D, "rm -r /var/lib/keel-etcd/data")
     install_older(lab, D)
-    recover = ["keel", "mesh", "etcd", "recover", "--replace"]
+    recover = ["keel", "mesh", "etcd", "recover"]
     done = lab.exec(D, recover, check=False)
     report.expect(done.returncode == 3 and "has etcd 3.4" in done.stderr, done.stderr)
     report.expect(etcdcluster.cluster(lab, A) == before, "the refusal changed no member of etcd")

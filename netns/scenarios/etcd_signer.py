@@ -52,7 +52,7 @@ def run(lab: Lab, report: Report) -> None:
     comes_back(lab, report)
     lost = "systemctl stop etcd.service; rm -r /var/lib/keel-etcd/data/member"
     lab.exec(C, etcdcluster.without_passes("sh", "-euc", lost))
-    lab.exec(C, ["keel", "mesh", "etcd", "recover", "--replace"])
+    lab.exec(C, ["keel", "mesh", "etcd", "recover"])
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.note("the new signer has replaced c in the cluster")
     output = lab.exec(B, [*SIGNER, "move", A]).stdout

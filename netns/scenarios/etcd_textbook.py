@@ -76,7 +76,7 @@ def original_is_moved_back(lab: Lab, report: Report) -> None:
 def member_is_replaced(lab: Lab, report: Report) -> None:
     etcdcluster.restart_around(lab, B, RESTORE % SAME_IDS)
     expect_refusal(lab, report, B, "was restored from a snapshot without keel")
-    lab.exec(B, ["keel", "mesh", "etcd", "recover", "--replace"], check=False)
+    lab.exec(B, ["keel", "mesh", "etcd", "recover"], check=False)
     etcdcluster.wait_for_voters(lab, EVERYONE)
     report.expect(etcdcluster.get(lab, B, "key") == "later", "b has the other members' data")
     lab.exec(B, ["keel", "mesh", "etcd", "restore", SNAPSHOT])

@@ -171,7 +171,7 @@ def move_signer(life: Life) -> None:
 def lose_data(life: Life) -> None:
     name = life.machines[life.chance.choice(life.mortals)]
     life.lab.exec(name, etcdcluster.without_passes("sh", "-euc", LOSE_DATA))
-    life.lab.exec(name, ["keel", "mesh", "etcd", "recover", "--replace"])
+    life.lab.exec(name, ["keel", "mesh", "etcd", "recover"])
     life.report.note(f"{name} has lost etcd's data, and has asked for a new place in the cluster")
 
 

@@ -6,7 +6,6 @@ from tests.house.docs_kit import REPOSITORY, modules
 
 OLD_RELEASE = re.compile(r"\b(keel|release|version|before) 0\.\d", re.IGNORECASE)
 NOT_ABOUT_OLD_STATE = {
-    "keel/cli/replace.py": "scripts that were written for an old release",
     "keel/old_formats.py": "the table itself",
 }
 

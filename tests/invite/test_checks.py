@@ -96,14 +96,6 @@ def test_any_other_request_for_an_expired_invite_is_refused_as_expired(raw):
     assert _denied(raw, now=LATE).rule == "join-expired"
 
 
-def test_an_invite_that_release_0_1_froze_stays_frozen():
-    assert _validate(sealed(), record_types.replace(UNUSED, extra={"bad_macs": 9}))
-    assert (
-        _denied(sealed(), record_types.replace(UNUSED, extra={"bad_macs": 10})).rule
-        == "join-frozen"
-    )
-
-
 def test_a_member_may_rejoin_with_its_own_key_name_and_wireguard_key():
     assert _validate(
         sealed(),

@@ -64,7 +64,7 @@ ON_ANY_MEMBER = (
     (0.5, "mesh etcd leader {OTHER}"),
     (0.3, "mesh etcd defrag"),
     (0.5, "mesh etcd renew"),
-    (1, "mesh etcd recover --replace"),
+    (1, "mesh etcd recover"),
     (0.5, "mesh etcd signer replace --from {export} --passphrase-file {passphrase}"),
     (0.3, "mesh etcd signer replace"),
 )

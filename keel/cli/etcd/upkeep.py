@@ -237,11 +237,8 @@ def defrag(host: Host) -> Report:
     )
 
 
-@changes(
-    "keel mesh etcd recover --dry-run",
-    flag("--replace", "has no effect; accepted for compatibility"),
-)
-def recover(host: Host, *, as_json: bool = False, **_: bool) -> Report:
+@changes("keel mesh etcd recover --dry-run")
+def recover(host: Host, *, as_json: bool = False) -> Report:
     """Add this member to etcd again after its etcd data was lost or corrupted.
 
     The command is also needed after this machine's disk was restored from a backup. It is not

@@ -116,9 +116,6 @@ def _why_closed(invite: InviteState, key: SigningKey, now: datetime) -> Refused 
     if invite.phase is InvitePhase.EXPIRED or now >= invite.expires:
         expires = codec.format_time(invite.expires)
         return Refused("join-expired", f"the invite expired at {expires}", NEW_INVITE)
-    if invite.frozen:
-        text = "the invite was locked after ten invalid requests"
-        return Refused("join-frozen", text, NEW_INVITE)
     if claim and claim.ed25519 != key:
         return Refused(
             "join-claimed",

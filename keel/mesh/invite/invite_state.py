@@ -18,7 +18,6 @@ from ipaddress import IPv6Address, IPv6Network
 
 from msgspec import field
 
-from keel import old_formats
 from keel.errors import Refused
 from keel.mesh.invite.messages import EtcdPart
 from keel.mesh.invite.token import InviteKeys, derive
@@ -94,10 +93,6 @@ class InviteState(StateRecord, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"InviteState({self.invite}, {self.phase})"  # without the secret
-
-    @property
-    def frozen(self) -> bool:
-        return old_formats.is_locked_invite(self.extra)
 
     def keys(self, mesh: MeshId, prefix: IPv6Network) -> InviteKeys:
         return derive(Secret(self.secret), mesh=mesh, invite=self.invite, prefix=prefix)

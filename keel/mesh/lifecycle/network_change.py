@@ -25,7 +25,7 @@ def confirm(host: Host, spec: Spec) -> Done[remove.Removed | None]:
     change = pending.change
     what = pending_change.describe(pending)
     why = f"confirm {what}, and stop the timer that would undo it"
-    confirms = (pending.stage != "confirmed", "confirm", what, why)
+    confirms = (True, "confirm", what, why)
     if isinstance(change, pending_change.PeerRemoval):
         host.begin(confirms, remove.plan_confirmed(host, change))
         done = remove.carry_out(host, spec, pending, change)

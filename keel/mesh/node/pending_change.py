@@ -17,7 +17,6 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
-from keel import old_formats
 from keel.majority import is_majority
 from keel.record_types import StateRecord
 from keel.spec.model import Spec
@@ -101,10 +100,6 @@ class PendingChange(StateRecord, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if (self.removing is None) == (self.resetting is None):
             raise ValueError("expected either `removing` or `resetting`")
-
-    @property
-    def stage(self) -> str:
-        return old_formats.stage_of_change(self.extra)
 
     @property
     def change(self) -> Change:

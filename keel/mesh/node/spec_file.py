@@ -11,7 +11,6 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from keel import old_formats
 from keel.errors import DiskTrouble, SpecError, StateCorrupt
 from keel.mesh.node import net_settings, store
 from keel.ports import Host
@@ -110,8 +109,6 @@ def _as_sync_saw(host: Host) -> Spec | None:
 
 def update_cache(host: Host) -> None:
     """Update the cache. If the spec is broken, the cache keeps the last valid spec."""
-    for file in old_formats.obsolete_files(host.paths):
-        host.files.remove(file)
     before = store.load_optional(host, CachedSpec, host.paths.spec_cache)
     try:
         cached = _to_cache(host, before)

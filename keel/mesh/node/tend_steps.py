@@ -61,8 +61,6 @@ COMPARISON = _step("comparison", "data comparison", RunBy.ETCD_MEMBERS)
 ROOTS = _step("roots", "trusted roots", RunBy.ETCD_MEMBERS)
 ROTATION = _step("rotation", "root rotation", RunBy.ETCD_MEMBERS)
 SERVED = _step("served", "certificate in use", RunBy.ETCD_MEMBERS_AND_CLIENTS)
-# This step does nothing. It stays because programs that read the tend's JSON may expect its name.
-SUPERSEDED = _step("superseded", "old intermediate certificates", RunBy.ETCD_MEMBERS)
 
 # Certificates for others
 

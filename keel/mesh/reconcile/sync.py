@@ -89,7 +89,7 @@ def describe_received(records: int) -> str:
 def _sync(
     host: Host, spec: Spec, manual: Mapping[Member, Endpoint]
 ) -> Done[Synced] | Incomplete[Synced]:
-    _finish_network_change(host, spec)
+    _undo_abandoned_change(host, spec)
     spec = net_settings.in_force(host, spec)
     if host.dry_run:
         host.begin(*map(_manual_step, manual.items()), _plan(host, spec))
@@ -144,13 +144,9 @@ def _sync(
     return Done(value=synced)
 
 
-def _finish_network_change(host: Host, spec: Spec) -> None:
+def _undo_abandoned_change(host: Host, spec: Spec) -> None:
     if undone := commit_confirm.undo_abandoned(host, spec):
         host.console.say(f"Undid {undone}, which was never confirmed.")
-    if commit_confirm.stage_of(host) == "confirmed":
-        from keel.mesh.lifecycle import network_change  # Seldom needed, and slow to import.
-
-        network_change.confirm(host, spec)
 
 
 def ask_for_proof(host: Host, spec: Spec) -> None:

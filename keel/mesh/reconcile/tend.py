@@ -338,7 +338,6 @@ ACTIONS: dict[TendStep, Callable[[Pass], StepResult]] = {
     tend_steps.ROOTS: lambda current: member.follow(current.state),
     tend_steps.ROTATION: lambda current: signer.advance(current.state),
     tend_steps.SERVED: lambda current: renew.check_served(current.state),
-    tend_steps.SUPERSEDED: lambda _: nothing("replaced certificates are left to expire"),
     tend_steps.RELAY: lambda current: enrol.relay(current.state),
     tend_steps.PROGRAMS: lambda current: run_commands.maintain(current.state),
     tend_steps.MEMBER_REMOVAL: lambda current: member_removal.drop_removed_members(current.state),

@@ -11,7 +11,6 @@ from keel.mesh.replace.survey import Order, Survey
 from keel.remedy import Case, Condition, NextCommand, Remedy, run, when
 
 JOIN = "keel mesh join"
-MOVE_SIGNER = "keel mesh etcd signer move"
 
 
 def _for_tokens(invites: Sequence[InviteState]) -> Iterator[NextCommand]:
@@ -93,7 +92,7 @@ def _move_signer(found: Survey) -> Iterator[NextCommand]:
         if reachable and me not in reachable and machines[0].capable and machines[0] != me:
             yield NextCommand(
                 on=me.display,
-                command=f"{MOVE_SIGNER} {target.name}",
+                command=f"keel mesh etcd signer move {target.name}",
                 why=f"recommended once the new {target.name} is a voter, because {me.display} is"
                 " the signer and is behind NAT",
             )

@@ -179,9 +179,6 @@ def committing(host: Host, spec: Spec, pending: PendingChange) -> Iterator[Node]
 
 def require_pending(host: Host, expected: PendingChange | None = None) -> PendingChange:
     pending = store.load_pending_change(host)
-    if pending is not None and pending.stage == "undoing":
-        text = f"{pending_change.describe(pending)} was not confirmed in time and is being undone"
-        raise Refused("window-undone", text, "run `keel mesh sync`, then repeat the change")
     if pending is None or (expected is not None and pending.id != expected.id):
         store.require(host)  # A node without a mesh gets the more useful error.
         raise Refused(
@@ -197,12 +194,6 @@ def require_pending(host: Host, expected: PendingChange | None = None) -> Pendin
 
 def undo(host: Host, spec: Spec) -> Done[None]:
     with store.locked(host):
-        if stage_of(host) == "confirmed":
-            raise Refused(
-                "window-confirmed",
-                "cannot undo the network change: it is confirmed but not finished",
-                "to finish the change, run `keel network confirm`",
-            )
         host.begin(_plan_undo(host))
         what = _undo(host, spec)
     return Done(value=None, changed=() if what is None else (f"{what} undone",))
@@ -219,8 +210,7 @@ def undo_abandoned(host: Host, spec: Spec) -> str | None:
     A dry run ends here and shows no further steps, because the change's file may be unreadable.
     """
     with store.locked(host):
-        stage = stage_of(host)
-        if stage == "undoing" or (stage == "armed" and not host.units.scheduled(UNDO_UNIT)):
+        if store.change_is_pending(host) and not host.units.scheduled(UNDO_UNIT):
             why = "restore the WireGuard interface, its peers and the firewall"
             host.begin(_plan_undo(host), (True, "raise", "interface", why))
             return _undo(host, spec)
@@ -274,11 +264,3 @@ def _is_committed(host: Host, change: Change) -> bool:
         return net_settings.load(host) == change.after
     node = store.require(host)
     return node.view.by_key(change.subject) is None or is_blocked(node.trust, change.subject)
-
-
-def stage_of(host: Host) -> str | None:
-    """Return None without a change. A damaged change counts as armed."""
-    if not store.change_is_pending(host):
-        return None
-    pending = store.load_optional(host, PendingChange, host.paths.pending_change)
-    return pending.stage if pending else "armed"

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from keel import codec
-from keel.mesh.invite.files import load_invites, save_invite
+from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.token import encode_token
 from keel.mesh.membership.trust_store import with_block
 from keel.mesh.monitoring.alerting import alert_records, notify
@@ -28,7 +28,6 @@ from tests.flow.commands import typed
 from tests.flow.monitoring.alerting_kit import CHANNELS, two_with_alert_channels
 from tests.flow.network.pending_change_kit import (
     edit,
-    left_by_last_release,
     mesh_of,
     open_removal,
     open_reset,
@@ -136,16 +135,6 @@ def test_a_failed_dry_run_of_sync_records_no_failure(world):
     host.files.write(host.paths.trust, b"damaged")
     assert typed(world, "a", "mesh sync --dry-run")[0] == 3
     assert not host.files.exists(host.paths.sync_failed)
-
-
-def test_an_invite_that_an_earlier_release_froze_is_listed_as_frozen(world):
-    host, state = world.host("a"), world.make_invite("a", life=timedelta(minutes=1)).state
-    save_invite(host, replace(state, extra={"bad_macs": 10}))
-    for shows in ("frozen", "expired"):
-        assert [state.invite, shows] in [
-            row.split()[:2] for row in typed(world, "a", "mesh invite --list")[1].splitlines()
-        ]
-        world.net.clock.sleep(60)
 
 
 def test_invite_and_its_dry_run_are_refused_alike(world):
@@ -382,9 +371,6 @@ def test_confirm_and_undo_show_the_changed_settings(world):
         ("keep-settings", "port, mtu"),
     ]
     assert shown(world, "a", "network undo") == [("undo-change", what)]
-    left_by_last_release(world, "confirmed")
-    assert shown(world, "a", SYNC) == [("keep-settings", "port, mtu")]
-    left_by_last_release(world, "armed")
     assert typed(world, "a", "network undo")[:2] == (0, f"Undid {what}.")
 
 

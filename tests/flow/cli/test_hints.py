@@ -58,12 +58,11 @@ def test_a_network_change_on_the_only_member_shows_no_progress(world):
     assert world.net.nodes["a"].console.waited == []
 
 
-@pytest.mark.parametrize("option", ["", "--replace"])
-def test_recover_is_refused_before_the_cluster_has_started(world, option):
+def test_recover_is_refused_before_the_cluster_has_started(world):
     world.mesh("ab")
     world.timers()
     for name in "ab":
-        status, _, err = typed(world, name, f"mesh etcd recover {option} --dry-run")
+        status, _, err = typed(world, name, "mesh etcd recover --dry-run")
         assert status == 3
         assert "the signer knows of no etcd cluster that has started" in err[0]
 

@@ -113,7 +113,7 @@ def test_recover_has_changed_the_member_list_when_it_finds_a_state_file_damaged(
     lose(world, "b")
     paths = world.host("b").paths
     damage_on(world, "b", paths.etcd_queue.name, paths.etcd_cluster)
-    status, error = document(world, "b", "mesh etcd recover --replace")
+    status, error = document(world, "b", "mesh etcd recover")
     assert (status, error["code"]) == (4, "state-corrupt")
 
 

@@ -156,11 +156,7 @@ def test_apply_exits_with_status_4_until_the_operator_confirms(world):
     status, found = document(world, "a", "spec apply")
     assert (status, found["schema"]) == (4, "keel.window/1")
     window = document(world, "a", "mesh status")[1]["window"]
-    assert (window["change"], window["confirmed_by"], window["stage"]) == (
-        "settings",
-        "operator",
-        "armed",
-    )
+    assert (window["change"], window["confirmed_by"]) == ("settings", "operator")
     assert document(world, "a", "network confirm")[1]["changed"] == ["network/port changed"]
     assert typed(world, "a", "spec apply")[:2] == (0, "Nothing to do.")
     assert document(world, "a", "mesh status")[1]["window"] is None

@@ -1,7 +1,5 @@
 """Helpers that test_pending_change.py shares with other tests."""
 
-import json
-
 from keel.mesh.reconcile import apply
 from keel.outcome import Incomplete
 from tests.flow.arranged import arranged
@@ -54,8 +52,3 @@ def settled_and_dead(world):
     node.effects.crash_on = lambda text: text.endswith("unlink var/lib/keel/mesh/window.json")
     assert node.dies(lambda: world.confirm("a"))
     node.new_life()
-
-
-def left_by_last_release(world, stage):
-    path = world.net.nodes["a"].paths.pending_change
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"stage": stage}))

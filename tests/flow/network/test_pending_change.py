@@ -20,7 +20,6 @@ from tests.flow.arranged import given
 from tests.flow.faults.kill import tolerate
 from tests.flow.network.pending_change_kit import (
     edit,
-    left_by_last_release,
     mesh_of,
     open_removal,
     open_reset,
@@ -250,22 +249,6 @@ def test_a_confirmed_change_stays_and_is_not_reported_as_undone(world, change, e
     assert seen(world, "a") == armed
     assert not store.change_is_pending(world.host("a"))
     assert not reports_of_undoing(world)
-
-
-@pytest.mark.parametrize(("stage", "rule"), [("confirmed", "confirmed"), ("undoing", "undone")])
-@pytest.mark.parametrize("change", OPEN)
-def test_a_decision_that_release_0_1_recorded_is_carried_out(world, change, stage, rule):
-    before, stays = seen(world, "a"), stage == "confirmed"
-    OPEN[change](world)
-    armed = seen(world, "a")
-    left_by_last_release(world, stage)
-    with raises(Refused, f"window-{rule}"):
-        (world.undo if stays else world.confirm)("a")
-    if stays:
-        rebooted(world)
-    world.sync("a")
-    assert seen(world, "a") == (armed if stays else before)
-    assert not store.change_is_pending(world.host("a"))
 
 
 def test_a_confirmation_during_an_undo_is_refused_and_the_sync_finishes_the_undo(world):

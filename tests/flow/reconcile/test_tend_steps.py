@@ -1,11 +1,11 @@
-"""The declarations of the tend's steps agree with earlier releases."""
+"""The declarations of the tend's steps."""
 
 from keel.mesh.node.tend_steps import AFTER_REMOVAL, OF_CLIENT, WITH_ETCD, WITHOUT_ETCD
 from keel.mesh.reconcile import tend
 from tests.cases import cases
 
 NAMES = """signer memory credentials claims renewal client-port revocation crl reset birth etcd
-comparison roots rotation served superseded relay programs expulsion membership replacement place
+comparison roots rotation served relay programs expulsion membership replacement place
 space lived snapshot updates recovery alerts"""
 CLIENT_NAMES = "signer credentials renewal crl served programs relay recovery alerts"
 

@@ -20,7 +20,7 @@ from functools import partial
 
 from cryptography import x509
 
-from keel import codec, old_formats
+from keel import codec
 from keel.errors import EtcdError, Refused
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcd.local import plan as local_plan, service as local_etcd
@@ -167,8 +167,7 @@ def check_served(state: State) -> StepResult:
     member = certs.der(leaves.member.leaf)
     server = state.server
     of_client_port = member if server is None else certs.der(server[1].leaf)
-    serves_clients = served[0] == of_client_port or old_formats.serves_one_leaf(*served)
-    if not serves_clients or served[1] != member:
+    if served[0] != of_client_port or served[1] != member:
         raise Refused(
             "renewal-not-served",
             "etcd does not serve this node's newest certificate",

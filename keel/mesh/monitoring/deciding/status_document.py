@@ -101,7 +101,6 @@ class PathRow(Struct, frozen=True, kw_only=True):
 class PendingChangeSummary(Struct, frozen=True, kw_only=True):
     change: Literal["settings", "removal"]
     member: str | None
-    stage: Literal["armed"] = "armed"
     opened: datetime
     undone_at: datetime
     confirmed_by: Literal["operator", "members"]

@@ -59,12 +59,6 @@ def test_a_leaf_is_renewed_with_a_new_key_and_served_without_a_restart(world):
     assert host.overlay.laid("member.pem") == etcdpki.encode_credential(after.member)
 
 
-def test_an_etcd_of_the_first_release_may_serve_the_members_leaf_on_both_ports(world):
-    assert State(world.host("b")).server is not None
-    world.etcd.stuck["b"] = certs.der(leaf(world, "b").member.leaf)
-    assert tend(world, "b")["served"].result is Result.NOTHING
-
-
 def test_a_grant_replaces_half_a_line_that_the_first_release_left_in_the_ledger(world):
     host = world.host("a")
     before = files.load_ledger(host).lines

@@ -78,7 +78,7 @@ def test_a_replacement_with_an_older_series_is_refused_before_any_change(world, 
     node.units.stop(UNIT)
     node.machine.etcd = OLDER
     world.net.clock.sleep(20)
-    status, _, error = typed(world, name, "mesh etcd recover --replace")
+    status, _, error = typed(world, name, "mesh etcd recover")
     assert status == 3
     assert f"{name} has etcd 3.4.23" in error[0]
     assert "apt-get install 'etcd-server=3.5.*'" in error[1]

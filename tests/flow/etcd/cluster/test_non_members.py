@@ -18,7 +18,7 @@ RULES = {
     "backup now": "snapshot-not-voter",
     "reset": "reset-no-cluster",
     "reset --only-snapshot": "reset-no-cluster",
-    "recover --replace": "replace-not-capable",
+    "recover": "replace-not-capable",
 }
 PACKAGE = "the package keel-overlay-etcd is not installed"
 MODE = "installation.mode is local"
@@ -106,12 +106,12 @@ def test_an_installation_without_the_packages_is_told_to_install_etcd_itself(wor
 @pytest.mark.lives
 def test_a_voter_whose_mode_was_changed_is_not_sent_to_another_member(world):
     set_mode(world, "b", "local")
-    hint = refusal(world, "b", "recover --replace")["remedy"]
+    hint = refusal(world, "b", "recover")["remedy"]
     assert hint.startswith("set `installation: {mode: cloud_advanced}`")
 
 
 def test_a_node_that_waits_for_a_cluster_is_sent_to_the_status(pair):
-    for command in RULES.keys() - {"recover --replace"}:
+    for command in RULES.keys() - {"recover"}:
         error = refusal(pair, "b", command)
         assert error["rule"] == RULES[command]
         assert error["summary"] == "this node is not a member of an etcd cluster"

@@ -115,7 +115,7 @@ def test_an_etcd_that_rejects_keel_is_not_restarted(world):
     assert starts(world) == before
 
 
-@pytest.mark.parametrize("command", ["recover --replace", "reset --only-snapshot"])
+@pytest.mark.parametrize("command", ["recover", "reset --only-snapshot"])
 def test_a_stall_does_not_permit_a_command_for_an_etcd_that_is_down(world, command):
     expected = document(world, "b", f"mesh etcd {command}")[1]["rule"]
     stall(world, 8)

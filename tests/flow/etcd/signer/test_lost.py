@@ -102,10 +102,10 @@ def test_no_command_gives_useless_advice_to_a_node_that_joined_without_a_signer(
             status, text = advice(world, name, line)
             assert (status, "no member can issue certificates" in text) == (3, True)
         assert "is waiting for a:" not in advice(world, name, "mesh etcd tend")[1]
-    for line in ("mesh status", "mesh etcd recover --replace"):
+    for line in ("mesh status", "mesh etcd recover"):
         advice(world, "e", line)
     lose(world, "d")
-    status, text = advice(world, "d", "mesh etcd recover --replace")
+    status, text = advice(world, "d", "mesh etcd recover")
     assert (status, "the signer a was removed" in text) == (3, True)
     world.net.lose("request", source="e", path="/v1/etcd", count=99)
     (found,) = warned(world, "e")
@@ -302,8 +302,8 @@ def test_the_removed_signer_gives_the_same_refusal_for_every_command(told):
         "mesh etcd form",
         "mesh etcd form --dry-run",
         "mesh etcd form --replace-learner b",
-        "mesh etcd recover --replace",
-        "mesh etcd recover --replace --dry-run",
+        "mesh etcd recover",
+        "mesh etcd recover --dry-run",
     ):
         status, out, err = typed(told, "a", line)
         assert (status, out, err) == (
