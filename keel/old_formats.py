@@ -21,6 +21,9 @@ record's `extra` (keel.codec). tests/state has the samples.
 | up to 0.5  | an alert has no `incident`               | it is grouped like a new alert           |
 | up to 0.10 | the data's marker has no disk age        | the count is 0                           |
 | up to 0.11 | a snapshot's note has no `member`        | its cluster or its time shows its mesh   |
+| up to 0.11 | a mesh may have no recovery key          | the status asks for one: `add_key`       |
+| up to 0.11 | the roster has votes                     | they count: `membership.votes`           |
+| up to 0.11 | a pending removal may be a vote          | it is confirmed as a block               |
 | up to 0.11 | the log of bootstraps has `lost`         | older roots are doubted: `lost_records`  |
 """
 

@@ -97,7 +97,7 @@ def join_view(name="alpha", key=INVITER.public, wireguard="inviter", removed=())
     member = SimpleNamespace(key=key, names={name}, wireguard=wg(wireguard).public)
     member.admission = SimpleNamespace(name=name, time=0)
     member.ipv4_range = None
-    return View(members=(member,), removed=dict.fromkeys(removed, ()), tallies={}, warnings=())
+    return View(members=(member,), removed=dict.fromkeys(removed, ()), warnings=())
 
 
 def request(key: SigningPair = JOINER, **changes: object) -> JoinRequest:

@@ -23,7 +23,7 @@ TRUST = Group(
     "etcd on this node, or give this node a new root certificate for etcd."
     "\n\n"
     "A new node trusts the member that invited it. Two members that have added each other as "
-    "trust roots may also remove each other from the mesh without a vote.",
+    "trust roots may also remove each other from the mesh.",
     children=(
         _entry("list", "trust.trust_list", "show which members are trust roots of this node"),
         _entry("add", "trust.trust_add", "make a member a trust root of this node"),
@@ -31,7 +31,7 @@ TRUST = Group(
     ),
 )
 
-BACKUP = GroupWithHeadings(
+BACKUP = Group(
     name="backup",
     summary="take, list, copy or decrypt snapshots of etcd's data",
     description="Take, list, copy or decrypt snapshots of etcd's data."
@@ -42,13 +42,11 @@ BACKUP = GroupWithHeadings(
     "encrypted to the mesh's recovery key, or to backup.recipient if that is set."
     "\n\n"
     "To restore a snapshot, run `keel mesh etcd restore`.",
-    headings={"key": SPECIAL_CASES},
     children=(
         _entry("now", "etcd.backup.now", "take a snapshot, verify it and copy it"),
         _entry("list", "etcd.backup.list_snapshots", "list this node's snapshots, newest first"),
         _entry("copy", "etcd.backup.copy", "copy the newest snapshot to destinations that lack it"),
         _entry("open", "etcd.backup.decrypt", "decrypt an encrypted copy"),
-        _entry("key", "etcd.backup.key", "create a separate key pair for the copies"),
     ),
 )
 

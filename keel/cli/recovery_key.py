@@ -44,8 +44,8 @@ def recovery_key(
 
     Once the mesh has a recovery key, every member keeps a current copy of the keys that sign etcd's
     certificates, encrypted to the recovery key. Copies of snapshots are also encrypted to that key,
-    unless the spec has a backup.recipient. Members are then removed with `keel mesh remove --key`,
-    and no longer by a vote.
+    unless the spec has a backup.recipient. Any member can then be removed with
+    `keel mesh remove --key`.
 
     To replace the key, use --replace and give the current key with --key. If the key is lost, run
     --replace on the member that created the mesh. If that member was removed, the command names the

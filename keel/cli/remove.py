@@ -6,9 +6,8 @@ from functools import partial
 from pathlib import Path
 
 from keel.cli import next_steps, prompt, render
-from keel.cli.command_types import Report, absolute, argument, changes, either, flag, report
-from keel.cli.help_text import special
-from keel.errors import Exit, Refused, UsageError
+from keel.cli.command_types import Report, absolute, argument, changes, flag, report
+from keel.errors import Exit, Refused
 from keel.mesh.etcd.cluster import quorum_policy
 from keel.mesh.lifecycle import removal_policy, remove as remove_flow, stolen as stolen_flow
 from keel.mesh.membership import commands
@@ -38,16 +37,7 @@ CONSENTS = (
 @changes(
     "keel mesh remove paris --key /root/recovery.key",
     argument("member", "NODE", "the name, address or key of the member to remove"),
-    either(
-        argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),
-        special(flag("--vote", "block NODE and vote to remove it; the vote is final")),
-        special(
-            flag(
-                "--lost",
-                "like --vote, but NODE is permanently lost and may be the signer; needs --confirm",
-            )
-        ),
-    ),
+    argument("--key", "FILE", "remove NODE with the recovery key in FILE", type=absolute),
     flag(
         "--stolen",
         "remove NODE at once, even if that cuts members off or stops etcd; needs --key and"
@@ -60,8 +50,6 @@ def remove(
     host: Host,
     *,
     member: str,
-    vote: bool,
-    lost: bool,
     stolen: bool,
     key: Path | None,
     confirm: str | None,
@@ -95,21 +83,13 @@ def remove(
     The member that invited NODE needs no --key. `keel mesh log` shows which member that is. The
     same holds if NODE and this node are trust roots of each other.
 
-    If the mesh has no recovery key, run the command with --vote on more than half of the members.
-    NODE counts as one of the members. If NODE is the signer and is dead, use --lost --confirm NODE
-    instead of --vote.
-
     In all other cases a command without --key only blocks NODE, and exits with status 6. A block
     disconnects this node from NODE, but NODE stays in the mesh. On a terminal, the command asks
     first, unless you add --confirm NODE or --json. If NODE or this node leads etcd, the leadership
     is first transferred to a voter that both reach. `keel mesh unblock NODE` lifts a block.
     """
     if stolen:
-        if vote or lost:
-            raise UsageError("--stolen cannot be used with --vote or --lost")
         return _remove_stolen(host, member, key, confirm)
-    modes = removal_policy.Mode
-    mode = modes.LOST if lost else modes.VOTE if vote else modes.PLAIN
     consent = quorum_policy.Override(**consents)
     spec = spec_file.load(host)
     recovery = None
@@ -120,7 +100,6 @@ def remove(
         host,
         spec,
         member,
-        mode,
         typed=confirm,
         consent=consent,
         recovery=recovery,
@@ -174,9 +153,8 @@ def _report(removed: remove_flow.Removed, text: str, notes: Iterable[str]) -> Re
         text,
         member=removed.name,
         address=removed.address,
-        means=removed.means,
+        means=Means.REMOVAL if removed.counts else Means.BLOCK,
         mesh_wide=removed.counts,
-        votes=removed.votes or None,
         admitter=removed.admitter or None,
         told=removed.told,
         not_told=removed.not_told,
@@ -195,13 +173,7 @@ def _confirm_block(
 ) -> bool:
     """Name the way to a removal, and then offer a block. Return whether the operator was asked."""
     name = view.name
-    spell = partial(commands.remove_named, view.exact_name)
-    if view.has_recovery_key:
-        removal = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
-    elif view.admitter:
-        removal = f"run `{spell()}` on {view.admitter}, which invited {name}"
-    else:
-        removal = f"run `{spell('--vote')}` on more than half of the members"
+    removal = removal_policy.instead_of_block(view)
     lines = [
         f"To remove {name} from the mesh, {removal}.",
         f"This command can only block {name}. {name} stays in the mesh, but cannot reach this node"
@@ -219,7 +191,7 @@ def _confirm_block(
         "block-not-confirmed",
         f"the block of {name} was not confirmed, so nothing was changed",
         f"to remove {name} from the mesh, {removal}. To block {name} on this node, run"
-        f" `{spell(confirm=name)}`",
+        f" `{commands.remove_named(view.exact_name, confirm=name)}`",
     )
 
 
@@ -241,8 +213,8 @@ def report_pending(
 
 
 def exit_status(removed: remove_flow.Removed) -> Exit:
-    """A script must notice that a removal was only a block. A vote has done what was asked."""
-    return Exit.HERE_ONLY if removed.means is Means.BLOCK else Exit.DONE
+    """A script must notice that a removal was only a block."""
+    return Exit.DONE if removed.counts else Exit.HERE_ONLY
 
 
 def removal_text(removed: remove_flow.Removed, *, changed: bool) -> str:
@@ -252,10 +224,6 @@ def removal_text(removed: remove_flow.Removed, *, changed: bool) -> str:
         if changed:
             return f"Removed {name} from the mesh."
         return f"Nothing to do: {name} is already removed from the mesh."
-    if removed.means is Means.VOTE:
-        if changed:
-            return f"Voted to remove {name}, and blocked {name} on this node."
-        return f"Nothing to do: this node has already voted to remove {name}."
     if changed:
         return f"Blocked {name} on this node only."
     return f"Nothing to do: {name} is already blocked on this node."
@@ -264,13 +232,12 @@ def removal_text(removed: remove_flow.Removed, *, changed: bool) -> str:
 def removal_notes(removed: remove_flow.Removed, key: Path | None = None) -> tuple[str, ...]:
     """Return the notes on how far the removal has got, and on what is left to do."""
     name = removed.name
-    record = "vote" if removed.means is Means.VOTE else "removal"
-    lines = [removed.votes] if removed.votes else []
+    lines = []
     if removed.told:
-        lines.append(f"sent the {record} to {join_names(removed.told)}")
+        lines.append(f"sent the removal to {join_names(removed.told)}")
     if removed.not_told:
         names = join_names(removed.not_told)
-        lines.append(f"could not reach {names}. keel keeps trying to send the {record}")
+        lines.append(f"could not reach {names}. keel keeps trying to send the removal")
     if removed.etcd:
         lines.append(removed.etcd)
     lines += removed.enforced.holds
@@ -285,34 +252,6 @@ def removal_notes(removed: remove_flow.Removed, key: Path | None = None) -> tupl
         )
     if removed.counts:
         return (*lines, *next_steps.as_notes((*steps, *next_steps.delete_key(key))))
-    if removed.means is Means.VOTE:
-        # Another member's vote may be on its way, so this must not say that the member stays.
-        lines.append(f"{name} is removed from the mesh as soon as the votes reach a majority")
-    else:
-        lines.append(f"{name} is still a member, because this node has no right to remove it")
-        lines.append(f"`keel mesh unblock {name}` lifts the block")
-    return (*lines, f"hint: {_for_all(removed)}")
-
-
-def _for_all(removed: remove_flow.Removed) -> str:
-    """Return the hint on how to remove a blocked member from the whole mesh."""
-    name = removed.name
-    spell = partial(commands.remove_named, removed.exact_name)
-    if removed.has_recovery_key:
-        with_key = f"run `{spell(*commands.KEY_OPTION)}`, where FILE is the recovery key"
-        if not removed.admitter:
-            return with_key
-        return f"{with_key}. Or run `{spell()}` on {removed.admitter}"
-    if not removed.majority_possible:
-        by_votes = "invite more members, and then vote. Too few members are left for a majority"
-    elif removed.is_signer:  # --vote is refused for the signer
-        vote = spell("--lost", confirm=name)
-        by_votes = f"run `{vote}` on more members"
-    elif removed.means is Means.VOTE:
-        by_votes = f"run `{spell('--vote')}` on more members"
-    else:
-        by_votes = f"run `{spell('--vote')}` on more than half of the members"
-    if not removed.admitter or removed.is_signer:
-        return by_votes
-    by_right = f"run `{spell()}` on {removed.admitter}, which invited {name}"
-    return f"{by_right}, or {by_votes}" if removed.majority_possible else by_right
+    lines.append(f"{name} is still a member, because this node has no right to remove it")
+    lines.append(f"`keel mesh unblock {name}` lifts the block")
+    return (*lines, f"hint: {removed.instead}")

@@ -82,8 +82,7 @@ def replace(
 
     Special cases:
 
-    If the mesh has no recovery key, run the command on the member that invited the dead members. On
-    any other member it prints the commands to use instead.
+    The member that invited the dead members needs no --key, unless the signer is among them.
 
     If the signer died before the mesh had a recovery key, add --from.
     """

@@ -73,7 +73,7 @@ def unblock(host: Host, *, member: str) -> Report:
     """Connect this node again to a member that `keel mesh remove` has blocked.
 
     The command grants no trust: NODE is a trust root afterwards only if it was one before the
-    block. A vote to remove NODE still counts.
+    block.
     """
     done = trust.unblock(host, member)
     name = done.value.display

@@ -100,7 +100,8 @@ def on_new_machines(lab: Lab, report: Report, copy: str) -> None:
 def decrypted_copy(lab: Lab, report: Report, held: int) -> str:
     """Take a snapshot with an encrypted copy. Decrypt the copy, and return its path."""
     lab.exec(A, ["mkdir", "-m", "700", FAR])
-    recipient = lab.exec(A, ["keel", "mesh", "etcd", "backup", "key", "/root/key"]).stdout.strip()
+    lab.exec(A, ["age-keygen", "-o", "/root/key"])
+    recipient = lab.exec(A, ["age-keygen", "-y", "/root/key"]).stdout.strip()
     lab.put(A, "/etc/keel/spec.yaml", SPEC.format(far=FAR, recipient=recipient), mode=0o640)
     taken = json.loads(lab.exec(A, ["keel", "mesh", "etcd", "backup", "now", "--json"]).stdout)
     newest = snapshots(lab, A)[0]
@@ -111,9 +112,9 @@ def decrypted_copy(lab: Lab, report: Report, held: int) -> str:
     copy = names[0].removeprefix("by-")
     both = {copy, f"by-{copy}"} <= set(names)
     report.expect(both, f"copied to a directory and by a command: {names}")
-    sealed, opened = f"{FAR}/by-{copy}", "/root/opened.db"
-    argv = ["keel", "mesh", "etcd", "backup", "open", sealed, "--key", "/root/key", "--to", opened]
-    lab.exec(A, argv)
+    encrypted, opened = f"{FAR}/by-{copy}", "/root/opened.db"
+    files = (encrypted, "--key", "/root/key", "--to", opened)
+    lab.exec(A, ["keel", "mesh", "etcd", "backup", "open", *files])
     lab.exec(A, ["cmp", opened, str(taken["path"])])
     report.note("the decrypted copy equals the snapshot")
     return opened

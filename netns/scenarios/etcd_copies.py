@@ -142,10 +142,10 @@ def without_root(lab: Lab, report: Report) -> None:
     shell(lab, f"install -d -o nobody {home}; echo 'four random words are easy' >{home}/words")
     words = ("--passphrase-file", f"{home}/words")
     lab.exec(A, [*ETCD, "signer", "export", f"{home}/export", *words])
-    recipient = lab.exec(A, [*AS_USER, *ETCD, "backup", "key", f"{home}/key"]).stdout.strip()
+    recipient = shell(lab, f"age-keygen -o {home}/key; age-keygen -y {home}/key").strip()
     configure(lab, [DIRECTORY], recipient=recipient)
     path = json.loads(backup(lab, "now", "--json").stdout)["path"]
-    shell(lab, f"cp $(ls {SHARE}/*.sealed | tail -1) {home}/copy; chown -R nobody {home}")
+    shell(lab, f"cp $(ls -t {SHARE}/*.age | head -1) {home}/copy; chown -R nobody {home}")
     files = (f"{home}/copy", "--key", f"{home}/key", "--to", f"{home}/db")
     lab.exec(A, [*AS_USER, *ETCD, "backup", "open", *files])
     lab.exec(A, ["cmp", f"{home}/db", path])

@@ -18,8 +18,7 @@ JOINED = True
 
 A, B, C = EVERYONE = names(3)
 PASSWORD = "root of etcd"
-EXPORT = "/root/signer.export"
-PASSPHRASE = "four random words are easy"
+KEY = "/root/recovery.key"
 LAST_PASS = """
 systemctl stop 'keel-*.timer' 'keel-mesh-*.service'
 "$@"
@@ -98,20 +97,18 @@ def timers_stopped(lab: Lab, report: Report) -> None:
 
 
 def signer_lost(lab: Lab, report: Report) -> None:
-    """The signer's machine is permanently lost and is removed. An export of its keys exists."""
+    """The signer's machine is permanently lost and is removed."""
     etcdcluster.wait_for_voters(lab, EVERYONE)
-    export = ["keel", "mesh", "etcd", "signer", "export", EXPORT, "--passphrase-file", "-"]
-    lab.exec(A, export, input=f"{PASSPHRASE}\n")
-    keys = lab.exec(A, ["base64", EXPORT]).stdout
-    lab.exec(B, ["sh", "-euc", f"base64 -d >{EXPORT}"], input=keys)
+    lab.exec(A, ["keel", "mesh", "recovery-key", KEY])
+    lab.put(B, KEY, lab.exec(A, ["cat", KEY]).stdout, mode=0o600)
     lab.kill(A)
     etcdcluster.wait_for_write(lab, B, "without", "a", PATIENCE_SECONDS)
     for name in (B, C):
         hints.expect_raised(lab, report, name, "member-down")
-        lab.exec(name, ["keel", "mesh", "remove", "--lost", A, "--confirm", A])
+    lab.exec(B, ["keel", "mesh", "remove", A, "--key", KEY, "--confirm", A])
     warnings = [hints.expect_raised(lab, report, name, "signer-lost") for name in (B, C)]
-    replace = warnings[0].command(f"keel mesh replace {A} --from").replace("PATH", EXPORT)
-    hints.on_terminal(lab, B, f"{replace} --yes", answer=PASSPHRASE)
+    replace = warnings[0].command(f"keel mesh replace {A} --key").replace("FILE", KEY)
+    lab.exec(B, [*replace.split(), "--yes"])
     for warning in warnings:
         warning.expect_cleared()
     report.expect(mesh.status(lab, C)["etcd"]["holder"] == B, "b is the signer")

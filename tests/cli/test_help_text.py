@@ -72,13 +72,13 @@ def test_the_special_cases_are_the_last_heading(path):
     assert set(re.findall(r"^(\w[\w ]*):$", below, re.MULTILINE)) <= {"options", "example"}
 
 
-def test_the_help_of_remove_mentions_votes_only_as_a_special_case(monkeypatch):
+def test_the_help_of_replace_mentions_exports_only_as_a_special_case(monkeypatch):
     monkeypatch.setenv("COLUMNS", "60")
-    shown = parser.build("keel mesh remove", TREE.paths()["keel mesh remove"]).format_help()
+    shown = parser.build("keel mesh replace", TREE.paths()["keel mesh replace"]).format_help()
     usual, _, special = shown.partition("\n\n")[2].partition("\nspecial cases:\n")
-    for option in ("--vote", "--lost"):
+    for option in ("--from", "--passphrase-file"):
         assert option not in usual
-        assert f"\n  {option}  " in special
+        assert f"\n  {option} " in special
     assert "\n  --key FILE  " in usual
     assert max(map(len, special.splitlines())) <= 60
 

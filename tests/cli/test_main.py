@@ -227,7 +227,10 @@ ELSEWHERE = {
         ("mesh", "trust", "add", "--rott", "X"),
         "keel mesh trust add --root",
     ),
-    "misspelt-option-and-a-name-left-out": (("mesh", "remove", "--vot"), "keel mesh remove --vote"),
+    "misspelt-option-and-a-name-left-out": (
+        ("mesh", "remove", "--stole"),
+        "keel mesh remove --stolen",
+    ),
     "nothing-like-it-and-a-name-left-out": (("mesh", "remove", "--zzz"), ""),
     "option-of-keel-as-a-word": (("version",), "keel --version"),
     "option-of-keel-as-a-word-of-a-group": (("mesh", "version"), "keel --version"),
@@ -374,8 +377,8 @@ def test_help_shows_the_example(run, capsys):
 
 def test_a_dangerous_option_is_not_suggested_for_a_bare_word():
     with pytest.raises(UsageError) as wrong:
-        parse(TREE, ("mesh", "remove", "b", "lost"))
-    assert "--lost" not in wrong.value.remedy()
+        parse(TREE, ("mesh", "remove", "b", "one-voter"))
+    assert "--one-voter" not in wrong.value.remedy()
 
 
 def test_only_a_parameter_makes_a_command_preview_or_heed_json():

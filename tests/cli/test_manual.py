@@ -55,7 +55,6 @@ def test_the_special_cases_have_their_own_section():
         "trust list",
         "trust add",
         "trust drop",
-        "etcd backup key",
         "etcd form",
     ]
 

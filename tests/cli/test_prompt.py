@@ -56,4 +56,4 @@ def test_the_help_says_which_name_confirms_and_which_options_need_it():
     assert "give this node's name to confirm, instead of being asked" in said("keel mesh leave")
     assert "--yes do not ask for confirmation" in said("keel mesh leave")
     assert "--confirm NAME repeat the member's name to confirm" in said("keel mesh remove")
-    assert said("keel mesh remove").count("needs --confirm") == 4
+    assert said("keel mesh remove").count("needs --confirm") == 3

@@ -116,12 +116,12 @@ def test_a_tilde_that_the_shell_did_not_expand_means_the_home_directory(monkeypa
 @cases(
     "line, cause",
     {
-        "CRLF script": ("etcd backup key 'new\r'", "Save the script with LF line endings"),
+        "CRLF script": ("recovery-key 'new\r'", "Save the script with LF line endings"),
         "blank name": ("remove ' '", "the value is blank. Check for a shell variable"),
-        "blank path": ("etcd backup key ' '", "the path is blank. Check for a shell variable"),
+        "blank path": ("recovery-key ' '", "the path is blank. Check for a shell variable"),
         "long path": (f"etcd signer replace --from {'n' * 256}", "the path is too long"),
         "not UTF-8": ("remove name\udce9", "bytes that are not UTF-8"),
-        "no standard output": ("etcd backup key -", "standard input or output is not supported"),
+        "no standard output": ("recovery-key -", "standard input or output is not supported"),
         "en dash": ("etcd signer export \u2013dry-run", "Type `--dry-run`"),
         "em dash": ("etcd upgrade \u2014dry-run", "Type `--dry-run`"),
         "two values": ("trust add --root b --root c", "was given twice"),
@@ -139,8 +139,8 @@ def test_a_relative_path_in_a_deleted_directory_is_refused(tmp_path, monkeypatch
     monkeypatch.chdir(tmp_path)
     tmp_path.rmdir()
     with pytest.raises(UsageError, match="the current directory was deleted"):
-        options("etcd", "backup", "key", "new")
-    assert options("etcd", "backup", "key", "/new")["file"] == Path("/new")
+        options("recovery-key", "new")
+    assert options("recovery-key", "/new")["file"] == Path("/new")
 
 
 def test_spec_check_reads_a_link_and_a_pipe(world, tmp_path):

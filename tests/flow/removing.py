@@ -3,7 +3,6 @@
 from keel.mesh.etcd.cluster import member_removal
 from keel.mesh.etcd.cluster.member_removal import Enforced
 from keel.mesh.etcd.cluster.quorum_policy import Override
-from keel.mesh.membership import record_builder
 from keel.mesh.node import store
 from keel.mesh.wireguard import tunnel
 from tests.flow.world import World
@@ -26,7 +25,7 @@ def sign(world: World, by: str, name: str) -> None:
     """Sign the removal and update this node's peers, without a pending network change."""
     host, node, subject = world.host(by), world.loaded(by), world.loaded(name)
     with store.locked(host):
-        after, _ = store.sign(host, node, record_builder.new_removal, subject.key)
+        after, _ = store.sign_removal(host, node, subject.key)
         tunnel.update_peers(host, world.spec(by), after)
 
 

@@ -32,7 +32,6 @@ from keel.mesh.lifecycle import (
 from keel.mesh.lifecycle.inviter import MadeInvite
 from keel.mesh.lifecycle.joiner import Joined
 from keel.mesh.lifecycle.leave import Left
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.lifecycle.remove import Removed
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import Member
@@ -224,14 +223,11 @@ class World:
         self,
         name: str,
         whom: str,
-        mode: Mode = Mode.PLAIN,
         *,
         typed: str | None = None,
         consent: Override | None = None,
     ) -> Done[Removed] | Incomplete[PendingChange]:
-        return remove.remove(
-            self.host(name), self.spec(name), whom, mode, typed=typed, consent=consent
-        )
+        return remove.remove(self.host(name), self.spec(name), whom, typed=typed, consent=consent)
 
     def open_window(self, name: str, whom: str) -> None:
         """Store the removal of `whom` on the node as a pending network change."""

@@ -1,7 +1,9 @@
 """Ballots leave removed members out of the electorate."""
 
-from keel.mesh.membership import dsse, members, record_builder
-from keel.mesh.membership.records import BALLOT, VOTE
+from keel.mesh.membership import dsse
+from keel.mesh.membership.records import BALLOT
+from keel.mesh.membership.resolver import resolve
+from tests.earlier_release import new_vote
 from tests.factories_mesh import at, key, nonce, pair
 from tests.membership.recovery_kit import MESH, ballot, names_key, outcome
 
@@ -21,13 +23,13 @@ def announced():
 def cast(raws, voters, subject="y"):
     held = MESH.roster(*raws)
     return [
-        dsse.encode(record_builder.new_vote(held, pair(by), key(subject), now=at(5), nonce=nonce()))
+        dsse.encode(new_vote(held, pair(by), key(subject), now=at(5), nonce=nonce()))
         for by in voters
     ]
 
 
 def tally(raws, subject="y"):
-    found = members.view(MESH.roster(*raws)).tallies[key(subject)]
+    found = resolve(MESH.roster(*raws)).tallies[key(subject)]
     return found.voters, found.electorate
 
 
@@ -39,30 +41,18 @@ def test_three_of_four_members_are_a_majority_although_two_inviters_are_gone():
     raws = [*ALL, *LEFT, *announced()]
     votes = cast(raws, "bcx")
     assert kinds(votes) == {BALLOT}
-    assert record_builder.majority_is_possible(MESH.roster(*raws), key("y"))
     assert outcome(*raws, *votes[:2]) == ("bcxy", None)
     assert outcome(*raws, *votes) == ("bcx", None)
     assert tally([*raws, *votes]) == (3, 4)
 
 
-def test_a_voter_whose_self_record_has_not_arrived_does_not_prevent_ballots():
-    assert kinds(cast([*ALL, *LEFT], "b")) == {BALLOT}
-
-
 def test_a_plain_vote_is_cast_again_when_the_inviters_are_gone():
     raws = [*ALL, *announced()]
     raws += cast(raws, "bcx")
-    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-3]
     raws += LEFT
     assert tally(raws) == (3, 6)
-    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) is None
     raws += cast(raws, "b")
-    assert record_builder.current_vote(MESH.roster(*raws), key("b"), key("y")) == raws[-1]
     assert outcome(*raws, *cast(raws, "cx")) == ("bcx", None)
-
-
-def test_a_mesh_without_removed_inviters_casts_plain_votes():
-    assert kinds(cast([*ALL, *announced()], "b")) == {VOTE}
 
 
 def test_a_member_that_is_not_removed_counts_although_a_ballot_calls_it_departed():

@@ -3,7 +3,7 @@
 from keel.mesh.membership import dsse, record_builder, roster
 from keel.mesh.membership.members import view
 from keel.mesh.membership.record_builder import Right
-from keel.mesh.membership.records import Ballot, Removal
+from keel.mesh.membership.records import Removal
 from tests.cases import cases
 from tests.factories_mesh import Mesh, at, key, nonce, pair
 
@@ -16,10 +16,6 @@ MUTUAL = [MESH.said("a", roots=["b"]), MESH.said("b", roots=["a"])]
 
 def remove(held, by, who):
     return record_builder.new_removal(held, pair(by), key(who), now=at(8), nonce=nonce("r"))
-
-
-def vote(held, by, who):
-    return record_builder.new_vote(held, pair(by), key(who), now=at(8), nonce=nonce("v", by))
 
 
 def with_records(held, *made):
@@ -70,11 +66,3 @@ def test_a_removal_keeps_the_subjects_own_valid_removals():
     standing = dsse.open_as(Removal, made, "removal", key("f")).standing
     assert set(standing) == set(MESH.hashes(X, counting))
     assert live(with_records(held, made)) == "bf"
-
-
-def test_an_electorate_has_the_live_members_admissions_and_their_chains():
-    left = remove(HELD, "a", "a")
-    made = vote(with_records(HELD, left), "f", "x")
-    body = dsse.open_as(Ballot, made, "ballot", key("f"))
-    genesis = MESH.empty.founding.record
-    assert set(body.electorate) == {genesis, *MESH.hashes(A, B, X)}

@@ -2,6 +2,7 @@
 
 from keel.mesh.membership import roster
 from keel.mesh.membership.members import chain, view
+from keel.mesh.membership.resolver import resolve
 from tests.cases import cases
 from tests.factories_mesh import Mesh, key
 
@@ -198,7 +199,7 @@ def test_a_founder_that_was_voted_out_does_not_remove_the_majority():
 
 def test_a_tally_counts_the_voters_and_the_electorate():
     cast = [vote(name, "d", ALL) for name in "ab"]
-    tally = view(MESH.roster(*ALL, *cast)).tallies[key("d")]
+    tally = resolve(MESH.roster(*ALL, *cast)).tallies[key("d")]
     assert (tally.voters, tally.electorate, tally.counts) == (2, 5, False)
     assert tally.votes == frozenset(MESH.hashes(*cast))
 
@@ -209,7 +210,7 @@ def test_records_listed_only_by_an_insufficient_vote_are_not_kept_valid():
     small = [vote(name, "d", [A, C, D]) for name in "ac"] + [vote("f", "d", [A, C, D])]
     alone = vote("b", "d", [*ALL, X, Y, z], standing=[z])
     found = view(MESH.roster(*ALL, X, Y, z, *small, alone))
-    assert found.tallies[key("d")].votes == frozenset(MESH.hashes(*small))
+    assert set(found.removed[key("d")]) == set(MESH.hashes(*small))
     assert found.by_key(key("z")) is None
 
 

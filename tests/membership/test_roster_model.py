@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, given, settings, strategies as st
 
 from keel.mesh.membership import members, roster
 from keel.mesh.membership.records import Removal
+from keel.mesh.membership.resolver import resolve
 from tests.factories_mesh import Mesh, key, seal, wg
 
 MESH = Mesh()
@@ -149,7 +150,7 @@ def situations(held):
         "founder removed": held.founding.genesis.ed25519 in seen.removed,
         "void removal by a removed signer": any(one.signer in seen.removed for one in void),
         "mutual removal": any((two, one) in pairs for one, two in pairs if one != two),
-        "votes": bool(seen.tallies),
+        "votes": bool(resolve(held).tallies),
         "fallen with its admitter": len(seen.members) + len(seen.removed) < len(held.distance),
     }
     return {name for name, so in holds.items() if so} | {one.code for one in seen.warnings}

@@ -6,8 +6,8 @@ from itertools import chain
 from tests.simulation.fault_choice import FaultChoice
 from tests.simulation.writes import SETTINGS
 
-STARTS = ("3 key",) * 5 + ("3 no-key",) * 3 + ("4 key", "4 key", "4 no-key", "5 key", "2 key")
-RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 no-key relay")
+STARTS = ("3 key",) * 8 + ("4 key", "4 key", "4 key", "5 key", "2 key")
+RELAY_STARTS = ("3 key relay", "4 key relay", "3 key relay", "5 key relay", "4 key relay")
 RELAY_EVERY = 6
 """Every sixth seed has only one public member."""
 SPACE_EVERY = 4
@@ -23,7 +23,6 @@ FAVOUR = (0.1, 1.0, 1.0, 4.0)
 
 NOT_DRAWN = {
     "mesh adopt": "needs a WireGuard interface that keel did not make",
-    "mesh etcd backup key": "only writes a file outside keel's state",
     "mesh etcd backup open": "only writes a file outside keel's state",
 }
 """The commands that change something and are not in the tables below, with the reason."""
@@ -37,7 +36,6 @@ ON_ANY_MEMBER = (
     (1.5, "mesh leave --yes"),
     (1.5, "mesh remove {OTHER}"),
     (1.5, "mesh remove {OTHER} --key {key} --confirm {OTHER}"),
-    (0.7, "mesh remove --vote {OTHER}"),
     (0.5, "mesh unblock {OTHER}"),
     (0.5, "mesh trust add --root {OTHER}"),
     (0.3, "mesh trust drop --root {OTHER}"),

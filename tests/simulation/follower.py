@@ -26,12 +26,12 @@ PLACEHOLDERS = {
     "recovery-key FILE": "recovery-key {new}",
     "--out DIR": "--out {new}",
     "--acknowledge FINGERPRINT": "--acknowledge {fingerprint}",
-    "--from PATH": "--from {export} --passphrase-file {passphrase}",
     "--from FILE": "--from {key}",
     " --follow": "",
 }
 ASKS = ("mesh replace", "mesh leave", "mesh etcd restore")
 """The operator answers the question of these commands with yes."""
+NEW_MESH = '"Moving the data into a new mesh" in docs/recovery.md'
 INVITE, JOIN = "mesh invite", "mesh join"
 
 
@@ -79,9 +79,6 @@ class Follower:
     def follow(self, source, hint, refused=(), *, is_fresh=True):
         """Follow a hint that `source` has printed. With `is_fresh`, nothing has happened since."""
         site, steps = self._site, self.plan(source, hint)
-        if any(line.startswith("mesh create") for _, _, line in steps):
-            self._move_to_new_mesh(source, [line for _, _, line in steps])
-            return
         while steps:
             (advice, machine, line), typed = steps.pop(0), len(site.history)
             if not site.is_on(machine) or not site.node_of(machine):
@@ -189,6 +186,9 @@ class Follower:
             self.type(attempt.machine, attempt.line)
             return
         hint = hints.in_data(result.document)
+        if NEW_MESH in result.hint and not self.plan(attempt.machine, hint):
+            self._move_to_new_mesh(attempt.machine)
+            return
         if not hint and result.status != Exit.DONE:
             is_foreign = "member" in result.document
             hint = hints.in_text(result.hint, attempt.line, is_foreign=is_foreign)
@@ -250,25 +250,31 @@ class Follower:
             hint = [advice for advice in hint if advice.line.startswith("mesh leave")]
         self.follow(machine, hint)
 
-    def _move_to_new_mesh(self, machine, lines):
-        """The last way out for a mesh without a recovery key. The old machines are erased."""
-        site, snapshot = self._site, ""
+    def _move_to_new_mesh(self, machine):
+        """The way out if no recovery key can be added. The other old machines are erased."""
+        site = self._site
         site.heal()
-        for line in lines:
-            if line.startswith("mesh create"):
-                for other in filter(site.node_of, site.nodes):
-                    site.discard(other)
-                site.writes.note_new_mesh()
-                space.leave_ballast_behind(site)
-            if line == INVITE:
-                self._vault.tokens.clear()
-                self.joins.add_machines()
-                site.settle()
-                continue
-            result = self._vault.type(machine, line.replace("SNAPSHOT", snapshot))
-            if result.rule == "leave-restore-unfinished":  # The operator keeps the data as it is.
-                self._by_hand(machine, hints.in_text(result.hint)[0].line)
-                result = self._vault.type(machine, line)
-            if result.status != Exit.DONE:
-                raise Fault(f"the way to a new mesh fails at `{' '.join(line.split()[:3])}`")
-            snapshot = snapshot or result.document["path"]
+        save = "backup now" if site.serving_cluster() else "reset --only-snapshot"
+        snapshot = self._must_work(machine, f"mesh etcd {save}").document["path"]
+        name = site.node_of(machine).name
+        self._must_work(
+            machine, f"mesh leave --without-quorum --end-cluster --confirm {name} --yes"
+        )
+        for other in filter(site.node_of, site.nodes):
+            site.discard(other)
+        site.writes.note_new_mesh()
+        space.leave_ballast_behind(site)
+        self._must_work(machine, "mesh create --recovery-key {new}")
+        self._vault.tokens.clear()
+        self.joins.add_machines()
+        site.settle()
+        self._must_work(machine, f"mesh etcd restore {snapshot} --yes")
+
+    def _must_work(self, machine, line):
+        result = self._vault.type(machine, line)
+        if result.rule == "leave-restore-unfinished":  # The operator keeps the data as it is.
+            self._by_hand(machine, hints.in_text(result.hint)[0].line)
+            result = self._vault.type(machine, line)
+        if result.status != Exit.DONE:
+            raise Fault(f"the way to a new mesh fails at `{' '.join(line.split()[:3])}`")
+        return result

@@ -13,8 +13,8 @@ from keel.remedy import Case, Condition, Place
 NAME = r"[a-z](?:~[0-9a-f]+)?\b"
 PLACES = (
     rf"(?:the signer, )?(?P<name>{NAME}(?:(?:, | and ){NAME})*)(?! (?:new |surviving )?member)"
-    r"|(?P<role>the signer|this node|another member|an etcd member|each member|more members"
-    r"|more than half of the members|every other member|a member that (?:can run|runs) etcd)"
+    r"|(?P<role>the signer|this node|another member|an etcd member|each member"
+    r"|every other member|a member that (?:can run|runs) etcd)"
 )
 COMMAND = re.compile(
     rf"(?:\b[Oo]n (?P<before>{NAME})[:,] (?:run )?)?"
@@ -26,7 +26,6 @@ LATER = re.compile(r"command again (once|when|after) ")
 OPTION = re.compile(r"`(--[^`]+)`")
 ROLES = {
     "each member": Place.MAJORITY,
-    "more members": Place.MAJORITY,
     "a member that can run etcd": Place.ETCD_MEMBER,
     "a member that runs etcd": Place.ETCD_MEMBER,
 }

@@ -59,7 +59,7 @@ def _has_condition(site, source, advice, machine):
     """A former signer is told to join again, on a condition about the new signer."""
     return any(
         machine in site.machines_in(shlex.join(condition.members), on=source)
-        or (machine == source and condition.kind in (Case.SIGNER, Case.NO_EXPORT))
+        or (machine == source and condition.kind is Case.SIGNER)
         for condition in advice.only_if
     )
 

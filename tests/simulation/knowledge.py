@@ -76,8 +76,6 @@ class Knowledge:
             Case.UNWANTED: self._is_unwanted,
             Case.WANTED: lambda machine: not self._is_unwanted(machine),
             Case.INTERRUPTED: self._is_half_replaced,
-            Case.EXPORT: self._has_export,
-            Case.NO_EXPORT: lambda machine: not self._has_export(machine),
             Case.SIGNER: lambda machine: machine in site.signers(),
             Case.DATA_LOST: lambda machine: not site.writes.has_newest_data(machine),
             Case.MOST_DATA_LOST: lambda _: site.writes.is_most_data_lost(),
@@ -142,11 +140,3 @@ class Knowledge:
         replacements = (one for one in self._site.history if one.line.startswith("mesh replace"))
         statuses = [one.result.status for one in replacements if machine in one.named]
         return bool(statuses) and 0 not in statuses
-
-    def _has_export(self, machine):
-        """The operator believes that an export is usable until keel has refused it."""
-        refused = [one.line for one in self._site.history if one.result.rule == "signer-state"]
-        return any(
-            export.parent.name == machine and not any(f"{export} " in line for line in refused)
-            for export in self._vault.exports[-1:]
-        )

@@ -1,4 +1,4 @@
-"""The commands of `keel mesh etcd backup`: now, list, copy, key and open."""
+"""The commands of `keel mesh etcd backup`: now, list, copy and open."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -165,27 +165,6 @@ def _copy_newest(host: Host) -> Report:
         exit=Exit.INCOMPLETE if outcome.missing else Exit.DONE,
     )
     return replace(result, failed=bool(outcome.missing))
-
-
-@changes(
-    "keel mesh etcd backup key /root/backup.key",
-    argument("file", "FILE", "write the private key to this new file", type=absolute),
-    needs_root=False,
-)
-def key(host: Host, *, file: Path) -> Report:
-    """Create a key pair for encrypting the copies of snapshots.
-
-    A mesh with a recovery key does not need this command, because it encrypts to that key.
-
-    The command writes the private key to FILE and prints the public key. Set backup.recipient to
-    the public key in the spec of every member. Store FILE outside the mesh, because the copies
-    cannot be decrypted without it.
-
-    Only keel can decrypt copies that use this key. To be able to decrypt copies without keel, use
-    an age or SSH public key as backup.recipient instead.
-    """
-    public = encryption.make_key(host, file)
-    return report("keel.backup-key/1", public, recipient=public)
 
 
 @changes(

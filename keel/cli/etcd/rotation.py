@@ -167,7 +167,7 @@ def _report(
         "waiting": rows,
     }
     if rotation.phase is RotationPhase.IDLE:
-        text, hint = _describe_idle(host, rotation, just_finished=plan is None)
+        text, hint = _describe_idle(rotation, just_finished=plan is None), ""
     else:
         text, hint = _describe_open(rotation), _hint(host, rotation)
     if rotation.phase is RotationPhase.SWITCHED and plan is None:
@@ -232,19 +232,16 @@ def _refused_clients(host: Host) -> tuple[str, dict[str, Any]]:
     return "\n".join([heading, *lines]), fields
 
 
-def _describe_idle(host: Host, rotation: RotationStatus, *, just_finished: bool) -> tuple[str, str]:
-    """Return the text and the hint for a mesh without an open rotation."""
+def _describe_idle(rotation: RotationStatus, *, just_finished: bool) -> str:
     record = rotation.record
     signs = f"Root g{1 if record is None else record.signs} signs all certificates."
     if record is not None and record.direction is Direction.BACK:
         if just_finished:
-            return f"Rolled back the rotation. {signs}", ""
-        return f"No rotation is in progress. The last rotation was rolled back. {signs}", ""
+            return f"Rolled back the rotation. {signs}"
+        return f"No rotation is in progress. The last rotation was rolled back. {signs}"
     if just_finished:
-        hint = "back up the new root's key with `keel mesh etcd signer export FILE`"
-        has_recovery_key = store.require(host).view.recovery_key is not None  # keel makes the copy
-        return f"Replaced the root certificate. {signs}", "" if has_recovery_key else hint
-    return f"No rotation is in progress. {signs}", ""
+        return f"Replaced the root certificate. {signs}"
+    return f"No rotation is in progress. {signs}"
 
 
 def _describe_open(rotation: RotationStatus) -> str:

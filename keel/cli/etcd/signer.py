@@ -73,8 +73,8 @@ def signer(
 
     Special cases:
 
-    A mesh without a recovery key needs a backup of the signer's keys. On the signer, `export FILE`
-    writes those keys to a new file that is encrypted with a passphrase.
+    On the signer, `export FILE` writes the signer's keys to a new file that is encrypted with a
+    passphrase. `keel mesh etcd credentials --bundle` can issue a certificate from that file.
 
     To take over the role of a dead signer without replacing its machine, run `keel mesh etcd signer
     replace --from PATH` on another member that runs etcd. The root certificate stays the same, and
@@ -143,8 +143,6 @@ def _show(host: Host) -> Report:
         lines.append(f"If the signer stays offline, {first}.")
     if view.here and view.exported:
         lines.append(f"The keys were last exported at {codec.time_text(view.exported)}.")
-    elif view.here:
-        lines.append("This node has not exported the current root's key.")
     return report("keel.signer/1", "\n".join(lines), **fields_of(view))
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-from keel.mesh.membership import commands
+from keel.mesh.membership import commands, record_builder
 from keel.mesh.node.snapshot import Node
 from keel.remedy import Case, Place, Remedy, run, when
 from keel.types import SigningKey
@@ -13,11 +13,26 @@ def trust_signer(name: str) -> Remedy:
     return when(Case.SIGNER, [name], run(f"keel mesh trust add --root {name}"))
 
 
-def unblock_others(node: Node, *, but: Collection[SigningKey]) -> Remedy:
-    """Prepare a removal, which counts a blocked voter as lost, and may be refused for that."""
-    keys = node.blocked.difference(but)
-    names = [member.display for member in node.view.members if member.key in keys]
-    return Remedy.of(*(when(Case.TRUSTED, [one], run(f"keel mesh unblock {one}")) for one in names))
+def add_key(node: Node, why: str = "to add a recovery key") -> Remedy:
+    """Return the command for a mesh that has no recovery key. Empty if the mesh has one."""
+    if node.view.recovery_key is not None or not node.view.members:
+        return Remedy()
+    senior = record_builder.senior_member(node.roster)
+    on = Place.HERE if senior == node.key else node.name_of(senior)
+    return run("keel mesh recovery-key FILE", why, on=on)
+
+
+def with_key(node: Node, steps: Remedy, gone: Collection[SigningKey]) -> Remedy:
+    """Return steps that need the recovery key, because the members `gone` are lost or stolen."""
+    adding = add_key(node)
+    if not adding or (senior := record_builder.senior_member(node.roster)) not in gone:
+        return Remedy.of(adding, steps)
+    name = node.name_of(senior)
+    return Remedy.of(
+        f"the mesh has no recovery key, and only {name} can add one",
+        when(Case.TRUSTED, [name], adding),
+        'otherwise see "Moving the data into a new mesh" in docs/recovery.md',
+    )
 
 
 def switch_off(name: str) -> str:

@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable
 from keel.errors import Refused
 from keel.mesh.invite import files, invite_state
 from keel.mesh.invite.invite_state import OPEN, InvitePhase, InviteState
-from keel.mesh.membership import members, record_builder, succession
+from keel.mesh.membership import members, succession
 from keel.mesh.membership.members import join_names, list_names
 from keel.mesh.node import clone_watch, removed, store, units
 from keel.mesh.node.store import Node
@@ -67,7 +67,7 @@ def close(host: Host, node: Node, state: InviteState) -> Node:
     claim = state.claim
     if claim is not None and not node.view.knows(claim.ed25519):
         node, _ = store.merge_into(host, node, (claim.admission,))
-        node, _ = store.sign(host, node, record_builder.new_removal, claim.ed25519)
+        node, _ = store.sign_removal(host, node, claim.ed25519)
     files.save_invite(host, _cancelled(host, state))
     return node
 

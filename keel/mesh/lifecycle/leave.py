@@ -33,7 +33,7 @@ from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcd.local import database_link
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import joiner, removal_policy
-from keel.mesh.membership import record_builder, succession
+from keel.mesh.membership import succession
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.node import etcd_proxy, hosts_file, set_aside, store, units
 from keel.mesh.node.store import Node
@@ -126,7 +126,7 @@ def _plan(host: Host, spec: Spec, node: Node) -> Plan:
 def _leave(host: Host, spec: Spec, resolve_alerts: ResolveAlerts | None) -> Done[Left]:
     with commit_confirm.changing(host) as before:
         others = _members_to_notify(before)
-        node, removal = store.sign(host, before, record_builder.new_removal, before.key)
+        node, removal = store.sign_removal(host, before, before.key)
     with after_change():
         told, not_told = broadcast.push_records(host, node, others, removal, timeout_seconds=30.0)
         member_removal.leave_last_of_two(host, before)

@@ -4,7 +4,7 @@ The removal is signed only after the member's peer was dropped (keel.mesh.lifecy
 the peer returns for this notice.
 
 Invariants:
-* (T1) A stolen or lost member gets no tunnel back. A member that was blocked earlier gets one only
+* (T1) A stolen member gets no tunnel back. A member that was blocked earlier gets one only
   in a removal with the recovery key, because only there can the operator declare a theft.
 * The peer stays for at most NOTICE_SECONDS. If this process is killed, the next sync drops it.
 * The notice precedes the message to the other members, because one of them may be the relay.

@@ -1,11 +1,11 @@
-"""`keel mesh remove`: removes a member, votes on its removal, or blocks it on this node.
+"""`keel mesh remove`: removes a member, or blocks it on this node.
 
 keel.mesh.lifecycle.removal_policy decides which. This module takes the steps, in this order:
 
-1. Check that etcd keeps its quorum (keel.mesh.etcd.cluster.member_removal). Before a block or a
-   vote, transfer the leadership to a voter that both members still reach afterwards.
+1. Check that etcd keeps its quorum (keel.mesh.etcd.cluster.member_removal). Before a block,
+   transfer the leadership to a voter that both members still reach afterwards.
 2. Drop the member's WireGuard peer, as a pending change.
-3. Once that change is confirmed, sign the removal or the vote, or store the block.
+3. Once that change is confirmed, sign the removal, or store the block.
 4. Send the record to the removed member, and then to the other members.
 5. If the removal counts, remove the member from etcd and revoke its certificates.
 
@@ -19,8 +19,6 @@ Invariants:
      two leaves the member disconnected, and a second run signs nothing twice.
 (V3) The right to remove is checked again under the lock, just before signing. If the right is gone,
      the member is only blocked.
-(V4) The result of a vote is counted after the vote was sent, with the votes that the reachable
-     members have. So the result includes votes that other members cast at the same time.
 """
 
 import contextlib
@@ -33,15 +31,14 @@ from msgspec import Struct, field
 
 from keel import rule_names
 from keel.errors import KeelError, Refused, after_change, taking_back
-from keel.mesh.channel import broadcast, exchange, rpc, silence
-from keel.mesh.channel.exchange import ROSTER, RosterAnswer
+from keel.mesh.channel import broadcast, silence
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import leadership, member_removal
 from keel.mesh.etcd.cluster.quorum_policy import Override
-from keel.mesh.etcdstate import signer
+from keel.mesh.etcdstate import remedies, signer
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import removal_notice, removal_policy
-from keel.mesh.lifecycle.removal_policy import Mode, RemovalView
+from keel.mesh.lifecycle.removal_policy import RemovalView
 from keel.mesh.membership import commands, dsse, members, record_builder, succession
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
@@ -50,33 +47,28 @@ from keel.mesh.node import removed, store, units
 from keel.mesh.node.pending_change import Means, PeerRemoval, PendingChange
 from keel.mesh.node.store import Node, others
 from keel.mesh.reach.current_paths import paths_of_peers
-from keel.mesh.wireguard import commit_confirm, tunnel
+from keel.mesh.wireguard import commit_confirm
 from keel.outcome import Done, Incomplete, Plan
 from keel.ports import Host
 from keel.record_types import replace
-from keel.remedy import NextCommand
+from keel.remedy import NextCommand, Remedy
 from keel.spec.model import Spec
 from keel.types import SigningKey
 
 
 class Removed(Struct, frozen=True, kw_only=True):
-    """The result of a removal, a vote or a block."""
+    """The result of a removal or a block."""
 
     name: str
-    exact_name: str  # for commands
     address: IPv6Address
-    means: Means
     counts: bool  # the member is removed from the whole mesh
-    votes: str = ""
     told: tuple[str, ...] = ()
     not_told: tuple[str, ...] = ()
     is_notified: bool = False  # the removed member itself has received the removal
     etcd: str = ""  # a note, if the member stays in the etcd cluster
     enforced: member_removal.Enforced = field(default_factory=member_removal.Enforced)
     admitter: str = ""  # the member that has the right to remove it
-    is_signer: bool = False  # then that right does not apply
-    majority_possible: bool = True  # enough members are left to remove it by votes
-    has_recovery_key: bool = False  # then votes do not count
+    instead: Remedy = Remedy()  # After a block, the ways to remove the member.
     begun_on: str = ""  # With --stolen, the other member that has made the removal.
     next_commands: tuple[NextCommand, ...] = ()
     exposed: tuple[str, ...] = ()  # With --stolen, what the thief still has, and what to do.
@@ -86,7 +78,6 @@ def remove(
     host: Host,
     spec: Spec,
     text: str,
-    mode: Mode,
     *,
     typed: str | None = None,
     consent: Override | None = None,
@@ -95,7 +86,7 @@ def remove(
 ) -> Done[Removed] | Incomplete[PendingChange]:
     """Remove the member that `text` names. The result is Incomplete if the operator must confirm.
 
-    With Mode.LOST or a `consent`, `typed` must repeat the member's name. `recovery` is the
+    For the signer or with a `consent`, `typed` must repeat the member's name. `recovery` is the
     recovery key, which may remove any member. `confirm_block` is called before a removal becomes a
     mere block. It returns whether it has asked the operator, and raises an error to cancel.
     """
@@ -105,8 +96,8 @@ def remove(
     if gone is not None:
         return _spread_again(host, gone)
     member = members.find(node.view, text)
-    view = _observe(host, node, member, mode, with_key=recovery is not None)
-    means = removal_policy.decide(view, mode)
+    view = _observe(host, node, member, with_key=recovery is not None)
+    means = removal_policy.decide(view)
     removing = PeerRemoval(
         subject=member.key, name=member.display, address=member.address, means=means
     )
@@ -116,10 +107,8 @@ def remove(
         removing = replace(removing, record=dsse.encode(signed))
     if view.is_signer:
         host.console.say(_signer_notice(view))
-    needs_name = mode is Mode.LOST or view.is_signer or consent not in (None, Override())
-    options = [] if mode is Mode.PLAIN else [f"--{mode.value}"]
-    options += () if recovery is None else commands.KEY_OPTION
-    command = commands.remove(node.view, member.key, options)
+    needs_name = view.is_signer or consent not in (None, Override())
+    command = commands.remove(node.view, member.key, commands.KEY_OPTION if recovery else ())
     check_quorum = partial(
         member_removal.check_removal, command=command, means=means, warn=cache(host.console.say)
     )
@@ -127,7 +116,7 @@ def remove(
         with contextlib.suppress(KeelError):  # Only say what the operator is asked to confirm.
             check_quorum(replace(host, dry_run=True), node, member, consent)
         removal_policy.require_typed_name(member.display, typed)
-    if removal_policy.is_done(view, means):
+    if means is Means.BLOCK and view.blocked:
         return Done(value=_result(host, node, removing))
     commit_confirm.refuse_pending(host)
     asking = silence.remembering(host)
@@ -136,12 +125,12 @@ def remove(
         """Return the new snapshot, and the voter that is to take over the leadership."""
         with _offering_stolen(view):
             taken = check_quorum(asking, node, member, consent)
-        if means is Means.REMOVAL or view.blocked:
+        if means is Means.REMOVAL:
             return taken, None
         return taken, leadership.successor_for_block(host, spec, node, member)
 
     snapshot, successor = check()
-    if mode is not Mode.LOST and not silence.was_silent(asking, member.address):
+    if not silence.was_silent(asking, member.address):
         endpoint = removal_notice.endpoint_of(host, spec, node, member, with_key=bool(recovery))
         removing = replace(removing, endpoint=endpoint)
     next_leader = successor.display if successor else ""
@@ -220,13 +209,10 @@ def _transfer_leadership(host: Host, node: Node, successor: Member) -> None:
 
 
 def _signer_notice(view: RemovalView) -> str:
-    name = view.name
-    remedy = f"If the disk of {name} is readable, consider starting another machine from it instead"
-    if view.has_recovery_key:
-        remedy = f"After the removal, run `{view.replace_command}`"
     return (
-        f"{name} is the signer. Until the signer is replaced, no etcd certificate can be issued,"
-        f" renewed or revoked, and etcd fails when its certificates expire. {remedy}"
+        f"{view.name} is the signer. Until the signer is replaced, no etcd certificate can be"
+        " issued, renewed or revoked, and etcd fails when its certificates expire. After the"
+        f" removal, run `{view.replace_command}`"
     )
 
 
@@ -266,24 +252,21 @@ def plan_confirmed(host: Host, removing: PeerRemoval) -> Plan:
     if member is None:  # the removal is already signed
         why = f"send the removal of {removing.name} to the other members again"
         return Plan.of((True, removal_policy.TELL, removing.name, why))
-    view = _observe(host, node, member, Mode.PLAIN, with_key=removing.record is not None)
+    view = _observe(host, node, member, with_key=removing.record is not None)
     right_is_gone = removing.means is Means.REMOVAL and view.right is record_builder.Right.NONE
     means = Means.BLOCK if right_is_gone else removing.means
     return removal_policy.plan_confirmed(view, means, tells=removing.endpoint is not None)
 
 
-def _observe(host: Host, node: Node, member: Member, mode: Mode, *, with_key: bool) -> RemovalView:
+def _observe(host: Host, node: Node, member: Member, *, with_key: bool) -> RemovalView:
     right = record_builder.right_to_remove(node.roster, node.key, member.key)
-    answers = mode is Mode.LOST and bool(broadcast.answered(broadcast.ping(host, node, (member,))))
     return RemovalView(
         is_self=member.key == node.key,
         name=member.display,
         right=record_builder.Right.RECOVERY_KEY if with_key else right,
-        has_recovery_key=node.view.recovery_key is not None,
+        add_key=remedies.add_key(node),
         is_signer=signer.signer_of(State(host, node)) == member.key,
-        answers=answers,
         blocked=member.key in node.blocked,
-        voted=record_builder.current_vote(node.roster, node.key, member.key) is not None,
         listed=member.address in member_removal.recorded(State(host)),
         admitter=_admitter_name(node, member.key),
         exact_name=succession.of(node.view, member.key).exact_name,
@@ -299,21 +282,14 @@ def _sign_or_block(host: Host, node: Node, removing: PeerRemoval) -> tuple[Node,
     if removing.record is not None:
         return store.merge_into(host, node, (removing.record,))[0], (removing.record,)
     subject = removing.subject
-    means = removing.means
     live = node.me is not None
     right = record_builder.right_to_remove(node.roster, node.key, subject)
-    by_right = means is Means.REMOVAL and live and right is not record_builder.Right.NONE
+    by_right = removing.means is Means.REMOVAL and live and right is not record_builder.Right.NONE
     if by_right or subject in node.view.removed:
-        return store.sign(host, node, record_builder.new_removal, subject)
-    why = f"{'voted out' if means is Means.VOTE else 'removed'} by `keel mesh remove`"
+        return store.sign_removal(host, node, subject)
+    why = "removed by `keel mesh remove`"
     store.save_trust(host, with_block(node.trust, subject, why=why, now=host.clock.now()))
-    node = store.require(host)
-    own = record_builder.current_vote(node.roster, node.key, subject)
-    if means is not Means.VOTE or not live:
-        return node, ()
-    if own is not None:
-        return node, (own,)
-    return store.sign(host, node, record_builder.new_vote, subject)
+    return store.require(host), ()
 
 
 @after_change()
@@ -333,8 +309,6 @@ def _announce(
     not_told: tuple[str, ...] = ()
     if records:
         told, not_told = broadcast.push_records(host, node, others(node), records)
-    if removing.means is Means.VOTE:
-        node = _recount(host, spec, removing.subject, told)
     result = _result(host, node, removing)
     enforced = member_removal.finish_removal(host, node, removing.subject, removing.name)
     stays = removing.address in member_removal.recorded(State(host)) and not result.counts
@@ -342,56 +316,21 @@ def _announce(
     result = replace(
         result, told=told, not_told=not_told, etcd=etcd, enforced=enforced, is_notified=is_notified
     )
-    return Done(value=result, changed=(f"member/{result.name} {_DONE[result.means]}",))
-
-
-def _recount(host: Host, spec: Spec, subject: SigningKey, reachable: Collection[str]) -> Node:
-    """Return this node's state with the votes that other members have cast (V4).
-
-    A vote that was cast at the same time has either arrived through the channel since this command
-    read the roster, or is still on the member that cast it.
-    """
-    node = store.require(host)
-    if subject in node.view.removed:
-        return node
-    peers = [member for member in others(node) if member.display in reachable]
-    # This node's vote is stored and sent. After a failure here, the next sync fetches the others.
-    with contextlib.suppress(KeelError):
-        if records := _fetch_missing_records(host, node, peers):
-            tunnel.merge_records(host, spec, records)
-    return store.require(host)
-
-
-def _fetch_missing_records(host: Host, node: Node, peers: Collection[Member]) -> tuple[bytes, ...]:
-    """Ask the peers which records they have, and then for those that this node lacks."""
-    timeout = broadcast.PUSH_SECONDS
-    first = exchange.first_request(node.roster)
-    offers = rpc.poll(host, node, peers, first, ROSTER, RosterAnswer, timeout_seconds=timeout)
-    requests = {
-        member: request
-        for member, offer in offers.items()
-        if (request := exchange.next_request(node.roster, offer))
-    }
-    replies = rpc.call_all(host, node, requests, ROSTER, RosterAnswer, timeout_seconds=timeout)
-    return tuple(record for answer in rpc.bodies(replies).values() for record in answer.records)
+    verb = "removed" if result.counts else "blocked here"  # Programs match these words.
+    return Done(value=result, changed=(f"member/{result.name} {verb}",))
 
 
 def _result(host: Host, node: Node, removing: PeerRemoval) -> Removed:
-    subject = removing.subject
-    means = removing.means
-    counts = subject in node.view.removed
-    votes = removal_policy.count_text(node.view.tallies.get(subject)) if means is Means.VOTE else ""
+    counts = removing.subject in node.view.removed
+    instead = Remedy()
+    if member := node.view.by_key(removing.subject):
+        instead = removal_policy.instead_of_block(_observe(host, node, member, with_key=False))
     return Removed(
         name=removing.name,
-        exact_name=succession.of(node.view, subject).exact_name,
         address=removing.address,
-        means=Means.BLOCK if means is Means.REMOVAL and not counts else means,
         counts=counts,
-        votes=votes,
-        admitter=_admitter_name(node, subject),
-        is_signer=not counts and signer.signer_of(State(host, node)) == subject,
-        has_recovery_key=node.view.recovery_key is not None,
-        majority_possible=counts or record_builder.majority_is_possible(node.roster, subject),
+        admitter=_admitter_name(node, removing.subject),
+        instead=instead,
     )
 
 
@@ -408,11 +347,3 @@ def _already_removed(host: Host, node: Node, text: str) -> Removed | None:
     address = node.roster.founding.address_of(key)
     gone = PeerRemoval(subject=key, name=node.name_of(key), address=address, means=Means.REMOVAL)
     return _result(host, node, gone)
-
-
-_DONE = {
-    Means.REMOVAL: "removed",
-    Means.VOTE: "blocked here, and voted on",
-    Means.BLOCK: "blocked here",
-}
-"""The verbs of the JSON field `changed`. Programs match them."""

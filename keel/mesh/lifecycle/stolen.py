@@ -25,6 +25,7 @@ from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import daily
 from keel.mesh.etcd.cluster import member_removal, quorum_policy
 from keel.mesh.etcdstate import exposed_root, signer
+from keel.mesh.etcdstate.remedies import with_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.invite.invite_state import LIFE
 from keel.mesh.lifecycle import removal_policy, remove
@@ -34,7 +35,6 @@ from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.records import KeyRemoval, RecoveryKey
 from keel.mesh.node import removed, store, units
-from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import Node
 from keel.mesh.reach import last_paths
 from keel.mesh.wireguard import commit_confirm, tunnel
@@ -50,19 +50,12 @@ LAST_CALL_SECONDS = 3.0
 
 def without_key(node: Node, text: str) -> Refused:
     """Return the error for --stolen without --key."""
-    if node.view.recovery_key is None:
-        return Refused(
-            "no-recovery-key",
-            "--stolen needs a recovery key, and this mesh has none",
-            Remedy.of(
-                run(commands.remove_named(text)),
-                "SECURITY.md says what a thief can do in a mesh without a recovery key",
-            ),
-        )
+    removal = run(removal_policy.stolen_command(text), removal_policy.WITH_KEY)
+    stolen = succession.find(node.roster, node.view, text)
     return Refused(
         "stolen-needs-key",
         "--stolen needs the recovery key",
-        run(removal_policy.stolen_command(text), removal_policy.WITH_KEY),
+        with_key(node, removal, [stolen] if stolen else []),
     )
 
 
@@ -100,14 +93,11 @@ def remove_stolen(
         untold = [one for one in node.view.members if one.key != node.key and one not in told]
         result = Removed(
             name=name,
-            exact_name=succession.of(node.view, subject).exact_name,
             address=node.roster.founding.address_of(subject),
-            means=Means.REMOVAL,
             counts=True,
             told=tuple(sorted(member.display for member in told)),
             not_told=tuple(sorted(member.display for member in untold)),
             enforced=_enforce(host, node, subject, told, is_new=is_member),
-            has_recovery_key=True,
             begun_on=_begun_on(node, subject),
             next_commands=tuple(_next_commands(State(host), subject, untold, key_file)),
             exposed=tuple(_exposed(State(host), subject)),

@@ -32,7 +32,6 @@ from keel.mesh.membership.records import (
 )
 from keel.mesh.membership.resolver import Resolution, resolve
 from keel.mesh.membership.roster import Roster
-from keel.mesh.membership.votes import Tally
 from keel.record_types import replace
 from keel.remedy import join_names as join_names  # belongs beside `list_names`
 from keel.spec.model import DEFAULT_ELECTION_MS, DEFAULT_QUOTA_MB
@@ -121,7 +120,6 @@ class View(Struct, frozen=True, kw_only=True):
 
     members: tuple[Member, ...]
     removed: Mapping[SigningKey, tuple[RecordHash, ...]]
-    tallies: Mapping[SigningKey, Tally]
     warnings: tuple[RosterWarning, ...]
     recovery_key: RecoveryKey | None = None  # the newest
     former: Mapping[SigningKey, Admission | Genesis] = {}  # how the removed keys were admitted
@@ -165,7 +163,6 @@ def view(roster: Roster) -> View:
     return View(
         members=members,
         removed={key: tuple(sorted(by)) for key, by in sorted(resolution.removed.items())},
-        tallies=resolution.tallies,
         warnings=tuple(_warnings(members)),
         recovery_key=next(reversed(resolution.recovery.keys), None),
         former={one.ed25519: one for one in admissions if one.ed25519 in resolution.removed},

@@ -1,34 +1,28 @@
-"""Builds and signs removals, votes and recovery keys, and decides which member may remove which."""
+"""Builds and signs removals and recovery keys, and decides which member may remove which."""
 
 from datetime import datetime
 from enum import StrEnum
 
-from keel.majority import is_majority
 from keel.mesh.membership import dsse
 from keel.mesh.membership.key_pairs import SigningPair
 from keel.mesh.membership.records import (
     ADMISSION,
-    BALLOT,
     KEY_REMOVAL,
     RECOVERY_KEY,
     REMOVAL,
-    VOTE,
-    Ballot,
     FileRef,
     KeyRemoval,
     RecoveryKey,
     Removal,
     SelfRecord,
-    Vote,
 )
 from keel.mesh.membership.resolver import resolve
 from keel.mesh.membership.roster import Roster
-from keel.record_types import fields_of
 from keel.types import Nonce, RecordHash, SigningKey, WgKey
 
 
 class Right(StrEnum):
-    """Why a member may remove another member from the mesh. With NONE, votes are needed."""
+    """Why a member may remove another member from the mesh."""
 
     SUBJECT = "subject"
     ADMITTER = "admitter"
@@ -61,23 +55,6 @@ def new_removal(
         nonce=nonce,
     )
     return dsse.seal(REMOVAL, body, pair)
-
-
-def new_vote(
-    roster: Roster, pair: SigningPair, subject: SigningKey, *, now: datetime, nonce: Nonce
-) -> dsse.Envelope:
-    body = Vote(
-        mesh=roster.mesh,
-        subject=subject,
-        standing=_standing_records(roster, subject),
-        electorate=_electorate(roster),
-        voter=pair.public,
-        time=now,
-        nonce=nonce,
-    )
-    if departed := _departed(roster):
-        return dsse.seal(BALLOT, Ballot(**fields_of(body), departed=departed), pair)
-    return dsse.seal(VOTE, body, pair)
 
 
 def new_key_removal(
@@ -128,48 +105,6 @@ def senior_member(roster: Roster) -> SigningKey:
     """Return the member that may create a recovery key without the previous one."""
     resolution = resolve(roster)
     return min(resolution.live, key=resolution.seniority)
-
-
-def current_vote(roster: Roster, voter: SigningKey, subject: SigningKey) -> bytes | None:
-    """Return the voter's vote on the subject, if it was cast among the current members.
-
-    An earlier vote is ignored. If members have left since, it may never become part of a majority.
-    """
-    wanted = (voter, subject, _electorate(roster), _departed(roster))
-    for entry in roster.entries.values():
-        vote = entry.body
-        if not isinstance(vote, Vote):
-            continue
-        departed = vote.departed if isinstance(vote, Ballot) else ()
-        if (vote.voter, vote.subject, vote.electorate, departed) == wanted:
-            return entry.raw
-    return None
-
-
-def majority_is_possible(roster: Roster, subject: SigningKey) -> bool:
-    """Return whether the subject would be removed if all other members voted."""
-    voted = {vote.voter for vote in roster.bodies(Vote) if vote.subject == subject}
-    voters = (resolve(roster).live | voted) - {subject}
-    return is_majority(len(voters), of=electorate_size(roster))
-
-
-def electorate_size(roster: Roster) -> int:
-    """Return the number of members of which a vote needs more than half."""
-    return len(_electorate(roster)) - len(_departed(roster))
-
-
-def _departed(roster: Roster) -> tuple[SigningKey, ...]:
-    """Return the removed members that a vote leaves out of its majority."""
-    resolution = resolve(roster)
-    admitters = {entry.signer for key in resolution.live for entry in resolution.chain(key)}
-    return tuple(sorted(admitters - resolution.live))
-
-
-def _electorate(roster: Roster) -> tuple[RecordHash, ...]:
-    """Return the genesis, and the admissions on the chains to all current members."""
-    resolution = resolve(roster)
-    chains = {entry.record for key in resolution.live for entry in resolution.chain(key)}
-    return tuple(sorted({roster.founding.record, *chains}))
 
 
 def _standing_records(roster: Roster, subject: SigningKey) -> tuple[RecordHash, ...]:

@@ -1,4 +1,4 @@
-"""Counts the votes to remove a member.
+"""Counts the votes to remove a member. Only earlier releases cast votes (keel.old_formats).
 
 Invariants:
 * (V1) A vote is valid if its electorate lists only standing admissions. The electorate must include
@@ -7,7 +7,7 @@ Invariants:
   the union of their electorates.
 * (V2) Such sets are searched within each electorate, and within the union of every two electorates.
   Further votes only add sets, so a majority is never lost. A majority that needs three different
-  electorates is not found until the members vote again.
+  electorates is not found.
 * A vote stays valid after its voter was removed, as long as the voter's admission stands.
 * (V3) A ballot is a vote that also names departed members. Those that are in fact removed do not
   count in its electorate.

@@ -32,7 +32,7 @@ Sessions = Collection[IPv4Address | IPv6Address]  # The remote addresses of sshd
 
 class Means(StrEnum):
     REMOVAL = "removal"  # The removal counts for all members.
-    VOTE = "vote"  # This node blocks the member, and casts one vote.
+    VOTE = "vote"  # Like BLOCK. Only a stored change has this value (keel.old_formats).
     BLOCK = "block"  # Only this node blocks the member.
 
 

@@ -13,14 +13,14 @@ Invariants:
 
 import base64
 import functools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
 from keel import codec
 from keel.errors import BadSignature, BadValue, DiskTrouble, Refused, StateCorrupt
-from keel.mesh.membership import dsse, key_pairs, members, roster, validation
+from keel.mesh.membership import dsse, key_pairs, members, record_builder, roster, validation
 from keel.mesh.membership.members import Member, View
 from keel.mesh.membership.records import SelfRecord
 from keel.mesh.membership.roster import Merged, Roster
@@ -214,18 +214,16 @@ def merge_locked(host: Host, node: Node, raws: Iterable[bytes]) -> tuple[Node, M
     return with_roster(node, merged.roster), merged
 
 
-def sign(
-    host: Host, node: Node, make: Callable[..., dsse.Envelope], subject: SigningKey
-) -> tuple[Node, tuple[bytes, ...]]:
-    """Sign and store a removal or a vote. The caller holds the lock.
+def sign_removal(host: Host, node: Node, subject: SigningKey) -> tuple[Node, tuple[bytes, ...]]:
+    """Sign and store a removal. The caller holds the lock.
 
     Returns the node and the records to send. If the subject is already removed, these are the
     existing records.
     """
     if subject in node.view.removed:
         return node, tuple(node.roster.raws[record] for record in node.view.removed[subject])
-    nonce = host.nonce()
-    signed = make(node.roster, node.identity.signing, subject, now=host.clock.now(), nonce=nonce)
+    pair, now = node.identity.signing, host.clock.now()
+    signed = record_builder.new_removal(node.roster, pair, subject, now=now, nonce=host.nonce())
     raw = dsse.encode(signed)
     return merge_into(host, node, (raw,))[0], (raw,)
 

@@ -5,7 +5,7 @@ Invariants:
 * `create` never replaces a recovery key. It only makes the key of a mesh that has none, so running
   it again completes a `create` that was interrupted between the mesh and the key.
 * (F2) Without an option, `create` makes a key only for a mesh that has never had a second member.
-  A key ends the members' votes, and operators also run `create` to install keel's units again.
+  Operators also run `create` to install keel's units again, and would then overlook the new file.
 """
 
 from pathlib import Path

@@ -23,6 +23,7 @@ from msgspec import Struct
 from keel.errors import BadSignature, BadValue, Internal, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.backup import encryption, key_text
+from keel.mesh.etcdstate.remedies import add_key
 from keel.mesh.etcdstate.signer import revive_or_replace, signer_member
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
@@ -48,11 +49,7 @@ class Unlocked(Struct, frozen=True, kw_only=True):
 
 def require(node: Node) -> RecoveryKey:
     if node.view.recovery_key is None:
-        raise Refused(
-            "no-recovery-key",
-            "this mesh has no recovery key",
-            "`keel mesh recovery-key FILE` creates one. Until then, no command needs --key",
-        )
+        raise Refused("no-recovery-key", "this mesh has no recovery key", add_key(node))
     return node.view.recovery_key
 
 

@@ -10,13 +10,11 @@ from msgspec import Struct
 
 from keel import rule_names
 from keel.errors import Refused
-from keel.majority import is_majority
 from keel.mesh.etcd.cluster import reset_checks
-from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
-from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, switch_off, unblock_others
+from keel.mesh.etcdstate.remedies import EMPTY_CLUSTER, add_key, switch_off, with_key
 from keel.mesh.etcdstate.signer import revive_or_replace
 from keel.mesh.invite.fallback import public
-from keel.mesh.membership import commands, record_builder, succession
+from keel.mesh.membership import commands, succession
 from keel.mesh.membership.members import Member, View, join_names, list_names
 from keel.mesh.node.snapshot import Node
 from keel.record_types import replace
@@ -104,10 +102,9 @@ def removal(node: Node, member: Member, why: str = "") -> Remedy:
     view = node.view
     if member.remover and (inviter := view.by_key(member.remover)):
         return run(commands.remove(view, member.key, ()), why, on=inviter.display)
-    if view.recovery_key is None:
-        return run(commands.remove(view, member.key, ("--vote",)), why, on=Place.MAJORITY)
     place = Place.ANOTHER if member.key == node.key else node.name
-    return run(commands.remove(view, member.key), why, on=place)
+    command = commands.remove(view, member.key, commands.KEY_OPTION)
+    return Remedy.of(add_key(node), run(command, why, on=place))
 
 
 def _if_lost(node: Node, retry: Retry, why: str = "") -> Remedy:
@@ -192,27 +189,9 @@ def without_any_certificate(retry: Retry, capable: str, offline: Iterable[Member
     )
 
 
-def without_signer_files(node: Node, retry: Retry, signer: str, *, needs_reset: bool) -> Refused:
+def without_signer_files(node: Node, retry: Retry, signer: str) -> Refused:
     problem = f"{signer} is the signer, and this node has no copy of its keys"
-    if node.view.recovery_key is not None:
-        return Refused("replace-no-signer", problem, _with_key(retry))
-    with_export = when(Case.EXPORT, [signer], run(replace(retry, has_export=True).command()))
-    if not needs_reset:
-        new_root = run("keel mesh etcd signer replace", "for the steps to a new root certificate")
-        without = when(Case.NO_EXPORT, [signer], new_root, run(retry.command(), "again"))
-        return Refused("replace-no-signer", problem, Remedy.of(with_export, without))
-    new_mesh = Remedy.of(
-        run("keel mesh etcd reset --only-snapshot", "to save the data in the file SNAPSHOT"),
-        run(f"keel mesh leave {WITHOUT_QUORUM} --confirm {node.name}"),
-        run("keel mesh create --recovery-key FILE", "to start a new mesh"),
-        run("keel mesh invite", "for each of two more machines"),
-        run("keel mesh etcd restore SNAPSHOT"),
-    )
-    return Refused(
-        "replace-no-signer",
-        f"{problem}. etcd has also lost its quorum",
-        Remedy.of(with_export, when(Case.NO_EXPORT, [signer], new_mesh)),
-    )
+    return Refused("replace-no-signer", problem, _with_key(node, retry))
 
 
 def without_own_key(node: Node, retry: Retry, survivors: Collection[Member]) -> Refused:
@@ -220,7 +199,7 @@ def without_own_key(node: Node, retry: Retry, survivors: Collection[Member]) -> 
     name = node.name
     problem = f"{name} is the signer, but the root's key is not installed there"
     if not retry.has_key:
-        return Refused(rule_names.NOT_THE_SIGNER, problem, _with_key(retry))
+        return Refused(rule_names.NOT_THE_SIGNER, problem, _with_key(node, retry))
     with_me = replace(retry, dead=(*retry.dead, node.key))
     elsewhere = Remedy.of(
         "" if survivors else run("keel mesh invite", "to add another member"),
@@ -237,66 +216,21 @@ def without_own_key(node: Node, retry: Retry, survivors: Collection[Member]) -> 
     )
 
 
-def with_unusable_export(
-    refusal: Refused, node: Node, retry: Retry, signer: str, *, needs_reset: bool
-) -> Refused:
+def with_unusable_export(refusal: Refused, node: Node, retry: Retry) -> Refused:
     """The operator may have no other copy, and then needs the way that works without one."""
-    retry = replace(retry, has_export=False)
-    ways = without_signer_files(node, retry, signer, needs_reset=needs_reset).advice
-    return Refused(refusal.rule, refusal.summary(), ways)
+    remedy = _with_key(node, replace(retry, has_export=False))
+    return Refused(refusal.rule, refusal.summary(), remedy)
 
 
-def _with_key(retry: Retry) -> Remedy:
-    return run(replace(retry, has_key=True).command(), "with the mesh's recovery key as FILE")
+def _with_key(node: Node, retry: Retry) -> Remedy:
+    again = run(replace(retry, has_key=True).command(), "with the mesh's recovery key as FILE")
+    return with_key(node, again, retry.dead)
 
 
 # --- this node may not remove a member
 
 
-def without_right(
-    node: Node,
-    retry: Retry,
-    foreign: Sequence[Member],
-    survivors: Sequence[Member],
-    *,
-    needs_reset: bool,
-    needs_signer: bool,
-) -> Refused:
+def without_right(node: Node, retry: Retry, foreign: Sequence[Member]) -> Refused:
     """`foreign` are the dead members that this node may not remove."""
     problem = f"this node has no right to remove {list_names(foreign)} from the mesh"
-    if node.view.recovery_key is not None:
-        return Refused("replace-no-right", problem, _with_key(retry))
-    dead = list(filter(None, map(node.view.by_key, retry.dead)))
-    for survivor in survivors:
-        if all(member.remover == survivor.key for member in dead) and not needs_reset:
-            remedy = run(retry.command(), "(the inviter)", on=survivor.display)
-            return Refused("replace-no-right", problem, remedy)
-    again = run(retry.command(), "again")
-    voters = sorted([node.name, *(member.display for member in survivors)])
-    if is_majority(len(voters), of=record_builder.electorate_size(node.roster)):
-        options = ("--lost", *WITHOUT_QUORUM.split()) if needs_reset else ("--lost",)
-        votes = [
-            run(commands.remove(node.view, member.key, options, confirm=True), "to vote", on=voter)
-            for member in sorted(foreign, key=lambda member: member.display)
-            for voter in voters
-        ]
-        names = [member.display for member in dead]
-        remedy = Remedy.of(
-            unblock_others(node, but=retry.dead), when(Case.LOST, names, *votes, again)
-        )
-        return Refused("replace-no-right", problem, remedy)
-    senior = record_builder.senior_member(node.roster)
-    if senior in (node.key, *(member.key for member in survivors)):
-        create_key = run("keel mesh recovery-key FILE", on=node.name_of(senior))
-        remedy = Remedy.of(create_key, _with_key(retry))
-    else:
-        take_over = run("keel mesh etcd signer replace --from PATH", "to make this node the signer")
-        grow = "to add machines under new names, until the living members are a majority"
-        remedy = Remedy.of(
-            take_over if needs_signer else "",
-            run(reset_checks.command(dead), "to restart etcd") if needs_reset else "",
-            run("keel mesh invite", grow),
-            again,
-        )
-    problem += ", and the surviving members are too few for a vote"
-    return Refused("replace-no-right", problem, remedy)
+    return Refused("replace-no-right", problem, _with_key(node, retry))

@@ -326,7 +326,7 @@ def _remove(host: Host, spec: Spec, found: Survey) -> None:
         records: list[bytes] = []
         for member in found.dead:
             if found.keys is None:
-                node, raws = store.sign(host, node, record_builder.new_removal, member.key)
+                node, raws = store.sign_removal(host, node, member.key)
                 records += raws
             else:
                 pairs = (node.identity.signing, found.keys.signing)

@@ -208,23 +208,22 @@ def survey(host: Host, spec: Spec, order: Order, earlier: Survey | None = None) 
             if refusal.rule not in NEEDS_MORE_MEMBERS:
                 raise
     successor_first.refuse_useless_successor(host, node, lost)
-    _refuse_without_key(host, found, order)
+    _refuse_without_key(host, found, order, lost)
     return replace(found, must_wait=True)
 
 
-def _refuse_without_key(host: Host, found: Survey, order: Order) -> None:
+def _refuse_without_key(host: Host, found: Survey, order: Order, lost: LostRelay) -> None:
     """Ask for the recovery key now, instead of after the operator's work on the other machines.
 
-    Without a recovery key, the other ways need the members that are cut off. So they come later.
+    A mesh without a key can add one only when its senior member is no longer cut off.
     """
     node = found.node
-    if found.keys is not None or node.view.recovery_key is None:
+    senior = node.view.by_key(record_builder.senior_member(node.roster))
+    if found.keys is not None or (node.view.recovery_key is None and senior in lost.cut_off):
         return
     state = _state(host, node)
     if _signer_is_dead(state, found) and order.read_export is None:
-        raise other_ways.without_signer_files(
-            node, found.retry, _signer_name(state), needs_reset=False
-        )
+        raise other_ways.without_signer_files(node, found.retry, _signer_name(state))
     _refuse_without_right(found)
 
 
@@ -374,10 +373,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
             outdated = None if opened.is_newest else opened.record
             found = replace(found, signer_files=opened.state, outdated_copy=outdated)
     else:
-        signer = _signer_name(state)
-        raise other_ways.without_signer_files(
-            found.node, found.retry, signer, needs_reset=found.needs_reset
-        )
+        raise other_ways.without_signer_files(found.node, found.retry, _signer_name(state))
     skip = signer_record.SKIPPED_EPOCHS
     if found.signer_files is None:
         export.next_generation(host, found.node, skip)  # refuses if no number is left
@@ -387,9 +383,7 @@ def _find_signer_files(host: Host, found: Survey, order: Order) -> Survey:
         except Refused as refusal:
             if refusal.rule != rule_names.SIGNER_STATE or order.read_export is None:
                 raise
-            raise other_ways.with_unusable_export(
-                refusal, found.node, found.retry, _signer_name(state), needs_reset=found.needs_reset
-            ) from None
+            raise other_ways.with_unusable_export(refusal, found.node, found.retry) from None
     _refuse_too_few(found)
     return found
 
@@ -431,11 +425,4 @@ def _refuse_without_right(found: Survey) -> None:
         for member in found.dead
     }
     if foreign := [member for member in rights if rights[member] is record_builder.Right.NONE]:
-        raise other_ways.without_right(
-            node,
-            found.retry,
-            foreign,
-            found.survivors,
-            needs_reset=found.needs_reset,
-            needs_signer=found.signer_files is not None,
-        )
+        raise other_ways.without_right(node, found.retry, foreign)

@@ -2,8 +2,9 @@
 
 import pytest
 
-from keel.mesh.etcd.backup import encryption, snapshots
+from keel.mesh.etcd.backup import snapshots
 from keel.mesh.node import store
+from tests.earlier_release import make_sealing_key
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.backup.restore_kit import snapshot
@@ -126,8 +127,8 @@ def test_reset_has_stopped_etcd_when_it_finds_a_state_file_damaged(world):
 
 def test_a_refusal_keeps_its_status_if_the_command_has_taken_its_file_back(world):
     host, home = world.host("a"), world.net.nodes["a"].root
-    public = encryption.make_key(host, home / "right.key")
-    encryption.make_key(host, home / "wrong.key")
+    public = make_sealing_key(host, home / "right.key")
+    make_sealing_key(host, home / "wrong.key")
     host.snapshots.encrypt(snapshot(world), home / "copy.sealed", public)
     line = f"mesh etcd backup open {home}/copy.sealed --key {home}/wrong.key --to {home}/old.db"
     assert document(world, "a", line)[0] == 3

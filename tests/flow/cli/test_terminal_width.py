@@ -57,7 +57,6 @@ ARGUMENTS = {
     "keel mesh etcd status": ("",),
     "keel mesh etcd credentials": ("", "app --out app"),
     "keel mesh etcd backup list": ("",),
-    "keel mesh etcd backup key": ("backup.key",),
     "keel mesh etcd rotate-ca": ("", "start"),
     "keel mesh etcd replace-ca-now": ("", "--confirm a"),
     "keel mesh etcd restore": ("snapshot.db",),

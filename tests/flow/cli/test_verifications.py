@@ -4,6 +4,7 @@ import pytest
 
 from keel.mesh.node import spec_file
 from keel.unit_names import ALERT_UNIT, BACKUP_UNIT
+from tests.earlier_release import make_sealing_key
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.monitoring.alerting_kit import CHANNELS, HOOK
@@ -112,7 +113,7 @@ def test_the_check_of_the_recovery_key_looks_at_the_members_that_would_survive(w
 
 
 def test_the_check_of_the_recovery_key_says_that_the_copies_need_another_key(world):
-    recipient = typed(world, "a", f"mesh etcd backup key {key_file(world, 'backup.key')}")[1]
+    recipient = make_sealing_key(world.host("a"), key_file(world, "backup.key"))
     add_to_spec(world, f"backup: {{recipient: '{recipient}'}}\n")
     note, _ = typed(world, "a", f"mesh recovery-key --check {key_file(world)}")[2]
     assert "backup.recipient, not to this key" in note

@@ -7,8 +7,8 @@ from keel.mesh.etcdpki import certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import files, signer
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.types import Secret
+from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged
 from tests.flow.faults.kill import Story, tolerate
 from tests.flow.growing import three_voters
@@ -81,9 +81,7 @@ def it_was_replaced(world: World) -> None:
 @arranged
 def nobody_has_the_keys(scratch: Path) -> World:
     world = the_signer_is_gone(scratch)
-    for name in "bc":
-        world.remove(name, "a", Mode.LOST, typed="a")
-        world.settle()
+    vote_out(world, "a", "bc")
     world.trust("c", "b")
     passes(world, *"bc")
     return world

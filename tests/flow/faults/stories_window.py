@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
 from keel.mesh.wireguard import commit_confirm
@@ -53,27 +52,18 @@ def reset_armed(scratch: Path) -> World:
     return world
 
 
-@arranged
-def votes_pending(scratch: Path) -> World:
-    """b has voted to remove the founder, which has no inviter. One more vote is a majority."""
-    world = three(scratch)
-    world.remove("b", "a", Mode.VOTE)
-    world.timers()
-    return world
+def remove(name: str, whom: str) -> Callable[[World], object]:
+    return lambda world: world.remove(name, whom)
 
 
-def remove(name: str, whom: str, mode: Mode = Mode.PLAIN) -> Callable[[World], object]:
-    return lambda world: world.remove(name, whom, mode)
-
-
-def remove_again(name: str, whom: str, mode: Mode = Mode.PLAIN) -> Callable[[World], object]:
+def remove_again(name: str, whom: str) -> Callable[[World], object]:
     """Let the timer undo any pending change, then repeat the command."""
 
     def again(world):
         world.settle()
         world.net.clock.sleep(TIMER)
         world.timers(name)
-        world.remove(name, whom, mode)
+        world.remove(name, whom)
         world.settle()
         world.timers(*(other for other in world.net.nodes if other != whom))
 
@@ -167,14 +157,6 @@ STORIES = {
     ),
     "removal, another member": Story(
         three, remove("a", "b"), remove_again("a", "b"), gone("b", "a", "c"), "c", 8
-    ),
-    "window by votes": Story(
-        votes_pending,
-        remove("c", "a", Mode.VOTE),
-        remove_again("c", "a", Mode.VOTE),
-        gone("a", "b", "c"),
-        "c",
-        36,
     ),
     "window by apply": Story(edited, settings, settings_again, changed, "a", 37),
     "window, confirmed by hand": Story(

@@ -15,7 +15,6 @@ from keel.errors import KeelError, Refused
 from keel.mesh.etcd.cluster import member_place
 from keel.mesh.etcd.local import status as local_status
 from keel.mesh.etcdstate import files
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.monitoring.alerting import notify
 from keel.mesh.node import store
 from keel.mesh.reconcile import apply
@@ -63,7 +62,6 @@ COMMANDS: dict[str, Command] = {
     "c: recover": recover("c"),
     "a: remove c": lambda world: world.remove("a", "c"),
     "a: remove b": lambda world: world.remove("a", "b"),
-    "b: remove --lost a": lambda world: world.remove("b", "a", Mode.LOST, typed="a"),
     "c: leave": lambda world: world.leave("c"),
     "a: apply": lambda world: apply.apply(world.host("a")),
     "c: apply": lambda world: apply.apply(world.host("c")),

@@ -29,10 +29,9 @@ def roots(world):
 
 
 @pytest.mark.parametrize("leads", ["b", "c"])
-@pytest.mark.parametrize(("option", "expected"), [("", 6), ("--vote", 0)])
-def test_the_leadership_moves_to_a_voter_that_both_members_reach(world, leads, option, expected):
+def test_the_leadership_moves_to_a_voter_that_both_members_reach(world, leads):
     world.etcd.lead(leads)
-    assert document(world, "b", f"{BLOCK} {option}")[0] == expected
+    assert document(world, "b", BLOCK)[0] == 6
     assert (leader(world), serving(world)) == ("a", "abc")
 
 

@@ -71,25 +71,12 @@ def test_a_member_behind_a_relay_is_told(fresh):
     assert remove(fresh, "b", f"c --key {key(fresh)}")
 
 
-def test_the_deciding_vote_is_told(fresh):
-    fresh.mesh("abc", mode="cloud")
-    assert [remove(fresh, voter, "a --vote") for voter in "bc"] == [False, True]
-    assert fresh.loaded("a").is_removed
-
-
 def test_a_removal_that_the_operator_confirms_is_told_only_then(fresh):
     fresh.mesh("ab", mode="cloud")
     assert document(fresh, "a", "mesh remove b")[0] == 4
     assert not fresh.loaded("b").is_removed
     fresh.confirm("a")
     assert fresh.loaded("b").is_removed
-
-
-def test_a_member_that_is_called_lost_gets_no_notice(world):
-    assert "to d if it is running" in typed(world, "a", "mesh remove d --dry-run")[1]
-    world.net.partition("abc", "d")
-    assert "to d if" not in typed(world, "a", "mesh remove d --lost --confirm d --dry-run")[1]
-    assert not remove(world, "a", "d --lost --confirm d")
 
 
 def test_a_stolen_member_is_not_told(world):
@@ -106,9 +93,12 @@ def test_a_member_that_was_blocked_for_lack_of_the_key_is_told(world):
 
 def test_without_a_key_a_blocked_member_may_be_stolen_and_gets_no_tunnel_back(fresh):
     fresh.mesh("abc", mode="cloud")
+    fresh.trust("c", "a")
     assert document(fresh, "c", "mesh remove a")[0] == 6
-    remove(fresh, "b", "a --vote")
-    _, text, notes = typed(fresh, "c", "mesh remove a --vote")
+    fresh.trust("a", "c")
+    for name in "ac":
+        fresh.sync(name)
+    _, text, notes = typed(fresh, "c", "mesh remove a")
     assert (text, fresh.loaded("a").is_removed) == ("Removed a from the mesh.", False)
     assert "a may not know of its removal" in notes[-1]
 

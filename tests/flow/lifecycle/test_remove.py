@@ -1,4 +1,4 @@
-"""`keel mesh remove` on simulated nodes: removals by right, votes, and blocks."""
+"""`keel mesh remove` on simulated nodes: removals by right, stored votes, and blocks."""
 
 import pytest
 
@@ -6,13 +6,11 @@ from keel.errors import KeelError, PeerError, Refused
 from keel.mesh.channel import broadcast, rpc
 from keel.mesh.etcdmsg import PROBE, Probe, ProbeAnswer
 from keel.mesh.lifecycle import leave, remove, trust
-from keel.mesh.lifecycle.removal_policy import Mode
-from keel.mesh.membership import record_builder
 from keel.mesh.node import catch_up, self_record, store
-from keel.mesh.node.pending_change import Means
 from keel.mesh.node.store import others
 from keel.outcome import Done
 from keel.unit_names import TEND_UNIT
+from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged, given
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes
@@ -21,8 +19,8 @@ from tests.flow.world import World
 from tests.raises import raises
 
 
-def removed(world, name, whom, mode=Mode.PLAIN):
-    done = world.remove(name, whom, mode, typed=whom)
+def removed(world, name, whom):
+    done = world.remove(name, whom, typed=whom)
     assert isinstance(done, Done)
     return done.value
 
@@ -34,11 +32,6 @@ def live(world, name):
 
 def lets_in(world, name, whom):
     return world.loaded(whom).address in world.peers(name)
-
-
-def signs(world, name, make, whom):
-    with store.locked(world.host(name)):
-        store.sign(world.host(name), world.loaded(name), make, world.loaded(whom).key)
 
 
 @given
@@ -53,7 +46,7 @@ def world(scratch):
 def test_a_removal_by_the_inviter_reaches_every_member_at_once(world):
     gone = world.loaded("b").address
     found = removed(world, "a", "b")
-    assert (found.means, found.counts) == (Means.REMOVAL, True)
+    assert found.counts
     assert (set(found.told), found.not_told) == ({"c", "d"}, ())
     assert [gone in world.peers(name) for name in "acd"] == [False] * 3
     assert [live(world, name) for name in "acd"] == ["acd"] * 3
@@ -155,7 +148,7 @@ def test_members_that_trust_each_other_may_remove_each_other(world):
     world.trust("c", "b")
     world.timers()
     found = removed(world, "b", "c")
-    assert (found.means, found.counts) == (Means.REMOVAL, True)
+    assert found.counts
     assert "c" not in live(world, "a")
 
 
@@ -169,13 +162,13 @@ def test_trust_on_one_side_gives_no_right_to_remove(world, who):
         world.trust("a", "b")
         world.timers()
         found = removed(world, "b", "a")
-    assert (found.means, found.counts) == (Means.BLOCK, False)
+    assert not found.counts
 
 
 def test_a_removal_without_the_right_only_blocks_the_member_on_this_node(world):
     records = world.loaded("b").roster.raws
     found = removed(world, "b", "c")
-    assert (found.means, found.counts, found.told) == (Means.BLOCK, False, ())
+    assert (found.counts, found.told) == (False, ())
     assert not lets_in(world, "b", "c")
     assert lets_in(world, "a", "c")
     assert world.loaded("b").roster.raws == records
@@ -186,7 +179,7 @@ def test_a_removal_without_the_right_only_blocks_the_member_on_this_node(world):
 
 def test_a_second_block_changes_nothing(world):
     removed(world, "b", "c")
-    assert not world.plan("b", remove.remove, "c", Mode.PLAIN)
+    assert not world.plan("b", remove.remove, "c")
     again = world.remove("b", "c")
     assert isinstance(again, Done)
     assert again.changed == ()
@@ -214,37 +207,21 @@ def test_the_warning_about_a_block_disappears_when_the_member_is_removed(world):
     assert "member-blocked" not in codes(world, "b")
 
 
-def test_each_vote_blocks_the_member_and_a_majority_removes_it(world):
-    """Each vote blocks d on the voter. The third of four possible votes removes d."""
-    first = removed(world, "b", "d", Mode.VOTE)
-    assert (first.means, first.counts) == (Means.VOTE, False)
-    assert first.votes == "1 of 4 votes counted so far, 3 are needed"
-    assert [lets_in(world, name, "d") for name in "abc"] == [True, False, True]
-    assert live(world, "a") == "abcd"
-    second = removed(world, "c", "d", Mode.VOTE)
-    assert second.votes == "2 of 4 votes counted so far, 3 are needed"
-    assert not second.counts
-    # a admitted d, so its command would sign a removal. The test signs a's vote directly.
-    signs(world, "a", record_builder.new_vote, "d")
+def test_the_votes_of_an_earlier_release_remove_a_member_once_they_are_a_majority(world):
+    vote_out(world, "d", "bc")
+    assert [live(world, name) for name in "abc"] == ["abcd"] * 3
+    vote_out(world, "d", "a")
     world.timers()
     assert [live(world, name) for name in "abc"] == ["abc"] * 3
     assert not lets_in(world, "a", "d")
 
 
-def test_a_vote_is_cast_once(world):
-    removed(world, "b", "d", Mode.VOTE)
-    raws = world.loaded("b").roster.raws
-    again = world.remove("b", "d", Mode.VOTE)
-    assert isinstance(again, Done)
-    assert (again.changed, again.value.votes) == ((), "1 of 4 votes counted so far, 3 are needed")
-    assert world.loaded("b").roster.raws == raws
-
-
-def test_a_vote_after_a_block_needs_no_confirmation(world):
-    removed(world, "b", "d")
-    found = removed(world, "b", "d", Mode.VOTE)
-    assert found.votes == "1 of 4 votes counted so far, 3 are needed"
-    assert not store.change_is_pending(world.host("b"))
+def test_a_pending_vote_of_an_earlier_release_is_confirmed_as_a_block(world):
+    world.open_window("b", "d")
+    file = world.host("b").paths.pending_change
+    file.write_text(file.read_text().replace('"removal"', '"vote"'))
+    assert world.confirm("b").changed == ("member/d blocked here",)
+    assert (live(world, "b"), lets_in(world, "b", "d")) == ("abcd", False)
 
 
 def test_removing_a_removed_member_changes_nothing(world):
@@ -254,11 +231,10 @@ def test_removing_a_removed_member_changes_nothing(world):
         again = world.remove("a", text)
         assert isinstance(again, Done)
         assert (again.changed, again.value.counts) == ((), True)
-        assert not world.plan("a", remove.remove, text, Mode.PLAIN)
+        assert not world.plan("a", remove.remove, text)
 
 
-@pytest.mark.parametrize("mode", [Mode.PLAIN, Mode.VOTE])
-def test_a_concurrent_removal_by_another_member_is_reported_as_done(world, mode):
+def test_a_concurrent_removal_by_another_member_is_reported_as_done(world):
     """a removes d while b's command is still checking the connections to the members."""
     node = world.net.nodes["b"]
     begun: list[str] = []
@@ -270,13 +246,13 @@ def test_a_concurrent_removal_by_another_member_is_reported_as_done(world, mode)
         return False
 
     node.effects.crash_on = meanwhile
-    found = removed(world, "b", "d", mode)
+    found = removed(world, "b", "d")
     assert begun
     assert (found.name, found.counts) == ("d", True)
     assert not store.change_is_pending(node.host)
     assert live(world, "b") == "abc"
     kinds = [one.kind for one in world.loaded("b").roster.entries.values()]
-    assert (kinds.count("removal"), kinds.count("vote")) == (1, 0)
+    assert kinds.count("removal") == 1
 
 
 def test_a_right_that_is_withdrawn_before_the_confirmation_leaves_only_a_block(world):
@@ -289,7 +265,7 @@ def test_a_right_that_is_withdrawn_before_the_confirmation_leaves_only_a_block(w
     world.timers("c", "a", "b")
     done = world.confirm("b")
     assert done.value is not None
-    assert (done.value.means, done.value.counts) == (Means.BLOCK, False)
+    assert not done.value.counts
     assert live(world, "b") == "abcd"
 
 
@@ -309,7 +285,7 @@ def test_a_member_that_leaves_before_the_confirmation_is_not_removed_twice(world
 def test_the_dry_run_shows_the_steps_and_does_nothing(world):
     node = world.net.nodes["a"]
     node.new_life()
-    assert [step.action for step in world.plan("a", remove.remove, "b", Mode.PLAIN).steps] == [
+    assert [step.action for step in world.plan("a", remove.remove, "b").steps] == [
         "arm-window",
         "drop-peer",
         "confirm",
@@ -317,53 +293,33 @@ def test_the_dry_run_shows_the_steps_and_does_nothing(world):
         "tell-members",
     ]
     assert not [text for text in node.effects.done if not text.startswith("lock")]
-    voting = world.plan("b", remove.remove, "c", Mode.VOTE).steps
-    assert [step.action for step in voting][3:] == ["block-here", "cast-vote", "tell-members"]
-    local = world.plan("b", remove.remove, "c", Mode.PLAIN).steps
+    local = world.plan("b", remove.remove, "c").steps
     assert [step.action for step in local][3:] == ["block-here"]
 
 
 REFUSALS = {
-    "remove-self": ("a", "a", Mode.PLAIN, "a"),
-    "member-unknown": ("a", "z", Mode.PLAIN, "z"),
-    "lost-answers": ("a", "b", Mode.LOST, "b"),
-    "name-not-typed": ("a", "d", Mode.LOST, "c"),
+    "remove-self": ("a", "a", "a"),
+    "member-unknown": ("a", "z", "z"),
 }
 
 
 @pytest.mark.parametrize("rule", REFUSALS)
 def test_each_refusal_has_its_reason_and_changes_nothing(world, rule):
-    name, whom, mode, typed = REFUSALS[rule]
-    if rule == "name-not-typed":
-        world.net.nodes["d"].power_off()
+    name, whom, typed = REFUSALS[rule]
     node = world.net.nodes[name]
     before = {p: p.read_bytes() for p in node.paths.mesh.rglob("*") if p.is_file()}
     peers = world.peers(name)
     with pytest.raises(KeelError) as refused:
-        world.remove(name, whom, mode, typed=typed)
+        world.remove(name, whom, typed=typed)
     assert isinstance(refused.value, Refused)
     assert (refused.value.rule, refused.value.exit) == (rule, 3)
     assert {p: p.read_bytes() for p in node.paths.mesh.rglob("*") if p.is_file()} == before
     assert world.peers(name) == peers
 
 
-@pytest.mark.parametrize("mode", Mode)
-def test_a_signer_that_responds_cannot_be_removed(tmp_path, mode):
+def test_a_signer_that_responds_cannot_be_removed(tmp_path):
     world = three_in_a_cluster(tmp_path)
     with pytest.raises(Refused) as refused:
-        world.remove("b", "a", mode, typed="a")
+        world.remove("b", "a", typed="a")
     assert (refused.value.rule, refused.value.exit) == ("remove-holder", 3)
     assert live(world, "b") == "abc"
-
-
-def test_a_lost_signer_is_removed_by_votes(tmp_path):
-    world = three_in_a_cluster(tmp_path)
-    world.net.nodes["a"].power_off()
-    first = removed(world, "b", "a", Mode.LOST)
-    assert (first.means, first.votes) == (Means.VOTE, "1 of 3 votes counted so far, 2 are needed")
-    assert first.etcd == "a stays in etcd until it is removed from the mesh"
-    second = removed(world, "c", "a", Mode.LOST)
-    assert (second.counts, second.votes) == (True, "2 of 3 votes counted, which is a majority")
-    world.settle()
-    world.sync("b")
-    assert [live(world, name) for name in "bc"] == ["bc"] * 2

@@ -39,7 +39,6 @@ def test_a_removal_is_reported_in_json(world):
             "address": address,
             "means": "removal",
             "mesh_wide": True,
-            "votes": None,
             "admitter": None,
             "told": ["c"],
             "not_told": [],
@@ -59,8 +58,8 @@ def test_a_block_is_reported_with_the_ways_to_remove_the_member(world):
     assert (status, out) == (6, "Blocked c on this node only.")
     assert err[0] == "keel: c is still a member, because this node has no right to remove it"
     assert "`keel mesh unblock c`" in err[1]
-    assert err[2].startswith("keel: hint: run `keel mesh remove c` on a, which invited c, or")
-    assert "`keel mesh remove c --vote`" in err[2]
+    assert err[2].startswith("keel: hint: run `keel mesh recovery-key FILE` on a to add")
+    assert err[2].endswith("Or run `keel mesh remove c` on a")
     again = typed(world, "b", "mesh remove c")
     assert again[:2] == (6, "Nothing to do: c is already blocked on this node.")
     blocked = document(world, "b", "mesh status")[1]["warnings"][0]
@@ -113,41 +112,16 @@ def remedy_for_block(world, name):
 
 
 @pytest.mark.lives
-def test_a_block_advises_votes_if_the_inviter_has_left(world):
+def test_a_block_advises_a_recovery_key_if_the_inviter_has_left(world):
     for name in "de":
         world.admit(name, mode="cloud")
     typed(world, "a", "mesh leave --yes")
     world.settle()
     _, out, _ = typed(world, "b", "mesh remove c --dry-run")
     assert out.endswith("this node has no right to remove c")
-    advice = "run `keel mesh remove c --vote` on more than half of the members"
-    assert typed(world, "b", "mesh remove c")[2][-1] == f"keel: hint: {advice}"
-    assert remedy_for_block(world, "b").startswith(f"if c is not needed, {advice}.")
-
-
-def test_a_block_advises_more_members_if_no_majority_is_possible(world):
-    """The founder counts as a voter after it has left, so b has only one of three votes."""
-    typed(world, "a", "mesh leave --yes")
-    world.timers()
-    typed(world, "b", "mesh remove c")
-    advice = "invite more members, and then vote. Too few members are left for a majority"
-    assert typed(world, "b", "network confirm")[2][-1] == f"keel: hint: {advice}"
-    assert remedy_for_block(world, "b").startswith(f"if c is not needed, {advice}.")
-
-
-def test_a_vote_prints_the_count_of_votes(world):
-    status, out, err = typed(world, "b", "mesh remove --vote c")
-    assert (status, out) == (0, "Voted to remove c, and blocked c on this node.")
-    assert err[0] == "keel: 1 of 3 votes counted so far, 2 are needed"
-    assert err[1] == "keel: sent the vote to a"
-
-
-def test_removing_a_lost_member_needs_its_name_as_confirmation(world):
-    world.net.nodes["c"].power_off()
-    status, found = document(world, "b", "mesh remove --lost c")
-    assert (status, found["rule"]) == (3, "name-not-typed")
-    status, out, _ = typed(world, "b", "mesh remove --lost c --confirm c")
-    assert (status, out) == (0, "Voted to remove c, and blocked c on this node.")
+    advice = "run `keel mesh recovery-key FILE` to add a recovery key. Then run `keel mesh remove c"
+    assert typed(world, "b", "mesh remove c")[2][-1].startswith(f"keel: hint: {advice} --key")
+    assert remedy_for_block(world, "b").startswith(f"if c is not needed, {advice} --key")
 
 
 def test_apply_exits_with_status_4_until_the_operator_confirms(world):

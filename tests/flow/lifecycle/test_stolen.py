@@ -228,16 +228,16 @@ def test_it_needs_the_key_and_the_name_of_another_member(world):
     refused(world, "b", f"{line} --confirm a", "name-not-typed")
     refused(world, "b", stolen_line(world, "b"), "remove-self")
     refused(world, "b", stolen_line(world, "z"), "member-unknown")
-    assert typed(world, "b", "mesh remove c --stolen --vote")[0] == 2
     (hint,) = refused(world, "a", "mesh remove c --stolen", "stolen-needs-key")["next"]
     succeed(world, "a", hint["command"])
     key(world).write_bytes(age.key_file(b"other"))
     refused(world, "a", stolen_line(world, "b"), "recovery-key-wrong")
 
 
-def test_a_mesh_without_a_key_gets_the_ordinary_removal(keyless):
-    (hint,) = refused(keyless, "b", "mesh remove c --stolen", "no-recovery-key")["next"]
-    assert succeed(keyless, "b", hint["command"])["mesh_wide"]
+def test_a_mesh_without_a_key_adds_one_first(keyless):
+    adding, removal = refused(keyless, "b", "mesh remove c --stolen", "stolen-needs-key")["next"]
+    succeed(keyless, adding["on"], adding["command"])
+    assert succeed(keyless, "b", removal["command"])["mesh_wide"]
 
 
 @pytest.mark.parametrize("case", ["trusted", "lost", "stolen"])

@@ -271,13 +271,6 @@ def finish_removal(scratch):
 
 
 @scene
-def unblock_or_vote(scratch):
-    world, _ = lose(three_in_a_cluster(scratch), "a", "b")
-    typed(world, "b", "mesh remove --lost a --confirm a")
-    return world, "b"
-
-
-@scene
 def remove_or_unblock(scratch):
     world = three(scratch)
     typed(world, "b", "mesh remove c")

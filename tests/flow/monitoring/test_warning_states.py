@@ -6,15 +6,17 @@ import pytest
 
 from keel.mesh.etcdstate import Failure
 from keel.mesh.etcdstate.state import State
+from keel.mesh.membership.trust_store import with_block
 from keel.mesh.monitoring.deciding.status_warnings import warnings
 from keel.mesh.monitoring.observing import status
 from keel.mesh.monitoring.problems.catalog import of_failure
+from keel.mesh.node import store
 from keel.ports.etcd import Alarm
 from keel.record_types import replace
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import typed
 from tests.flow.etcd.signer import move_and_replace_kit as signer_kit
-from tests.flow.etcd.signer.lost_kit import vote_out
 from tests.flow.growing import three_in_a_cluster
 from tests.flow.held import codes, warned
 
@@ -71,7 +73,10 @@ def test_a_blocked_signer_is_not_said_to_be_down(world):
     world.net.clock.sleep(60)
     (down,) = (warning for warning in warned(world, "b") if warning["code"] == "member-down")
     assert "no node can join etcd" in down["text"]
-    typed(world, "b", "mesh remove --lost a --confirm a")
+    trust = with_block(
+        world.loaded("b").trust, world.loaded("a").key, why="", now=world.net.clock.now()
+    )
+    store.save_trust(world.host("b"), trust)
     (blocked,) = (warning for warning in warned(world, "b") if warning["code"] == "member-blocked")
     assert "This member is the signer" in blocked["text"]
     assert "no node can join etcd" not in blocked["text"]

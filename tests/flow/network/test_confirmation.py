@@ -5,9 +5,8 @@ from datetime import timedelta
 import pytest
 
 from keel.errors import Refused
-from keel.mesh.membership import record_builder
 from keel.mesh.node import store
-from keel.mesh.node.pending_change import WINDOW_SECONDS, Means
+from keel.mesh.node.pending_change import WINDOW_SECONDS
 from tests.flow.arranged import given
 from tests.flow.network.pending_change_kit import open_removal, open_reset, seen, three_members
 from tests.raises import raises
@@ -47,8 +46,8 @@ def test_a_node_that_was_removed_before_it_confirms_signs_no_removal(world):
     open_removal(world)
     host = world.host("a")
     with store.locked_node(host) as node:
-        store.sign(host, node, record_builder.new_removal, node.key)
+        store.sign_removal(host, node, node.key)
     before = world.loaded("a").roster
     removed = world.confirm("a").value
-    assert (removed.means, removed.counts) == (Means.BLOCK, False)
+    assert not removed.counts
     assert world.loaded("a").roster == before

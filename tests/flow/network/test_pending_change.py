@@ -9,7 +9,6 @@ import pytest
 from keel.errors import KeelError, ProcFailed, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.lifecycle import invite_cancellation, leave, remove, trust
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import settings_of
 from keel.mesh.reconcile import apply
@@ -292,8 +291,7 @@ REFUSED_MEANWHILE: dict[str, Callable[[World], object]] = {
     "trust drop": lambda world: trust.change(world.host("a"), world.spec("a"), "c", add=False),
     "spec apply": lambda world: apply.apply(world.host("a")),
     "remove": lambda world: world.remove("a", "c"),
-    "remove --dry-run": lambda world: world.plan("a", remove.remove, "c", Mode.PLAIN),
-    "remove --vote": lambda world: world.remove("a", "c", Mode.VOTE),
+    "remove --dry-run": lambda world: world.plan("a", remove.remove, "c"),
 }
 
 
@@ -341,7 +339,6 @@ def new_port_at_c(world):
 
 MEANWHILE_ELSEWHERE: dict[str, Callable[[World], object]] = {
     "a removal": lambda world: world.remove("c", "b"),
-    "a vote": lambda world: world.remove("c", "b", Mode.VOTE),
     "new settings": new_port_at_c,
     "trust": lambda world: trust.change(world.host("c"), world.spec("c"), "b", add=True),
     "an invite": lambda world: world.make_invite("c"),

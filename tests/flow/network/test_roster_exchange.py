@@ -11,8 +11,9 @@ from keel.errors import PeerError, Refused
 from keel.mesh.invite.files import load_invites
 from keel.mesh.invite.invite_state import InvitePhase
 from keel.mesh.lifecycle import trust
-from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership import dsse
 from keel.mesh.node import store
+from tests.earlier_release import store_vote
 from tests.flow.arranged import given
 from tests.flow.lifecycle.unusual_joins_kit import three_members_and_one_outside
 from tests.raises import raises
@@ -37,7 +38,7 @@ def test_a_merge_keeps_records_that_arrived_after_the_node_was_loaded(world):
     host, stale = world.host("a"), world.loaded("a")
     with store.locked(host):
         for name in "bc":
-            store.sign(host, stale, record_builder.new_removal, world.loaded(name).key)
+            store.sign_removal(host, stale, world.loaded(name).key)
     assert len(world.loaded("a").view.removed) == 2
 
 
@@ -48,9 +49,7 @@ def test_a_record_that_is_signed_during_a_sync_is_sent_by_that_sync(world):
 
     def and_a_signs(path, source, body):
         reply, b.handler = answer(path, source, body), answer
-        host, vote = world.host("a"), record_builder.new_vote
-        with store.locked(host):
-            store.sign(host, world.loaded("a"), vote, world.loaded("c").key)
+        store_vote(world, "a", "c")
         return reply
 
     b.handler = and_a_signs

@@ -9,7 +9,6 @@ import pytest
 
 from keel.mesh.etcd.cluster import member_place, member_removal
 from keel.mesh.etcdstate.state import State
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.monitoring.observing import status
 from keel.mesh.node import catch_up
 from keel.outcome import Result
@@ -67,10 +66,6 @@ def recover_without_data(world):
         "tend": (lambda world: world.tend("b"), 0),
         "invite": (lambda world: world.make_invite("a"), 0),
         "remove it": (lambda world: world.remove("a", "d"), PROBE),
-        "remove it as lost": (
-            lambda world: world.remove("a", "d", Mode.LOST, typed="d"),
-            PING + PROBE,
-        ),
         "remove another": (lambda world: world.remove("a", "c"), PROBE + PING + TELL + PROBE),
         # Two probes belong to the transfer of the leadership.
         "block another": (lambda world: world.remove("b", "c"), 3 * PROBE + PING),

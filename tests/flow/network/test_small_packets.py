@@ -11,7 +11,6 @@ from keel.cli import status as cli
 from keel.cli.etcd import form as cli_form
 from keel.errors import Exit, PeerError, Refused
 from keel.mesh.channel.exchange import Hello
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.mesh.membership import dsse
 from keel.mesh.node import self_record, store
 from keel.mesh.node.pending_change import settings_of
@@ -84,12 +83,6 @@ def test_a_larger_mtu_that_the_paths_carry_is_confirmed(world):
     edit(world, "a", "port: 51820", "port: 51820, mtu: 1400")
     assert apply.apply(world.host("a")).value.waiting is None
     assert settings_of(world.spec("a")).mtu == 1400
-
-
-def test_a_member_that_answers_small_messages_cannot_be_removed_as_lost(world):
-    narrow(world, "ac")
-    with raises(Refused, "lost-answers"):
-        world.remove("a", "c", Mode.LOST, typed="c")
 
 
 def test_a_failed_join_names_the_packet_size(world):

@@ -52,7 +52,7 @@ SAVED = {
 """When each state was saved. Its invites are valid for a day, and its certificates for 30 days."""
 UNUSED = {
     "d75afd2": r"/(pinned|nonces)$",
-    "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$)",
+    "324e4f8": r"/(pinned$|(intermediate|leaf|server)/1/|roots/g1/|copies/lived$|exported.json)",
     "3da32d68": r"/(pinned|copies/lived)$",
     "496b4358": r"/(pinned|roots/g1/copied|copies/lived)$",
     "55b13906": r"/((pinned|copied|copies/lived)$|(intermediate|leaf|server)/1/|roots/g1/)",
@@ -62,7 +62,7 @@ UNUSED = {
     "09a70fcd": r"/(pinned|roots/g1/copied|copies/lived)$",
     "ef4a32be": r"/(pinned|roots/g1/copied|copies/lived)$",
 }
-"""Files that a healthy node does not read: those of the first join, of a rotation, and a copy."""
+"""Files that the status does not read: those of the first join, a rotation, a copy, an export."""
 SUPERSEDED = {("ef4a32be", "c"): "server/1"}
 """c got its first certificate for the client port without its names, and then a second one."""
 OWNERS = {101: "etcd", 65534: "nobody", 10001: "10001"}
@@ -77,7 +77,7 @@ WITHOUT_CERTIFICATES = {("4ba40e33", "d"), ("17a2eb61", "d")}
 
 
 def warned(found):
-    """Return the warning codes, except signer-unexported: release 0.1 had no export command."""
+    """Return the warning codes, except signer-unexported: the first meshes have no recovery key."""
     codes = [one["code"] for one in found["warnings"]]
     return [code for code in codes if code != "signer-unexported"]
 

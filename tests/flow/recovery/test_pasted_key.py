@@ -11,6 +11,7 @@ import pytest
 from keel.errors import Exit, Refused
 from keel.mesh.etcd.backup import encryption, key_text
 from keel.types import Secret
+from tests.earlier_release import make_sealing_key
 from tests.fakes import age
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
@@ -88,7 +89,7 @@ def test_a_passphrase_is_recognized_in_each_form(world, tmp_path, make):
 
 def test_a_key_for_keel_s_own_format_works_in_each_form(world):
     host, key = world.host("a"), key_file(world, "backup.key")
-    copy = copy_for(world, encryption.make_key(host, key))
+    copy = copy_for(world, make_sealing_key(host, key))
     for saved in saved_in_each_form(key):
         encryption.decrypt(host, copy, saved, saved.with_suffix(".db"))
 
@@ -170,7 +171,7 @@ def test_hints_name_the_recipient_of_the_spec(world):
 
 
 def test_hints_for_keel_s_own_format_never_name_the_recovery_key(world):
-    recipient = encryption.make_key(world.host("a"), key_file(world, "backup.key"))
+    recipient = make_sealing_key(world.host("a"), key_file(world, "backup.key"))
     for hint in hints(world, copy_for(world, recipient)):
-        assert "`keel mesh etcd backup key`" in hint
+        assert "backup.recipient" in hint
         assert "recovery key" not in hint

@@ -91,18 +91,6 @@ def test_a_signer_that_answers_is_removed_and_the_notice_leads_to_a_new_signer(w
     assert_current(world, "bc", signer="b")
 
 
-def test_a_vote_is_refused_and_the_hint_removes_the_member(mesh):
-    assert "remove c --key FILE`" in refused(mesh, "b", "mesh remove --lost c", "lost-answers")
-    hint = refused(mesh, "b", "mesh remove --vote c", "vote-recovery-key")
-    assert type_first(mesh, "b", hint, "mesh remove") == "Removed c from the mesh."
-
-
-def test_a_vote_on_a_lost_signer_names_replace(world):
-    world.off("a")
-    hint = refused(world, "b", "mesh remove --lost a --confirm a", "vote-recovery-key")
-    assert "`keel mesh replace a --key FILE`" in hint
-
-
 @pytest.mark.parametrize("name", "ac")
 def test_the_hints_after_a_block_remove_the_member(mesh, name):
     status, _, notes = typed(mesh, "b", f"mesh remove {name}")

@@ -2,7 +2,6 @@
 
 import pytest
 
-from keel.mesh.etcd.rotation.phases import RotationPhase
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import dsse, record_builder
 from keel.mesh.membership.records import SIGNER_COPY
@@ -12,7 +11,6 @@ from tests.cases import cases
 from tests.factories_mesh import nonce
 from tests.flow.arranged import given
 from tests.flow.commands import typed
-from tests.flow.etcd.rotation.rotation_kit import until
 from tests.flow.growing import days, three_in_a_cluster
 from tests.flow.held import codes, status_json, warned
 from tests.flow.monitoring.warning_causes_kit import hint_of
@@ -23,13 +21,12 @@ from tests.flow.recovery.key_kit import (
     recipient_in,
     type_first,
 )
-from tests.flow.threats.threats_kit import keep, run, three_with_an_export, three_without_etcd
+from tests.flow.threats.threats_kit import keep, run, three_without_etcd
 
 pytestmark = pytest.mark.lives
 
 plain = given(three_without_etcd)
 cluster = given(three_in_a_cluster)
-exported = given(three_with_an_export)
 world = given(keyed_cluster)
 
 READY = "recovery: ready, `keel mesh replace` can replace any dead member"
@@ -108,14 +105,6 @@ def test_a_copy_of_another_root_is_reported(world):
     other = replace(copy, counter=copy.counter + 1, root="ab" * 32)
     keep(world, "c", [world.loaded("a").seal(SIGNER_COPY, other)])
     assert "older than the root certificate" in recovery(world, "c")["why"]
-
-
-def test_an_export_that_a_new_root_made_useless_is_reported_at_once(exported):
-    assert codes(exported) == []
-    run(exported, "a", "mesh etcd replace-ca-now --confirm a")
-    until(exported, RotationPhase.IDLE)
-    type_first(exported, "a", hint_of(exported, "a", "signer-unexported"), "mesh recovery-key")
-    assert "signer-unexported" not in codes(exported)
 
 
 def configure(world, name, text):

@@ -6,6 +6,7 @@ import pytest
 
 from keel.ports import Completed
 from keel.types import LOCALHOST
+from tests.earlier_release import vote_out
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_voters
 from tests.flow.replace.replace_kit import (
@@ -73,14 +74,18 @@ def test_signer_lost_leads_to_replace(tmp_path):
     assert_whole(world, "bcx", "abc")
 
 
-def test_signer_lost_without_a_key_leads_to_replace_with_the_old_disk(tmp_path):
+def test_signer_lost_without_a_key_leads_to_a_key_and_then_to_replace(tmp_path):
     world = three_voters(tmp_path)
     die(world, "a")
-    for voter in "bc":
-        run(world, voter, "mesh remove --lost a --confirm a")
+    vote_out(world, "a", "bc")
     world.timers(*"bc")
-    line = command(hint_of(world, "c", "signer-lost"), "mesh replace a --from")
-    output = run(world, "c", f"{line.replace('PATH', str(disk_of(world, 'a')))} --yes")
+    line = command(hint_of(world, "b", "signer-lost"), "mesh replace a")
+    add_key, again = document(world, "b", f"{line} --yes")[1]["next"]
+    assert add_key["command"] == "keel mesh recovery-key FILE"
+    senior = add_key["on"].replace("this node", "b")
+    key = str(world.net.nodes[senior].root / "recovery.key")
+    run(world, senior, f"mesh recovery-key {key}")
+    output = run(world, "b", f"{again['command'].removeprefix('keel ').replace('FILE', key)} --yes")
     join(world, "x", output)
     assert_whole(world, "bcx", "abc")
 

@@ -128,15 +128,15 @@ def test_a_mesh_without_etcd_waits_for_most_members(tmp_path):
     assert [member_names(world, name) for name in "bcx"] == ["abc"] * 3
 
 
-def test_without_a_recovery_key_the_members_vote_once_they_have_reconnected(tmp_path):
+def test_a_dead_senior_member_without_a_recovery_key_is_refused_before_any_work(tmp_path):
     world = relay_dead(tmp_path, "bc", "cloud_advanced", False)
-    line = f"mesh replace a --from {disk_of(world, 'a')} --yes"
-    reconnect(world, join_successor(world, "b", begin(world, "b", line)))
-    error = refused(world, "b", line.removesuffix(" --yes"))
-    for host in "bcx":
-        run(world, host, command(error["remedy"], "mesh remove"))
-    finish(world, "b", line)
-    assert_recovered(world, "bcx")
+    error = refused(world, "b", f"mesh replace a --from {disk_of(world, 'a')}")
+    assert error["rule"] == "replace-no-right"
+    assert error["remedy"] == (
+        "the mesh has no recovery key, and only a can add one. If a is running and in your hands,"
+        ' run `keel mesh recovery-key FILE` on a to add a recovery key. Otherwise see "Moving the'
+        ' data into a new mesh" in docs/recovery.md'
+    )
 
 
 def test_the_command_waits_for_the_sync_of_a_member_that_has_just_reconnected(tmp_path):

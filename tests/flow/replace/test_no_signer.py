@@ -2,10 +2,10 @@
 
 import pytest
 
+from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document
 from tests.flow.etcd.cluster.member_replacement_kit import lose
-from tests.flow.etcd.signer.lost_kit import vote_out
 from tests.flow.growing import three_voters
 from tests.flow.replace.replace_kit import (
     assert_whole,
@@ -61,13 +61,13 @@ def test_the_hint_names_the_old_signer_and_spares_the_new_machine(world):
     assert_whole(world, "bcx", "abc")
 
 
-def test_the_hint_works_without_a_recovery_key(tmp_path):
+def test_without_a_recovery_key_the_hint_works_with_the_old_disk(tmp_path):
     world = three_voters(tmp_path)
     die(world, "a")
     vote_out(world, "a", "bc")
     join_as_a(world)
-    (line,) = (one for one in commands(hint_of(world, "c", "signer-lost")) if "--from" in one)
-    run(world, "c", f"{line.replace('PATH', str(disk_of(world, 'a')))} --yes")
+    (line,) = commands(hint_of(world, "c", "signer-lost"))
+    run(world, "c", f"{line} --from {disk_of(world, 'a')} --yes")
     assert_whole(world, "bcx", "abc")
 
 

@@ -13,7 +13,9 @@ from keel.mesh.membership.records import ADMISSION, SELF
 from keel.record_types import replace
 from keel.types import LOCALHOST
 from tests import factories_mesh
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
+from tests.flow.commands import typed
 from tests.flow.growing import three_in_a_cluster, voters
 from tests.flow.held import crl
 from tests.flow.threats.threats_kit import (
@@ -176,13 +178,12 @@ def test_keys_that_it_admits_after_its_removal_do_not_count(world):
 
 
 def test_keys_that_it_admitted_before_its_removal_stay_and_can_only_be_blocked(world):
-    """The thief's two keys are half of the electorate, so two votes of four are too few."""
     deliver(world, "c", "a", [admit_key(world, "c", name) for name in "pq"])
     run(world, "a", "mesh remove c")
     world.timers("a", "b", seconds=1)
     assert members_at(world, "b") == ["a", "b", "p", "q"]
     for name in "ab":
-        run(world, name, "mesh remove --vote p")
+        assert typed(world, name, "mesh remove p")[0] == 6
     address = world.loaded("a").roster.founding.address_of(factories_mesh.key("p"))
     for name in "ab":
         assert members_at(world, name) == ["a", "b", "p", "q"]
@@ -198,8 +199,7 @@ def test_keys_that_it_admits_after_it_was_voted_out_still_vote(world):
     world.timers(seconds=1)
     world.off("d")
     world.off("a")  # The thief ignores the notice of the removal.
-    for name in "bcx":
-        run(world, name, "mesh remove --vote a")
+    vote_out(world, "a", "bcx")
     assert members_at(world, "c") == ["b", "c", "d", "x"]
     world.boot("a")
     world.boot("d")

@@ -12,6 +12,7 @@ from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import MAX_COUNTER, SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
 from keel.types import LOCALHOST, Secret
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.growing import voters
 from tests.flow.held import crl
@@ -30,8 +31,6 @@ from tests.flow.threats.threats_kit import (
 )
 
 world = given(three_with_an_export)
-
-VOTE_OUT = "mesh remove --lost a --confirm a"
 
 
 def signer_at(world, name):
@@ -58,8 +57,6 @@ def test_the_signer_replaces_the_root_without_the_other_members_consent(world):
 
 def test_no_command_removes_or_replaces_a_signer_that_answers(world):
     assert refusal(world, "b", "mesh remove a") == "remove-holder"
-    assert refusal(world, "b", "mesh remove --vote a") == "remove-holder"
-    assert refusal(world, "b", VOTE_OUT) == "remove-holder"
     replace = f"mesh etcd signer replace --from {export_options(world)}"
     assert refusal(world, "b", replace) == "signer-answers"
     assert is_peer(world, "a", of="b")
@@ -81,8 +78,7 @@ def test_a_signer_that_uses_up_the_epochs_can_have_no_successor(world):
         deliver(world, "a", name, [seal_by_root(SIGNING, last, root, member=node.identity.signing)])
     world.settle()
     world.off("a")
-    for name in "bc":
-        run(world, name, VOTE_OUT)
+    vote_out(world, "a", "bc")
     run(world, "c", "mesh trust add --root b")
     assert refusal(world, "b", "mesh etcd signer replace") == "signer-epoch"
     for name in "bc":
@@ -97,8 +93,7 @@ def test_a_signer_that_is_cut_off_is_voted_out_and_its_root_replaced(world, has_
     world.host("b").etcd_at(LOCALHOST).put(b"before", b"the theft")
     world.net.partition("a", "bc")
     world.net.clock.sleep(60)
-    for name in "bc":
-        run(world, name, VOTE_OUT)
+    vote_out(world, "a", "bc")
     if has_export:
         run(world, "b", f"mesh etcd signer replace --from {export_options(world)}")
     else:

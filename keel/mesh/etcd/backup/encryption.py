@@ -8,7 +8,6 @@ Invariants:
 * (E2) A decrypted file has mode 0600, and gets its final name only when it is complete.
 """
 
-import base64
 import re
 import shlex
 from collections.abc import Sequence
@@ -19,7 +18,7 @@ from keel import text_input
 from keel.errors import BadSignature, BadValue, KeelError, ProcFailed, Refused
 from keel.mesh.etcd.backup import key_text
 from keel.mesh.etcd.backup.copy_formats import FIRST_LINES, SEALED_MAGIC
-from keel.mesh.membership.key_pairs import KEY_BYTES, wg_pair
+from keel.mesh.membership.key_pairs import wg_pair
 from keel.mesh.node import spec_file, store
 from keel.ports import Host
 from keel.spec.recipient import Format, format_for
@@ -96,7 +95,7 @@ def which_key(host: Host, file: Path) -> str:
     A copy does not name its recipient. So this is the key that this node would encrypt to now.
     """
     if _format_of(host, file) is Format.SEALED:
-        return "the key that `keel mesh etcd backup key` wrote for the backup.recipient of the copy"
+        return "the private key for the backup.recipient of the copy"
     earlier = "A copy from an earlier mesh or key needs the key of that time"
     with suppress(KeelError):  # a user other than root cannot read the spec or keel's state
         recipient = spec_file.load(host).backup.recipient
@@ -147,14 +146,6 @@ def decrypt(host: Host, file: Path, key: Path, to: Path) -> None:
         host.files.remove(partial)
 
 
-def make_key(host: Host, file: Path) -> WgKey:
-    """Write a new private key for keel's own format to `file`, and return the public key."""
-    begin_new_file(host, file)
-    pair = wg_pair(Secret(host.random.bytes(KEY_BYTES)))
-    host.files.write(file, base64.b64encode(pair.private.reveal()) + b"\n")
-    return pair.public
-
-
 def begin_new_file(host: Host, file: Path) -> None:
     store.refuse_existing(host, file)
     host.begin((True, "write", str(file), f"create {file}, readable only by its owner"))
@@ -185,7 +176,7 @@ def _read_key(host: Host, file: Path, key: Path) -> str:
 def _decrypt_sealed(host: Host, file: Path, key: Path, text: str, to: Path) -> None:
     candidates = key_text.sealing_keys(text)
     if not candidates:
-        problem = f"is the wrong type of key. {file} needs a key from `keel mesh etcd backup key`"
+        problem = f"is the wrong type of key. {file} needs a key in keel's own format"
         raise _bad_key(host, file, key, problem)
     for candidate in candidates:
         try:

@@ -52,7 +52,7 @@ def ssh_identity(text: str) -> Secret | None:
 
 
 def sealing_keys(text: str) -> list[Secret]:
-    """Return what may be a key of `keel mesh etcd backup key`. Such a key has no marker and no
+    """Return what may be the key of a .sealed copy. Such a key has no marker and no
     checksum, so only an attempt to decrypt tells it from a public key in the same text."""
     if has_marker(text):
         return []

@@ -6,7 +6,7 @@ Invariants:
 * A member leaves etcd's list last, after its removal is in the roster and its WireGuard peer is
   gone. A revocation would not cut the member off, because it closes no open connection.
 * (R2) As an exception, one of two voters leaves etcd's list first, while both can still agree.
-* A local block, or a vote that has no majority yet, never changes etcd's list.
+* A local block never changes etcd's list.
 * Any member of etcd completes a removal that is in the roster. It removes one member at a time, and
   reads the list again after each.
 * (R3) Two removals on opposite sides of a partition must not end the cluster together. So a removal
@@ -88,7 +88,7 @@ def check_removal(
     members = _members_before(host, node, subject)
     impact = quorum_policy.impact_of(members, subject.address)
     if impact is QuorumImpact.ONE_VOTER and means is not Means.REMOVAL:
-        # A vote or a block drops the WireGuard peer before etcd's list can change.
+        # A block drops the WireGuard peer before etcd's list can change.
         impact = QuorumImpact.ENDS_CLUSTER
     voters_seem_down = impact in (QuorumImpact.NO_QUORUM, QuorumImpact.ENDS_CLUSTER)
     if voters_seem_down and override == Override() and local_status.ask_local(host).requires_auth:

@@ -68,8 +68,6 @@ class Override(Struct, frozen=True, kw_only=True):
 
 
 LEAVE = "keel mesh leave"
-WITHOUT_QUORUM = "--without-quorum --end-cluster"
-"""Both options, because the one that is needed depends on how many voters are already removed."""
 
 
 def quorum(members: Sequence[ClusterMember]) -> int:

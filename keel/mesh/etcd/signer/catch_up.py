@@ -38,6 +38,7 @@ from keel.mesh.etcdmsg import ClusterRecord, Tell, TellAnswer, savereceived, ver
 from keel.mesh.etcdpki import certs, chain, crls
 from keel.mesh.etcdpki.ledger import Event, line_of
 from keel.mesh.etcdstate import Restored, Stage, files, lost_records
+from keel.mesh.etcdstate.remedies import add_key
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, list_names
@@ -200,13 +201,13 @@ def _report_unproven(host: Host, node: Node) -> None:
     """Report unproven claims as a failure, although they do not suspend signing."""
     claimants = list(filter(None, map(node.view.by_key, stale_signer.load_claims(host))))
     if names := list_names(claimants):
-        has_key = node.view.recovery_key is not None
-        options = ("--stolen", *commands.KEY_OPTION) if has_key else ()
+        options = ("--stolen", *commands.KEY_OPTION)
         removals = (
             when(
                 Case.STOLEN,
                 [member.display],
-                run(commands.remove(node.view, member.key, options, confirm=has_key)),
+                add_key(node),
+                run(commands.remove(node.view, member.key, options, confirm=True)),
             )
             for member in claimants
         )

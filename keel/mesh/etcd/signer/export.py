@@ -30,8 +30,6 @@ from keel import codec, rule_names
 from keel.errors import BadSignature, BadValue, Refused
 from keel.mesh.channel import broadcast
 from keel.mesh.etcd.ca import health_probe, signing, stale_signer
-from keel.mesh.etcd.cluster import member_list
-from keel.mesh.etcd.cluster.quorum_policy import WITHOUT_QUORUM
 from keel.mesh.etcd.signer import (
     passphrase,
     record as signer_record,
@@ -43,7 +41,7 @@ from keel.mesh.etcdstate import Restored, Stage, files, signer
 from keel.mesh.etcdstate.remedies import (
     replace_this_node,
     trust_signer,
-    unblock_others,
+    with_key,
     without_root_key,
 )
 from keel.mesh.etcdstate.state import State
@@ -54,12 +52,12 @@ from keel.mesh.membership.records import Direction
 from keel.mesh.node import removed, self_record, store, units
 from keel.mesh.node.store import Node
 from keel.ports import Host
-from keel.remedy import Case, Place, Remedy, run, when
+from keel.remedy import Case, Remedy, run, when
 from keel.text_input import UnreadableFile, read_file
 from keel.types import Fingerprint, MeshId, Secret, SigningKey, parse_hex
 
 MAGIC = b"keel signer 1 "  # followed by the mesh's ID, a newline and the ciphertext
-EXPORTED_WITHIN = timedelta(days=7)
+KEY_WITHIN = timedelta(days=7)
 OUTAGE = "etcd is unavailable until most members have restarted"
 
 
@@ -104,17 +102,10 @@ def last_export(host: Host) -> Exported | None:
 
 
 def is_overdue(state: State) -> bool:
-    """Return whether this node is the signer, and no usable copy of its root's key exists.
-
-    A mesh gets a week for its first export. An export that a new root has made useless is reported
-    at once, because the operator relies on it.
-    """
-    host, root = state.host, state.authority
-    if root is None or state.node.view.recovery_key is not None or last_export(host) is not None:
-        return False
-    if host.files.exists(host.paths.signer_exported):
-        return True
-    return host.clock.now() - root.certificate.not_valid_before_utc > EXPORTED_WITHIN
+    """Whether this node is the signer of a mesh that is a week old, and has no recovery key."""
+    node = state.node
+    age = state.host.clock.now() - node.roster.founding.genesis.time
+    return node.view.recovery_key is None and state.authority is not None and age > KEY_WITHIN
 
 
 def replace(host: Host, node: Node, source: Path, ask: Callable[[], Secret] | None) -> str:
@@ -308,59 +299,24 @@ def _refuse_unwanted(host: Host, node: Node, previous: SigningKey) -> health_pro
     untrusting = [member.display for member in answers if not answers[member].trusts_you]
     if previous in node.view.removed and not offline and not untrusting:
         return answers
-    is_formed = state.cluster.stage is not Stage.IDLE
-    # Some members may need the new root before they can serve.
-    lacks_quorum = is_formed and not member_list.with_leader(host, node, answers)
     raise Refused(
         "signer-not-wanted",
         f"replacing {name} without a copy of its keys needs a new root. {name} must be removed"
         " first, and every other member that can run etcd must be online and trust this node",
-        _way_to_new_root(node, previous, untrusting, offline, lacks_quorum=lacks_quorum),
+        _way_to_new_root(node, previous, untrusting, offline),
     )
 
 
 def _way_to_new_root(
-    node: Node,
-    previous: SigningKey,
-    untrusting: list[str],
-    offline: list[Member],
-    *,
-    lacks_quorum: bool,
+    node: Node, previous: SigningKey, untrusting: list[str], offline: list[Member]
 ) -> Remedy:
-    view, name = node.view, node.name_of(previous)
+    replacement = run(commands.replace(node.view, [previous], commands.KEY_OPTION), "instead")
+    remedy = with_key(node, when(Case.LOST, [node.name_of(previous)], replacement), [previous])
+    if previous not in node.view.removed or offline:  # The removal needs the recovery key.
+        return remedy
     trust = f"keel mesh trust add --root {node.name}"
-    if view.recovery_key is not None:
-        remedy = when(Case.LOST, [name], run(commands.replace(view, [previous]), "instead"))
-        if previous not in view.removed or offline:  # The removal needs the recovery key.
-            return remedy
-        no_key = f"without the recovery key, run `{trust}` on {join_names(untrusting)}"
-        return Remedy.of(remedy, f"{no_key}, and try again")
-    options = ("--lost", *WITHOUT_QUORUM.split()) if lacks_quorum else ("--lost",)
-    steps = []
-    if previous not in view.removed:
-        vote = commands.remove(view, previous, options, confirm=True)
-        voters: list[str] = (
-            [Place.MAJORITY] if previous in node.blocked else [Place.HERE, *untrusting]
-        )
-        steps += [run(vote, on=voter) for voter in voters]
-    steps += [run(trust, on=member) for member in untrusting]
-    revivals = [
-        Remedy.of(
-            f"bring {member.display} online",
-            when(
-                Case.LOST,
-                [member.display],
-                run(commands.remove(view, member.key, options, confirm=True), on=Place.MAJORITY),
-            ),
-        )
-        for member in offline
-    ]
-    return Remedy.of(
-        unblock_others(node, but=[previous]),
-        *revivals,
-        when(Case.LOST, [name], *steps, run("keel mesh etcd signer replace", "again")),
-        "with a copy of the keys, use `--from PATH` instead",
-    )
+    no_key = f"without the recovery key, run `{trust}` on {join_names(untrusting)}"
+    return Remedy.of(remedy, f"{no_key}, and try again")
 
 
 def is_export(file: Path) -> bool:

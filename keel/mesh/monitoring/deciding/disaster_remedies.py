@@ -114,7 +114,6 @@ TABLE = (
     # A removal or a replacement has begun.
     Row({Code.NAME_TWICE}, always, members.choose_namesake),
     Row({Code.ETCD_STILL_LISTED}, always, etcd.finish_removal),
-    Row({Code.MEMBER_BLOCKED}, Situation.is_signer_blocked, etcd.unblock_or_vote),
     Row({Code.MEMBER_BLOCKED}, always, members.remove_or_unblock),
     # A member has lost etcd's data, or its place in the cluster.
     Row(NEED_DATA, Situation.has_lost_data_and_quorum, etcd.restore_or_reset),

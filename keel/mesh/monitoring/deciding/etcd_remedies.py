@@ -3,12 +3,9 @@
 keel.mesh.monitoring.deciding.disaster_remedies selects them, and states their invariants. Pure.
 """
 
-from collections.abc import Collection
-
 from keel.mesh.etcd.local.plan import DAMAGED
 from keel.mesh.etcdstate import remedies
-from keel.mesh.membership import commands
-from keel.mesh.membership.members import find, join_names
+from keel.mesh.membership.members import join_names
 from keel.mesh.monitoring.deciding import silent_members
 from keel.mesh.monitoring.deciding.etcd_report import Role
 from keel.mesh.monitoring.deciding.etcd_warnings import CHECK_FIREWALL
@@ -16,7 +13,6 @@ from keel.mesh.monitoring.deciding.member_remedies import (
     FINISH,
     LEAVE,
     TEND,
-    by_vote,
     rejoin,
     remove_member,
     replace_if_keys_are_old,
@@ -28,7 +24,6 @@ from keel.mesh.monitoring.deciding.situation import Situation
 from keel.mesh.monitoring.problems.codes import Code
 from keel.record_types import replace
 from keel.remedy import Case, NextCommand, Place, Remark, Remedy, run, when
-from keel.types import SigningKey
 
 RECOVER = "keel mesh etcd recover"
 RESET = "keel mesh etcd reset"
@@ -42,18 +37,6 @@ STOP_ETCD = run("systemctl stop etcd")
 IF_MISPLACED = when(Case.DATA_MISPLACED, (), "restore it", run(TEND))
 
 # --- steps that several remedies share
-
-
-def _replace_removed(seen: Situation, keys: Collection[SigningKey], why: str) -> Remedy:
-    """These members were removed already, so the operator has nothing to judge about them."""
-    if not seen.lacks_signer_keys(keys):
-        return replace_members(seen, keys, why)
-    signer = [seen.etcd.lost_signer or seen.etcd.signer or Place.SIGNER]
-    path = "PATH is the export, or /var/lib/keel/etcd from that disk"
-    return Remedy.of(
-        when(Case.EXPORT, signer, replace_members(seen, keys, why, "--from", "PATH"), path),
-        when(Case.NO_EXPORT, signer, replace_members(seen, keys)),
-    )
 
 
 def _reset(seen: Situation, why: str = "", *, on: str = Place.HERE) -> Remedy:
@@ -124,7 +107,7 @@ def restart_without_removed(seen: Situation) -> Remedy:
     if seen.is_down():  # A reset is refused while a voter is silent.
         return start_or_replace(seen)
     why = "to start a new etcd cluster without the removed voters"
-    return _replace_removed(seen, seen.removed_voters(), why)
+    return replace_members(seen, seen.removed_voters(), why)
 
 
 def finish_removal(seen: Situation) -> Remedy:
@@ -174,7 +157,7 @@ def replace_signer(seen: Situation) -> Remedy:
     if seen.is_down():
         return start_or_replace(seen)
     keys = {*filter(None, [seen.etcd.signer_key]), *seen.removed_voters()}
-    return _replace_removed(seen, keys, "to give the mesh a new signer")
+    return replace_members(seen, keys, "to give the mesh a new signer")
 
 
 def restore_root_key(seen: Situation) -> Remedy:
@@ -200,15 +183,6 @@ def _replace_on_last_survivor(seen: Situation) -> Remedy:
         return replace_if_lost(seen)
     replacement = replace_members(seen, removed, "to get the key back from its encrypted copy")
     return when(Case.NO_NEWER_DISK, (), replacement)
-
-
-def unblock_or_vote(seen: Situation) -> Remedy:
-    name = seen.warning.subject
-    view = seen.node.view
-    key = find(view, name).key
-    vote = by_vote(seen, key, commands.remove(view, key, ["--lost"], confirm=True))
-    unblock = run(f"keel mesh unblock {name}")
-    return Remedy.of(when(Case.WANTED, [name], unblock), when(Case.LOST, [name], vote))
 
 
 def join_as_new_member(seen: Situation) -> Remedy:

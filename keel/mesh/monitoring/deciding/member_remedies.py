@@ -4,12 +4,10 @@ keel.mesh.monitoring.deciding.disaster_remedies selects them, and states their i
 """
 
 from collections.abc import Collection, Sequence
-from functools import partial
 
-from keel.majority import is_majority
-from keel.mesh.etcdstate.remedies import switch_off
+from keel.mesh.etcdstate.remedies import add_key, switch_off
 from keel.mesh.invite.fallback import public, reachable
-from keel.mesh.membership import commands, record_builder
+from keel.mesh.membership import commands
 from keel.mesh.membership.members import Member, join_names
 from keel.mesh.membership.succession import has_left
 from keel.mesh.monitoring.deciding import path_warnings, silent_members
@@ -30,21 +28,18 @@ DO_NOT_SPLIT = "do not replace members that are running, because that splits the
 # --- steps that several remedies share
 
 
-def replace_members(
-    seen: Situation, keys: Collection[SigningKey], why: str = "", *options: str
-) -> Remedy:
+def replace_members(seen: Situation, keys: Collection[SigningKey], why: str = "") -> Remedy:
     """Advise `keel mesh replace` for these members, on the survivor that is best able to run it.
 
-    The command may print further steps for the operator. Without a recovery key, it may need votes
-    or the signer's keys. It may also need a path to another survivor, because a new signer must
-    hear from most members.
+    The command may print further steps for the operator. It may ask for a recovery key that the
+    mesh lacks, or for a path to another survivor, because a new signer must hear from most members.
     """
     member = seen.replacer(keys)
-    lacks_keys = seen.lacks_signer_keys(keys) and not options
+    lacks_keys = seen.lacks_signer_keys(keys)
     lacks_path = member and seen.etcd.signer_key in keys and seen.is_apart(member, keys)
     if lacks_keys or lacks_path or not (member and seen.may_remove(member, keys)):
         why = FURTHER_STEPS
-    command = commands.replace(seen.node.view, keys, options or None)
+    command = commands.replace(seen.node.view, keys)
     return run(command, why, on=seen.place_of(member) if member else Place.ANOTHER)
 
 
@@ -69,26 +64,17 @@ def replace_if_keys_are_old(seen: Situation) -> Remedy:
 
 
 def remove_member(seen: Situation, member: Member) -> Remedy:
-    """Advise the removal on a member that has the right to remove `member`, or else by votes.
+    """Advise the removal on a member that has the right to remove `member`, or else with the key.
 
     On any other node, a plain `keel mesh remove` would only disconnect `member` from that node.
     """
     node, key = seen.node, member.key
-    if remover := seen.remover(member):
-        command = commands.remove(node.view, key, confirm=key == seen.etcd.signer_key)
-        return run(command, on=seen.place_of(remover))
-    if record_builder.majority_is_possible(node.roster, key):
-        return by_vote(seen, key, commands.remove(node.view, key, ("--vote",)))
-    return Remedy.of("invite more members, and then vote. Too few members are left for a majority")
-
-
-def by_vote(seen: Situation, subject: SigningKey, command: str) -> Remedy:
-    """The members that this node has blocked are not expected to vote."""
-    node = seen.node
-    voters = [member for member in node.view.members if member.key not in (subject, *node.blocked)]
-    is_possible = is_majority(len(voters), of=record_builder.electorate_size(node.roster))
-    invite = run("keel mesh invite", "to add members, because too few are left for a majority")
-    return Remedy.of("" if is_possible else invite, run(command, on=Place.MAJORITY))
+    remover, is_signer = seen.remover(member), key == seen.etcd.signer_key
+    if remover and not is_signer:
+        return run(commands.remove(node.view, key), on=seen.place_of(remover))
+    command = commands.remove(node.view, key, commands.KEY_OPTION, confirm=is_signer)
+    place = Place.ANOTHER if key == node.key else Place.HERE
+    return Remedy.of(add_key(node), run(command, on=seen.place_of(remover) if remover else place))
 
 
 def rejoin(inviter: str, member: str = Place.HERE) -> Remedy:
@@ -219,7 +205,7 @@ def check_udp(seen: Situation) -> Remedy:
 def restore_own_key(seen: Situation) -> Remedy:
     return Remedy.of(
         "restore this node's own /var/lib/keel/mesh/wireguard.key, then run `keel mesh up`. If that"
-        f" key is lost, {_how_to_remove(seen.mesh, seen.subject())}. Then run `keel mesh leave` on"
+        f" key is lost, {remove_member(seen, seen.subject())}. Then run `keel mesh leave` on"
         " this node, and join again"
     )
 
@@ -227,26 +213,9 @@ def restore_own_key(seen: Situation) -> Remedy:
 def join_with_new_keys(seen: Situation) -> Remedy:
     name = seen.warning.subject
     return Remedy.of(
-        f"{_how_to_remove(seen.mesh, seen.subject())}. Then run `keel mesh leave` on {name}, and"
+        f"{remove_member(seen, seen.subject())}. Then run `keel mesh leave` on {name}, and"
         f" join {name} again, which creates new keys"
     )
-
-
-def _how_to_remove(mesh: MeshReport, member: Member) -> str:
-    """Say in words where and with which options `keel mesh remove` can remove the member."""
-    spell = partial(commands.remove, mesh.node.view, member.key)
-    remover = mesh.node.view.by_key(member.remover) if member.remover else None
-    majority_is_possible = record_builder.majority_is_possible(mesh.node.roster, member.key)
-    by_votes = f"`{spell(['--vote'])}` on more than half of the members"
-    if mesh.node.view.recovery_key is not None:
-        where = " on another member," if member.key == mesh.node.key else ""
-        return f"run `{spell(commands.KEY_OPTION)}`{where} with the recovery key"
-    if remover is not None:
-        removal = f"run `{spell(())}` on {remover.display}, which invited it"
-        return f"{removal}, or {by_votes}" if majority_is_possible else removal
-    if majority_is_possible:
-        return f"run {by_votes}"
-    return "invite more members, and then vote. Too few members are left for a majority"
 
 
 def ask_if_forgotten(seen: Situation) -> Remedy:

@@ -273,9 +273,6 @@ class Situation(Struct, frozen=True, kw_only=True):
     def has_old_state(self) -> bool:
         return self.warning.reason == rule_names.ETCD_STATE_OLDER
 
-    def is_signer_blocked(self) -> bool:
-        return self.warning.subject == self.etcd.signer and self.node.view.recovery_key is None
-
     def was_signer(self) -> bool:
         return self.etcd.unverified_successor is not None
 

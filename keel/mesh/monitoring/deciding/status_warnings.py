@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from keel import codec
-from keel.mesh.lifecycle import removal_policy
 from keel.mesh.monitoring.deciding import (
     causes,
     clock_warnings,
@@ -131,7 +130,4 @@ def _blocks(mesh: MeshReport) -> Iterator[Problem]:
     view = mesh.node.view
     for block in mesh.node.trust.blocks:
         if blocked := view.by_key(block.key):
-            votes = removal_policy.count_text(view.tallies.get(block.key))
-            if view.recovery_key is not None:
-                votes = "votes do not count in this mesh"
-            yield warn(Code.MEMBER_BLOCKED, subject=blocked.display, detail=votes)
+            yield warn(Code.MEMBER_BLOCKED, subject=blocked.display)

@@ -12,9 +12,9 @@ from keel.mesh.etcd.signer.record import SKIPPED_EPOCHS
 from keel.mesh.etcdpki import bundle, certs
 from keel.mesh.etcdpki.ledger import Event
 from keel.mesh.etcdstate import exposed_root, lost_records
+from keel.mesh.etcdstate.remedies import add_key
 from keel.mesh.etcdstate.signer import signer_epoch, signer_of
 from keel.mesh.etcdstate.state import State
-from keel.mesh.membership import record_builder
 from keel.mesh.membership.records import (
     Direction,
     SelfRecord,
@@ -28,7 +28,6 @@ from keel.mesh.monitoring.deciding.mesh_report import (
     RecoverySummary,
     was_removed_after,
 )
-from keel.mesh.node.store import Node
 from keel.mesh.recovery import files, signer_copy
 from keel.types import SigningKey
 
@@ -43,7 +42,9 @@ def summarize(state: State) -> tuple[RecoverySummary, RecoveryGap | None]:
     node, key = state.node, state.node.view.recovery_key
     if key is None:
         missing = "the mesh has no recovery key"
-        return RecoverySummary(recoverable=False, why=missing, remedy=create_key_remedy(node)), None
+        adding = add_key(node, why="")
+        advice = f"{adding}, and store FILE outside the mesh" if adding else "create a new mesh"
+        return RecoverySummary(recoverable=False, why=missing, remedy=advice), None
     copy = signer_copy.newest(state)
     problem = _problem(state)
     why, remedy = problem or (None, None)
@@ -64,14 +65,6 @@ def _gap(state: State, why: str, remedy: str) -> RecoveryGap:
         last_change=_last_change(state),
         is_root_uncopied=_is_root_uncopied(state),
     )
-
-
-def create_key_remedy(node: Node) -> str:
-    if not node.view.members:
-        return "create a new mesh"
-    senior = record_builder.senior_member(node.roster)
-    where = "" if senior == node.key else f" on {node.name_of(senior)}"
-    return f"run `keel mesh recovery-key FILE`{where}, and store FILE outside the mesh"
 
 
 def _is_root_uncopied(state: State) -> bool:

@@ -174,8 +174,8 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh etcd signer move {subject}` on this node to destroy the copy",
     ),
     Code.SIGNER_UNEXPORTED: warning(
-        "this node is the signer, and has the only copy of the root certificate's key. The mesh has"
-        " no recovery key, and no export has the current root",
+        "the mesh has no recovery key, so no other member has a copy of the root certificate's key,"
+        " and none could replace this node",
         "run `keel mesh recovery-key FILE`, and store FILE outside the mesh",
         topic=Topic.RECOVERY_KEY,
     ),

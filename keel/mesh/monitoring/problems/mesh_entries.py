@@ -148,7 +148,7 @@ ENTRIES: Mapping[Code, Entry] = {
         "run `keel mesh rotate-key` to finish the rotation, or to see what it is waiting for",
     ),
     Code.MEMBER_BLOCKED: warning(
-        "{subject} is blocked on this node, but is still a member of the mesh: {detail}"
+        "{subject} is blocked on this node, but is still a member of the mesh"
     ),
     Code.SPEC_INVALID: critical(
         "the spec is invalid, so keel keeps the settings that were applied last: {detail}",

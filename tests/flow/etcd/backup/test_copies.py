@@ -19,6 +19,7 @@ from keel.mesh.node import tend_steps
 from keel.mesh.reconcile import tend
 from keel.outcome import Result
 from keel.ports import Completed
+from tests.earlier_release import make_sealing_key
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.backup.copies_kit import COMMAND, far_from
@@ -45,7 +46,7 @@ def key(world):
     """The file of a private key, and the recipient for that key."""
     file = world.net.nodes["a"].root / "home" / "key"
     file.parent.mkdir()
-    return file, cli_backup.key.run(world.host("a"), file=file).text
+    return file, make_sealing_key(world.host("a"), file)
 
 
 def now(world):
@@ -269,8 +270,6 @@ def test_without_a_snapshot_there_is_nothing_to_copy(world):
 def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, far, key):
     host, (file, public) = world.host("a"), key
     home = file.parent
-    plan = plan_command(host, partial(cli_backup.key.run, file=home / "other"))
-    assert plan.steps[0].action == "write"
     wants(world, f"{{copies: [{far.spec}], recipient: '{public}'}}")
     cli_backup.copy.run(host)
     (sealed,) = far.directory.glob("*.sealed")
@@ -282,7 +281,7 @@ def test_nothing_leaves_unencrypted_once_there_is_a_recipient(world, far, key):
     assert opened.read_bytes() == newest(world).read_bytes()
     with pytest.raises(Refused, match="already exists"):
         decrypt(host)
-    cli_backup.key.run(host, file=home / "other")
+    make_sealing_key(host, home / "other")
     before = set(home.iterdir())
     with pytest.raises(BadSignature, match="cannot be decrypted with the key in"):
         decrypt(host, key=home / "other", to=home / "no.db")
@@ -390,7 +389,6 @@ def test_commands_that_use_only_the_user_s_files_do_not_need_root(world, far, ke
     node.machine.root = False
     node.proc.calls.clear()
     assert typed(world, "a", f"{opens}/as-user")[2] == []
-    assert typed(world, "a", f"mesh etcd backup key {home}/new")[0] == 0
     assert (
         typed(world, "a", f"mesh etcd backup open {home}/copy --key {file} --to {home}/db")[0] == 0
     )

@@ -9,6 +9,7 @@ import pytest
 
 from keel.errors import Refused
 from keel.mesh.etcd.backup import encryption, retention
+from tests.earlier_release import make_sealing_key
 from tests.fakes import boltdb
 from tests.flow.arranged import given
 from tests.flow.commands import typed
@@ -30,7 +31,7 @@ def brought(world):
 
 def encrypted(world, file):
     host, key, copy = world.host("a"), file.with_name("key"), file.with_name("copy")
-    encryption.encrypt(host, file, encryption.make_key(host, key), copy)
+    encryption.encrypt(host, file, make_sealing_key(host, key), copy)
     return copy, key
 
 
@@ -71,7 +72,7 @@ def test_errors_name_the_encrypted_copy_and_leave_nothing_decrypted(world, broug
     file.write_bytes(file.read_bytes()[:9000])
     copy, key = encrypted(world, file)
     assert f"{copy} is truncated" in refusal(world, f"{copy} --key {key}")
-    encryption.make_key(world.host("a"), other := key.with_name("other"))
+    make_sealing_key(world.host("a"), other := key.with_name("other"))
     assert "cannot be decrypted with the key" in refusal(world, f"{copy} --key {other}")
     assert strangers(world) == []
 

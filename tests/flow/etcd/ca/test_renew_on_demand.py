@@ -5,6 +5,7 @@ import pytest
 from keel.mesh.etcd.ca import renew
 from keel.mesh.etcdpki import certs
 from keel.mesh.etcdstate import files
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
 from tests.flow.growing import three_in_a_cluster
@@ -71,7 +72,6 @@ def test_a_member_without_etcd_is_refused(world):
 
 def test_it_is_refused_when_the_signer_was_removed(world):
     world.off("a")
-    for name in "bc":
-        typed(world, name, "mesh remove --lost a --confirm a")
-        world.timers("b", "c")
+    vote_out(world, "a", "bc")
+    world.timers("b", "c")
     assert document(world, "b", RENEW)[1]["rule"] == "signer-lost"

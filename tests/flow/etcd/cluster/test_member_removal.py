@@ -11,8 +11,7 @@ from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.etcdstate import Stage, files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.lifecycle import remove as remove_flow
-from keel.mesh.lifecycle.removal_policy import Mode
-from keel.mesh.membership import dsse, record_builder
+from keel.mesh.membership import dsse
 from keel.mesh.node import store
 from keel.mesh.node.pending_change import Means
 from keel.mesh.reconcile import apply
@@ -21,6 +20,7 @@ from keel.record_types import replace
 from keel.types import LOCALHOST, Nonce
 from keel.unit_names import TEND_UNIT
 from tests.cases import cases
+from tests.earlier_release import new_vote
 from tests.fakes.etcd import UNIT, Member
 from tests.flow.arranged import arranged, given
 from tests.flow.faults.kill import tolerate
@@ -250,7 +250,7 @@ def test_the_tend_retries_a_removal_every_few_seconds_for_ten_minutes(
     crash(world, "b")
     sign(world, "a", "c")
     liar, end = world.loaded("d"), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-    vote = record_builder.new_vote(
+    vote = new_vote(
         liar.roster, liar.identity.signing, world.loaded("b").key, now=end, nonce=Nonce("ab" * 16)
     )
     with store.locked(world.host("a")):
@@ -359,7 +359,7 @@ def test_remove_reports_the_parts_that_are_not_finished(world):
     with pytest.raises(Refused, match="no quorum"):
         world.remove("a", "c")
     with pytest.raises(Refused, match="no quorum"):
-        world.plan("a", remove_flow.remove, "c", Mode.PLAIN)
+        world.plan("a", remove_flow.remove, "c")
     done = world.remove("a", "c", typed="c", consent=Override(without_quorum=True))
     if isinstance(done, Incomplete):
         done = world.confirm("a")
@@ -374,8 +374,8 @@ def test_remove_reports_the_parts_that_are_not_finished(world):
 def test_a_dry_run_removes_no_member_from_etcd(world):
     two_voters(world)
     with raises(Refused, "removal-one-voter"):
-        world.plan("a", remove_flow.remove, "b", Mode.PLAIN)
-    assert world.plan("a", remove_flow.remove, "b", Mode.PLAIN, consent=Override(one_voter=True))
+        world.plan("a", remove_flow.remove, "b")
+    assert world.plan("a", remove_flow.remove, "b", consent=Override(one_voter=True))
     assert listed(world) == {"a", "b"}
 
 
@@ -395,16 +395,15 @@ def a_voter_whom_the_signer_did_not_admit(scratch):
     return made
 
 
-@pytest.mark.parametrize("mode", [Mode.VOTE, Mode.PLAIN])
-def test_one_of_two_voters_can_be_neither_voted_against_nor_blocked(tmp_path, mode):
+def test_one_of_two_voters_cannot_be_blocked(tmp_path):
     """b's WireGuard peer would go at once, while etcd still lists b. So etcd would stop."""
     world = two_voters(a_voter_whom_the_signer_did_not_admit(tmp_path))
     unchanged = disk(world.net.nodes["a"])
     for consent in (None, Override(one_voter=True), Override(without_quorum=True)):
         with pytest.raises(Refused) as dry:
-            world.plan("a", remove_flow.remove, "b", mode, consent=consent)
+            world.plan("a", remove_flow.remove, "b", consent=consent)
         with pytest.raises(Refused) as caught:
-            world.remove("a", "b", mode, typed="b", consent=consent)
+            world.remove("a", "b", typed="b", consent=consent)
         assert caught.value.rule == dry.value.rule == "removal-ends-cluster"
     assert (disk(world.net.nodes["a"]), listed(world)) == (unchanged, {"a", "b"})
     assert serves(world, "a")
@@ -425,19 +424,21 @@ def test_a_block_gives_no_warning_about_fault_tolerance(world):
 def test_a_block_on_a_node_without_etcd_skips_the_quorum_check(tmp_path):
     world = a_voter_whom_the_signer_did_not_admit(tmp_path)
     crash(world, "b")
-    assert world.plan("d", remove_flow.remove, "c", Mode.PLAIN)
-    with raises(Refused, "removal-no-quorum"):
-        world.plan("d", remove_flow.remove, "c", Mode.VOTE)
+    assert world.plan("d", remove_flow.remove, "c")
 
 
-def test_a_network_change_that_begins_during_the_quorum_check_stops_a_vote(tmp_path):
+def test_a_network_change_that_begins_during_the_quorum_check_stops_a_removal(tmp_path):
     world = a_voter_whom_the_signer_did_not_admit(tmp_path)
+    world.trust("a", "b")
     world.remove("a", "b")  # This only blocks b on a.
+    world.trust("b", "a")
+    for name in "ba":
+        world.sync(name)
     world.net.delay("a", "c", 1.0)
     world.net.clock.after(1.0, lambda: world.open_window("a", "d"))
     before = world.loaded("a").roster.raws
     with raises(Refused, "window-open"):
-        world.remove("a", "b", Mode.VOTE)
+        world.remove("a", "b")
     assert world.loaded("a").roster.raws == before
 
 

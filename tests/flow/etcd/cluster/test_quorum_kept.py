@@ -8,7 +8,6 @@ import pytest
 from keel.errors import Refused
 from keel.mesh.etcd.cluster.quorum_policy import Override
 from keel.mesh.lifecycle import leave, remove
-from keel.mesh.lifecycle.removal_policy import Mode
 from keel.outcome import Incomplete
 from keel.types import LOCALHOST
 from tests.fakes.etcd import UNIT
@@ -92,7 +91,7 @@ def test_removals_on_both_sides_of_a_partition_do_not_end_the_cluster(tmp_path):
     world = three_voters(tmp_path)
     world.join("d", world.invite("b"))
     grow(world, *"abcd")
-    plan = partial(world.plan, "b", remove.remove, "d", Mode.PLAIN)
+    plan = partial(world.plan, "b", remove.remove, "d")
     world.net.partition("ab", "cd")
     world.net.clock.sleep(60)
     assert plan(consent=Override(without_quorum=True))

@@ -3,10 +3,10 @@
 import pytest
 
 from keel.types import LOCALHOST
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import document
 from tests.flow.etcd.cluster.member_replacement_kit import lose
-from tests.flow.etcd.signer.lost_kit import vote_out
 from tests.flow.growing import (
     days,
     five_voters,

@@ -1,15 +1,8 @@
 """Helpers that test_lost.py shares with other tests."""
 
+from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged
-from tests.flow.commands import typed
 from tests.flow.world import World
-
-
-def vote_out(world, name, voters):
-    """Each voter runs the removal. The vote that makes a majority removes the member."""
-    for voter in voters:
-        assert typed(world, voter, f"mesh remove --lost {name} --confirm {name}")[0] == 0
-        world.settle()
 
 
 @arranged

@@ -10,9 +10,9 @@ from keel.mesh.etcdstate import files
 from keel.mesh.etcdstate.state import State
 from keel.mesh.membership.records import MAX_COUNTER, SIGNING, Direction, SigningRecord
 from keel.mesh.node import store
+from tests.earlier_release import vote_out
 from tests.flow.arranged import given
 from tests.flow.commands import document, typed
-from tests.flow.etcd.signer.lost_kit import vote_out
 from tests.flow.growing import three_in_a_cluster
 
 world = given(three_in_a_cluster)

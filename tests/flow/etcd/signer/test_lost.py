@@ -8,10 +8,11 @@ import pytest
 from keel.errors import PeerError, Refused
 from keel.mesh.etcd.ca import enrol
 from keel.mesh.etcdstate import files
+from tests.earlier_release import vote_out
 from tests.flow.arranged import arranged, given
 from tests.flow.commands import document, typed
 from tests.flow.etcd.cluster.member_replacement_kit import lose
-from tests.flow.etcd.signer.lost_kit import vote_out, without_signer
+from tests.flow.etcd.signer.lost_kit import without_signer
 from tests.flow.held import warned
 from tests.raises import raises
 
@@ -22,22 +23,6 @@ WRONG = ("keel mesh leave", "`keel mesh etcd form` to ", "`keel mesh sync`, then
 
 
 world = given(without_signer)
-
-
-def test_the_hints_after_one_vote_name_commands_that_work(fresh):
-    """--vote is refused for the signer, and --lost is refused for a member that responds."""
-    fresh.cluster("abc")
-    fresh.off("a")
-    _, _, err = typed(fresh, "b", "mesh remove --lost a --confirm a")
-    assert "keel: hint: run `keel mesh remove a --lost --confirm a` on more members" in err
-    (blocked,) = [one for one in warned(fresh, "b") if one["code"] == "member-blocked"]
-    assert "`keel mesh remove a --lost --confirm a`" in blocked["remedy"]
-    assert "--vote" not in blocked["remedy"]
-    fresh.boot("a")
-    status, _, err = typed(fresh, "c", "mesh remove --lost a --confirm a")
-    assert status == 3
-    assert "a is responding" in err[-2]
-    assert "--lost" not in err[-1]
 
 
 def end(world, name):
@@ -56,7 +41,7 @@ def test_every_member_reports_the_lost_signer_and_the_first_expiry(world):
             " and the certificates that it issued cannot be renewed or revoked."
             f" The certificate of {first} expires first, at {end(world, first)}"
         )
-        assert "`keel mesh replace a --from PATH`" in found["remedy"]
+        assert "`keel mesh replace a`" in found["remedy"]
         assert typed(world, name, "mesh status --check")[0] == 1
     etcd = document(world, "b", "mesh etcd status")[1]["etcd"]
     assert (etcd["holder"], etcd["holder_removed"]) == (None, "a")
@@ -130,9 +115,11 @@ def test_a_renewal_without_a_signer_is_not_reported_as_a_second_failure(world):
 @pytest.mark.parametrize("option", ["", " --dry-run"])
 def test_removing_the_signer_first_prints_the_consequences(fresh, option):
     fresh.mesh("abc")
+    key = fresh.net.nodes["a"].root / "recovery.key"
+    typed(fresh, "a", f"mesh recovery-key {key}")
     fresh.net.nodes["a"].power_off()
     before = fresh.loaded("b").roster
-    typed(fresh, "b", f"mesh remove --lost a{option}")
+    typed(fresh, "b", f"mesh remove a --key {key}{option}")
     (text,) = [one for one in fresh.net.nodes["b"].console.said if "signer" in one]
     assert "no etcd certificate can be issued, renewed or revoked" in text
     assert fresh.loaded("b").roster == before
@@ -173,10 +160,6 @@ def test_the_warning_about_an_offline_signer_says_what_stops_working(fresh):
         f" until {end(fresh, 'b')}"
     )
     assert "If a is permanently lost, run `keel mesh replace a`" in found["remedy"]
-    vote_out(fresh, "a", "b")  # one of the three votes that are needed
-    found = next(one for one in warned(fresh, "b") if one["code"] == "member-blocked")
-    assert ". This member is the signer" in found["text"]
-    assert "While the signer is down" not in found["text"]  # the block is only on this node
 
 
 def test_without_a_cluster_a_member_of_the_old_root_must_join_again(fresh):

@@ -287,7 +287,7 @@ def ended(world, signs, name):
 
 def test_an_export_is_one_file_that_needs_the_passphrase(world):
     root = world.net.nodes["a"].root
-    assert "has not exported the current root's key" in typed(world, "a", "mesh etcd signer")[1]
+    assert "exported" not in typed(world, "a", "mesh etcd signer")[1]
     assert typed(world, "a", f"mesh etcd signer export {root}/keys --dry-run")[0] == 0
     assert not (root / "keys").exists()
     assert exported(world)[:2] == (0, f"{root}/keys")
@@ -376,7 +376,8 @@ def test_bundle_refuses_an_export_that_is_older_than_the_root(world):
     )
 
 
-def test_a_missing_export_is_a_warning_after_a_week(world):
+@pytest.mark.lives
+def test_a_missing_recovery_key_is_a_warning_after_a_week_even_with_an_export(world):
     def told():
         codes = [one["code"] for one in document(world, "a", "mesh status")[1]["warnings"]]
         return "signer-unexported" in codes
@@ -386,6 +387,8 @@ def test_a_missing_export_is_a_warning_after_a_week(world):
     world.net.clock.sleep(30)
     assert told()
     assert exported(world)[0] == 0
+    assert told()
+    assert typed(world, "a", f"mesh recovery-key {world.net.nodes['a'].root}/recovery.key")[0] == 0
     assert not told()
 
 

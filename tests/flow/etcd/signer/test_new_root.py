@@ -3,7 +3,8 @@
 import pytest
 
 from keel.errors import Refused
-from tests.flow.commands import document, typed
+from tests.earlier_release import vote_out
+from tests.flow.commands import typed
 from tests.flow.etcd.rotation.rotation_kit import issuer, trusted
 from tests.flow.etcd.signer.move_and_replace_kit import (
     gone,
@@ -31,13 +32,12 @@ def run(world, name, line):
     world.settle()
 
 
-def wanted(world):
-    """Run the commands that the refusal of `signer replace` names."""
-    status, error = document(world, "b", REPLACE)
-    assert status == 3
-    for step in error["next"][:-1]:
-        run(world, step["on"].replace("this node", "b"), step["command"])
-    rounds(world, "bc")
+def wanted(world, survivors="bc"):
+    """The signer is removed, and the other members trust b."""
+    vote_out(world, "a", survivors)
+    for name in survivors.replace("b", ""):
+        run(world, name, "mesh trust add --root b")
+    rounds(world, survivors)
 
 
 @pytest.mark.lives
@@ -98,20 +98,14 @@ def test_the_old_signer_that_returns_runs_no_etcd_and_can_join_again(world):
 
 
 def test_a_member_that_is_untrusting_offline_or_ahead_prevents_a_new_root(world):
-    run(world, "b", "keel mesh remove --lost a --confirm a")
-    run(world, "c", "keel mesh remove --lost a --confirm a")
+    vote_out(world, "a", "bc")
     _, _, err = typed(world, "b", REPLACE)
-    assert err[-1].startswith(
-        "keel: hint: if a is permanently lost, run `keel mesh trust add --root b` on c. Then run"
-        " `keel mesh etcd signer replace`"
-    )
+    assert err[-1].endswith("run `keel mesh trust add --root b` on c, and try again")
     world.trust("c", "b")
     world.trust("b", "c")
     world.net.cut("b", "c")
     _, _, err = typed(world, "b", REPLACE)
-    assert err[-1].startswith(
-        "keel: hint: bring c online. If c is permanently lost, run `keel mesh remove c --lost"
-    )
+    assert "must be online and trust this node" in err[0]
     world.net.heal()
     assert typed(world, "c", REPLACE)[0] == 0
     world.kicks.clear()
@@ -134,7 +128,7 @@ def dies_while_it_replaces_the_root(world, survivors):
     gone(world)
     rounds(world, survivors)
     assert {(*trusted(world, name), issuer(world, name)) for name in survivors} == {(2, 1)}
-    wanted(world)
+    wanted(world, survivors)
 
 
 @pytest.mark.lives
