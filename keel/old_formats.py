@@ -16,7 +16,6 @@ record's `extra` (keel.codec). tests/state has the samples.
 | up to 0.3  | `Copied` has no `cluster_id`             | the snapshot's note has the ID           |
 | up to 0.3  | a snapshot's note has no `problem`       | the snapshot counts as readable          |
 | up to 0.3  | etcd-loaded.json has no time             | etcd's age is unknown                    |
-| up to 0.4  | an unfinished restore has no `protects`  | the operator reads UNPROTECTED_RESTORE   |
 | up to 0.5  | a member has alerts, but no history      | `keel mesh log` shows the alerts instead |
 | up to 0.5  | an alert has no `incident`               | it is grouped like a new alert           |
 | up to 0.10 | the data's marker has no disk age        | the count is 0                           |
@@ -29,9 +28,6 @@ record's `extra` (keel.codec). tests/state has the samples.
 
 import re
 
-UNPROTECTED_RESTORE = (
-    "An older keel began the interrupted restore, and may have reverted protected keys."
-)
 _WEEKDAY = "(?:mon|tues|wednes|thurs|fri|satur|sun)day"
 
 

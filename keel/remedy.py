@@ -30,8 +30,6 @@ class Case(StrEnum):
     UNKNOWN = "unknown"
     UNWANTED = "unwanted"
     INTERRUPTED = "interrupted"
-    EXPORT = "export"
-    NO_EXPORT = "no-export"
     WANTED = "wanted"
     SIGNER = "signer"
     CLOCK_RIGHT = "clock-right"
@@ -55,8 +53,6 @@ _CLAUSES = {
     Case.UNKNOWN: "{names} {is} running but missing from this node's status",
     Case.UNWANTED: "{names} {is} not needed",
     Case.INTERRUPTED: "the replacement of {names} was interrupted",
-    Case.EXPORT: "you have a usable export or the disk of {names}",
-    Case.NO_EXPORT: "you have neither a usable export nor the disk of {names}",
     Case.WANTED: "{names} {is} still needed",
     Case.SIGNER: "the other members show {names} as the signer",
     Case.CLOCK_RIGHT: "this node's clock was right",
@@ -76,7 +72,6 @@ class Place(StrEnum):
     HERE = "this node"
     ANOTHER = "another member"
     EVERY_OTHER = "every other member"
-    MAJORITY = "more than half of the members"
     REACHABLE = "a member whose UDP port is reachable"
     ETCD_MEMBER = "an etcd member"
     SIGNER = "the signer"

@@ -12,7 +12,7 @@ VERY_SIMILAR = 0.8
 
 NEVER_GUESSED = frozenset({"keel mesh leave", "keel mesh remove", "keel mesh etcd recover"})
 CONSENTS = frozenset(
-    {"--lost", "--without-quorum", "--one-voter", "--end-cluster", "--discard-pending", "--cancel"}
+    {"--without-quorum", "--one-voter", "--end-cluster", "--discard-pending", "--cancel"}
 )
 """Destructive commands and options, like those in NEVER_GUESSED, are never suggested for a similar
 word: `rename` is not a typo of `remove`."""

@@ -20,10 +20,7 @@ _BECH32_ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _BECH32_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _PRIVATE = re.compile(r"AGE-SECRET-KEY-|AGE-PLUGIN-|PRIVATE KEY-----|PuTTY-User-Key-File", re.I)
 _SSH_KEY = re.compile(r"(?:^|\s)((?:sk-)?(?:ssh|ecdsa)-[\w@.-]+)\s+(AAAA\S*)")
-_EXPECTED = (
-    "expected one public key: an age key (age1...), an SSH key (ssh-ed25519 or ssh-rsa), "
-    "or the key that `keel mesh etcd backup key` prints"
-)
+_EXPECTED = "expected one public key: an age key (age1...), or an SSH key (ssh-ed25519 or ssh-rsa)"
 _DAMAGED = "the key is incomplete or has a typing error. Copy the public key again"
 
 

@@ -16,7 +16,6 @@ import os
 import shutil
 import signal
 import sys
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -30,7 +29,6 @@ from keel.system.processes import Programs
 
 MAX_REQUEST_BYTES = 1 << 16
 PIECE = 1 << 20
-ABANDONED_SECONDS = 24 * 3600.0  # a copy may take an hour, and the share's clock may differ
 OWN_UNITS = "/etc/"  # this excludes the mount units that come with systemd, such as tmp.mount
 
 
@@ -102,10 +100,7 @@ def _delete_partial_files(directory: Path, request: DirectoryRequest) -> None:
     for name in os.listdir(directory):
         file = directory / name
         with suppress(OSError):  # a file that cannot be deleted must not stop the copy
-            if request.series.is_partial(name) or (
-                request.series.is_earlier_partial(name)
-                and time.time() - file.lstat().st_mtime > ABANDONED_SECONDS
-            ):
+            if request.series.is_partial(name):
                 file.unlink()
 
 

@@ -35,7 +35,7 @@ BROKEN_WORDS = r"""(() => {
 })()"""
 FITS_A_PHONE = 30
 QUERIES = Path(__file__).with_name("queries.txt")
-FEWEST_ANSWERS = 42
+FEWEST_ANSWERS = 46
 
 
 @pytest.fixture(scope="module")

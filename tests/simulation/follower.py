@@ -13,6 +13,7 @@ from keel.remedy import Place
 from keel.unit_names import ETCD_UNIT
 from tests.simulation import health, hints, judge, last_data, obstacles, space
 from tests.simulation.fault import Fault
+from tests.simulation.hints import EACH_MEMBER
 from tests.simulation.joins import Joins
 from tests.simulation.knowledge import Knowledge
 from tests.simulation.vault import Missing
@@ -101,7 +102,7 @@ class Follower:
 
     def _is_stuck(self, advice):
         """The later steps need this one. A step for several members may fail on some of them."""
-        is_for_several = advice.places[0] in (Place.EVERY_OTHER, Place.MAJORITY)
+        is_for_several = advice.places[0] in (Place.EVERY_OTHER, EACH_MEMBER)
         return self._site.history[-1].result.status == Exit.REFUSED and not is_for_several
 
     def type(self, machine, line):

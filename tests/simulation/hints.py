@@ -24,8 +24,9 @@ COMMAND = re.compile(
 )
 LATER = re.compile(r"command again (once|when|after) ")
 OPTION = re.compile(r"`(--[^`]+)`")
+EACH_MEMBER = "each member"
 ROLES = {
-    "each member": Place.MAJORITY,
+    EACH_MEMBER: EACH_MEMBER,
     "a member that can run etcd": Place.ETCD_MEMBER,
     "a member that runs etcd": Place.ETCD_MEMBER,
 }

@@ -3,6 +3,7 @@
 from keel.mesh.etcdstate.signer import verified_signer
 from keel.mesh.etcdstate.state import State
 from keel.remedy import Case, Place
+from tests.simulation.hints import EACH_MEMBER
 
 
 class Knowledge:
@@ -39,7 +40,7 @@ class Knowledge:
             return [m for m in others if site.node_of(m).view.by_key(site.node_of(moved).key)]
         machines = []
         for place in advice.places:
-            is_for_all = place in (Place.EVERY_OTHER, Place.MAJORITY)
+            is_for_all = place in (Place.EVERY_OTHER, EACH_MEMBER)
             machines += self._candidates(place)[: None if is_for_all else 1]
         return machines
 
@@ -54,7 +55,7 @@ class Knowledge:
             Place.HERE: [source],
             Place.ANOTHER: others,
             Place.EVERY_OTHER: others,
-            Place.MAJORITY: members,
+            EACH_MEMBER: members,
             Place.REACHABLE: list(filter(site.is_public, members)),
             Place.ETCD_MEMBER: voters or list(filter(site.may_vote, members)),
             Place.SIGNER: site.signers() or [None],

@@ -73,10 +73,8 @@ def test_only_this_node_s_copies_of_this_cluster_are_pruned(share, job):
 
 def test_partial_files_of_interrupted_copies_are_deleted(share, job):
     fill(share, f"{NEW}.part", f"{SERIES}-20260101T080000Z.db.part")
-    fill(share, "a-monday.db.part", "a-friday.db.part")
-    os.utime(share / "a-monday.db.part", (0, 0))
     copy_directory.store(job, FakeProc())
-    assert set(os.listdir(share)) == {NEW, "a-friday.db.part"}  # which may be in use
+    assert set(os.listdir(share)) == {NEW}
 
 
 def test_a_failed_copy_leaves_nothing_and_prunes_nothing(share, job):

@@ -59,10 +59,6 @@ class Series(Struct, frozen=True, kw_only=True):
         """Whether this node left the file behind when a copy was interrupted."""
         return bool(re.fullmatch(rf"{self._any_cluster()}{_SUFFIX}\.part", name))
 
-    def is_earlier_partial(self, name: str) -> bool:
-        """Whether this is a partial copy of keel 0.2. A node of another mesh may be writing it."""
-        return old_formats.is_weekday_copy(name, self.node, rf"{_SUFFIX}\.part")
-
     def unencrypted(self, names: Iterable[str]) -> tuple[str, ...]:
         """Shell patterns for this node's unencrypted copies, including those of keel 0.2 (N2)."""
         patterns = set()

@@ -23,11 +23,10 @@ from pathlib import Path
 
 from msgspec import Struct, field, structs
 
-from keel import codec, old_formats
+from keel import codec
 from keel.errors import Refused, StateCorrupt
 from keel.mesh.etcd.backup import snapshots
 from keel.mesh.etcd.backup.restore_protection import Protection
-from keel.mesh.etcdstate.remedies import PATRONI_STEPS
 from keel.ports import Host
 from keel.record_types import StateRecord
 from keel.types import MeshId
@@ -54,8 +53,6 @@ class Begun(StateRecord, frozen=True, kw_only=True):
     time: datetime
     scope: Scope = field(default_factory=Scope)
     leased_keys: bool = False
-    protects: bool = False
-    """Whether the restore kept the protected prefixes."""
 
 
 class UnfinishedRestore(Begun, frozen=True, kw_only=True):
@@ -130,8 +127,6 @@ def announce(host: Host, order: Order) -> Path | None:
                 f"{_started(begun)} and was interrupted. The snapshot {undo} has the data from"
                 f" before that restore.{stays}"
             )
-        if not begun.protects:
-            host.console.say(f"{old_formats.UNPROTECTED_RESTORE} {PATRONI_STEPS}.")
     return continued
 
 
@@ -217,7 +212,6 @@ def begin(host: Host, order: Order, undo: Path) -> None:
         time=host.clock.now().replace(microsecond=0),
         scope=order.scope,
         leased_keys=order.leased_keys,
-        protects=all(one.protects for one in restores if order.continues(one)),
     )
     _save(host, [*(one for one in restores if not order.continues(one)), begun])
 

@@ -1,6 +1,5 @@
 """No later command hides an interrupted restore that it has not finished."""
 
-import json
 import re
 from pathlib import Path
 
@@ -134,18 +133,6 @@ def test_an_undo_with_nothing_to_write_ends_the_warning(world, file):
     put(world, NOW)
     restored(world.host("a"), undo_snapshots(world)[0], scope=Scope(prefix=b"key-"))
     assert not undo_snapshots(world)
-
-
-def test_a_restore_that_keel_0_4_began_is_continued_with_a_caution(world, file):
-    host = world.host("a")
-    interrupt(world, file)
-    record = json.loads(host.paths.unfinished_restore.read_text())
-    old = {name: record[name] for name in ("mesh", "undo", "source", "time", "scope")}
-    host.paths.unfinished_restore.write_text(json.dumps(old))
-    interrupt(world, file)
-    host.console.said.clear()
-    assert restored(host, file).undo.name == old["undo"]
-    assert any("may have reverted protected keys" in line for line in host.console.said)
 
 
 def test_a_member_does_not_leave_with_the_only_record(world, file):
