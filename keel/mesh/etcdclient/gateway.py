@@ -39,7 +39,7 @@ from keel.mesh.etcdclient.answers import (
     parse_transfers,
 )
 from keel.mesh.etcdclient.arguments import number, read
-from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, Connections, Json, TooLarge, Transport
+from keel.mesh.etcdclient.transport import MAX_ANSWER_BYTES, TOO_LARGE, Connections, Json, Transport
 from keel.parallel import in_parallel
 from keel.ports import Clock, Deadline
 from keel.ports.etcd import (
@@ -254,8 +254,8 @@ class GatewayClient:
         )
         try:
             answer = self._post("kv/range", request | limits, seconds, max_bytes)
-        except TooLarge as error:
-            if limit == 1:
+        except EtcdError as error:
+            if limit == 1 or error.message != TOO_LARGE:
                 raise
             raise EtcdError(
                 GrpcCode.EXHAUSTED,

@@ -37,12 +37,14 @@ from keel.system.etcd import OWNER
 Json = Mapping[str, Any]
 Connections = HTTPConnectionPool
 MAX_ANSWER_BYTES = 4 << 20
+TOO_LARGE = "the response is too large"
 CONNECT_SECONDS = 10
 GZIP_MAGIC = b"\x1f\x8b"
 GZIP_FORMAT = 16 + zlib.MAX_WBITS
 GRPC_SHARE = 0.75
 """Grpc-Timeout's share of keel's deadline. The default deadline of 20 s gives 15 s, which is etcd's
 own request timeout with keel's election timeout."""
+NETWORK_ERRORS = (OSError, HTTPError)
 SHARED_OPTIONS = [
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -53,16 +55,6 @@ SHARED_OPTIONS = [
 
 _shared: dict[tuple[IPv6Address, int], tuple[object, Connections]] = {}
 """The connections to each port, with the process and the files that they were opened with."""
-
-
-class TooLarge(EtcdError):
-    def __init__(self) -> None:
-        super().__init__(GrpcCode.EXHAUSTED, "the response is too large")
-
-
-class _NetworkError(EtcdError):
-    """The request or the response was lost. The text has no address, because the caller knows the
-    member's name."""
 
 
 class Transport:
@@ -108,7 +100,9 @@ class Transport:
                 _shared[place] = (origin, connections)
             try:
                 return self.request(connections, deadline, path, request, max_bytes=max_bytes)
-            except _NetworkError as error:
+            except EtcdError as error:
+                if not isinstance(error.__cause__, NETWORK_ERRORS):
+                    raise
                 _shared.pop(place, None)  # urllib3 closes the connections once nobody uses them.
                 connections = None
                 if not may_repeat or error.grpc_code == GrpcCode.DEADLINE:
@@ -145,7 +139,7 @@ class Transport:
             with response:  # This closes the connection, unless the response was read to its end.
                 raw = response.read(max_bytes + 1)
                 if len(raw) > max_bytes:
-                    raise TooLarge
+                    raise EtcdError(GrpcCode.EXHAUSTED, TOO_LARGE)
                 response.read(1)  # This read fails if the response is truncated.
         if response.status != 200:
             raise parse_error(response.status, raw)
@@ -189,7 +183,7 @@ def _unpacked(packed: bytes) -> bytes:
     except zlib.error as error:
         raise EtcdError(GrpcCode.INTERNAL, f"the response is malformed: {error}") from error
     if len(raw) > MAX_ANSWER_BYTES:
-        raise TooLarge
+        raise EtcdError(GrpcCode.EXHAUSTED, TOO_LARGE)
     if not unpacker.eof:
         raise EtcdError(GrpcCode.UNAVAILABLE, "the response is truncated")
     return raw
@@ -197,16 +191,17 @@ def _unpacked(packed: bytes) -> bytes:
 
 @contextmanager
 def _network_errors(what: str) -> Iterator[None]:
-    """TLS 1.3 reports a rejected certificate at the first read, as a network error."""
+    """Convert a network error into an EtcdError. The text has no address, because the caller knows
+    the member's name. TLS 1.3 reports a rejected certificate in this way too, at the first read."""
     try:
         yield
-    except (OSError, HTTPError) as error:
+    except NETWORK_ERRORS as error:
         cause = _first_cause(error)
         if isinstance(cause, TimeoutError):
-            raise _NetworkError(GrpcCode.DEADLINE, f"{what} timed out") from error
+            raise EtcdError(GrpcCode.DEADLINE, f"{what} timed out") from error
         reason = (cause.strerror or cause) if isinstance(cause, OSError) else "invalid response"
         text = f"{what} failed: {reason}"[:MAX_ERROR_WORDS]
-        raise _NetworkError(GrpcCode.UNAVAILABLE, text) from error
+        raise EtcdError(GrpcCode.UNAVAILABLE, text) from error
 
 
 def _first_cause(error: BaseException) -> BaseException:
