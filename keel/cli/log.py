@@ -16,7 +16,8 @@ from keel.mesh.membership.records import KeyRemoval, Removal
 from keel.mesh.monitoring.alerting import command_log, history, timeline
 from keel.mesh.monitoring.alerting.command_log import Event
 from keel.mesh.monitoring.alerting.timeline import Line
-from keel.mesh.node import store
+from keel.mesh.monitoring.observing import status
+from keel.mesh.node import spec_file, store
 from keel.mesh.node.store import Node
 from keel.ports import Host
 from keel.record_types import fields_of, replace
@@ -53,7 +54,8 @@ def log(host: Host, *, since: str | None = None) -> Report:
     """
     start = None if since is None else _parse_since(since, host.clock.now())
     node = store.require(host)
-    commands, missing = command_log.gather(host, node)
+    absent = status.absent_members(host, spec_file.load(host), node)
+    commands, missing = command_log.gather(host, node, absent=absent)
     alerts, without_alerts = command_log.gather_alerts(host, node, silent=missing)
     by_member = defaultdict(list)
     for event in alerts:

@@ -107,6 +107,16 @@ def test_a_member_whose_commands_cannot_be_fetched_is_named(world):
     )
 
 
+def test_the_log_does_not_wait_long_for_a_member_that_is_known_to_be_down(world):
+    world.net.nodes["b"].power_off()
+    for _ in range(5):
+        typed(world, "a", "mesh sync")
+        world.net.clock.sleep(60)
+    started = world.net.clock.monotonic()
+    assert "could not fetch the commands that were run on b" in typed(world, "a", "mesh log")[2][0]
+    assert world.net.clock.monotonic() - started < 3
+
+
 def test_a_move_of_the_signer_is_in_the_log_of_other_members(tmp_path):
     world = three_voters(tmp_path)
     typed(world, "a", "mesh etcd signer move b")

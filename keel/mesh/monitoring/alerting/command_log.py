@@ -17,7 +17,7 @@ from keel.errors import Exit, KeelError, StateCorrupt
 from keel.mesh.channel import rpc
 from keel.mesh.etcdmsg import Ask
 from keel.mesh.membership import succession
-from keel.mesh.membership.members import View, name_of
+from keel.mesh.membership.members import Member, View, name_of
 from keel.mesh.membership.records import (
     ALERT_LOG,
     TYPED,
@@ -105,10 +105,14 @@ class Event(TypedCommand, frozen=True, kw_only=True):
     """
 
 
-def gather(host: Host, node: Node) -> tuple[tuple[Event, ...], tuple[str, ...]]:
-    """Return the latest commands of all members, and the names of the members that sent none."""
+def gather(
+    host: Host, node: Node, *, absent: Collection[Member]
+) -> tuple[tuple[Event, ...], tuple[str, ...]]:
+    """Return the latest commands of all members, and the names of the members that sent none.
+    The `absent` members are not asked."""
     host.console.waiting("Fetching the command logs of the other members")
-    answers = rpc.poll(host, node, others(node), Ask(), TYPED, TypedAnswer)
+    asked = [member for member in others(node) if member not in absent]
+    answers = rpc.poll(host, node, asked, Ask(), TYPED, TypedAnswer)
     logs = {node.name: read(host)}
     logs |= {member.display: answer.commands for member, answer in answers.items()}
     typed = (

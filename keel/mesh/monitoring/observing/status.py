@@ -186,6 +186,17 @@ def _survey(
     return pings, survey, after
 
 
+def absent_members(host: Host, spec: Spec, node: Node) -> list[Member]:
+    """Return the members whose packets have stopped, and that a short ping does not wake."""
+    before = host.wireguard.show(spec.network.wireguard.interface)
+    if not (silent := _silent_members(host, node, before)):
+        return []
+    pings = broadcast.ping(host, node, silent, timeout_seconds=SILENT_PING_SECONDS)
+    responded = broadcast.answered(pings)
+    after = host.wireguard.show(spec.network.wireguard.interface)
+    return [m for m in silent if m not in responded and not _was_heard(m, before, after)]
+
+
 def _silent_members(host: Host, node: Node, device: WgDevice | None) -> list[Member]:
     """Return the members from which the path finder or the liveness samples show no packets."""
     if node.key in node.view.removed:
