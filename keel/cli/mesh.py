@@ -164,7 +164,7 @@ def join(
     spec = spec_file.load(host)
     if discard_pending and token_file is None:
         return _discard_pending(host, spec)
-    token = prompt.read_token(token_file)
+    token = prompt.read_token(host.console, token_file)
     # With a token file nothing is asked, because a script may have a terminal too.
     asks = token_file is None and spec_copy.may_ask(as_json)
     no_etcd = no_etcd or _declines_vote(host, spec, token, asks=asks)
@@ -260,7 +260,7 @@ def leave(host: Host, *, yes: bool, confirm: str | None, **consents: bool) -> Re
     if not host.dry_run:
         if confirm is None and not yes:
             _announce_leave(host, spec, consent, warn)
-        typed = prompt.ask_name(name, confirm, yes=yes)
+        typed = prompt.ask_name(host.console, name, confirm, yes=yes)
     left = leave_flow.leave(
         host, spec, typed=typed, consent=consent, resolve_alerts=notify.resolve_all, warn=warn
     ).value
@@ -328,4 +328,8 @@ def _declines_vote(host: Host, spec: Spec, token: Token, *, asks: bool) -> bool:
     if not join_site.may_share_a_site(host, spec, token):
         return False
     host.console.say(join_site.CONSEQUENCES)
-    return asks and not host.dry_run and prompt.agrees("Join without a vote, as with --no-etcd?")
+    return (
+        asks
+        and not host.dry_run
+        and prompt.agrees(host.console, "Join without a vote, as with --no-etcd?")
+    )

@@ -18,6 +18,7 @@ from keel import rule_names, wrapping
 from keel.cli import parser, values
 from keel.errors import Refused, UsageError
 from keel.mesh.invite import token
+from keel.ports import Console
 from keel.text_input import decode_text
 from keel.types import Secret
 
@@ -28,22 +29,22 @@ PASTE_SECONDS = 0.1
 """The next line of a paste arrives within this time, even over SSH. A typed line takes longer."""
 
 
-def read_token(source: str | None) -> token.Token:
+def read_token(console: Console, source: str | None) -> token.Token:
     """Read a token from a file, from stdin for -, or from the terminal if `source` is None."""
     if source is not None and not os.path.lexists(source):
         parser.refuse_token(source)
-    with _open(source, "the token", "--token-file") as file:
+    with console.asking(), _open(source, "the token", "--token-file") as file:
         if file.isatty():
             return _ask_token(file)
         return token.parse_token(decode_text(file.read(MAX_FILE_BYTES), "replace"))
 
 
-def read_passphrase(source: str | None, *, twice: bool) -> Secret:
+def read_passphrase(console: Console, source: str | None, *, twice: bool) -> Secret:
     """Read the first line of a file, of stdin for -, or of the terminal if `source` is None.
 
     The result is the raw bytes. keel.mesh.etcd.signer.passphrase decodes them.
     """
-    with _open(source, "the passphrase", "--passphrase-file") as file:
+    with console.asking(), _open(source, "the passphrase", "--passphrase-file") as file:
         if file.isatty():
             entered = _ask_passphrase(file, twice=twice and source is None)
         else:
@@ -156,7 +157,7 @@ def _show(text: str) -> None:
         sys.stderr.flush()
 
 
-def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
+def ask_name(console: Console, name: str, given: str | None, *, yes: bool) -> str | None:
     """Return this node's name as confirmed by --confirm or at a prompt, or None with only --yes."""
     if given is None and yes:
         return None
@@ -168,11 +169,12 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
             f"run `keel mesh leave --confirm {name}`, with the same other options",
         )
     if given is None:
-        _show(
-            f"keel: If {name} joins again, it gets new keys and a new address.\n"
-            "keel: Type this node's name to continue: "
-        )
-        given = sys.stdin.readline().strip()
+        with console.asking():
+            _show(
+                f"keel: If {name} joins again, it gets new keys and a new address.\n"
+                "keel: Type this node's name to continue: "
+            )
+            given = sys.stdin.readline().strip()
         with suppress(ValueError):  # a line that is not a name is refused below
             given = values.read_name(given)
     if given != name:
@@ -185,11 +187,12 @@ def ask_name(name: str, given: str | None, *, yes: bool) -> str | None:
     return given
 
 
-def agrees(question: str) -> bool:
+def agrees(console: Console, question: str) -> bool:
     """Ask on the terminal. Any answer other than yes means no."""
-    _show(f"keel: {question} [y/N] ")
     try:
-        answer = sys.stdin.readline()
+        with console.asking():
+            _show(f"keel: {question} [y/N] ")
+            answer = sys.stdin.readline()
     except UnicodeDecodeError:
         return False
     if not answer:  # Ctrl-D leaves the cursor behind the question.

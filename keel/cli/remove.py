@@ -185,7 +185,7 @@ def _confirm_block(
     host.console.say("\n".join(lines))
     if typed == name or not may_ask:
         return False
-    if prompt.agrees(f"Block {name} on this node?"):
+    if prompt.agrees(host.console, f"Block {name} on this node?"):
         return True
     raise Refused(
         "block-not-confirmed",

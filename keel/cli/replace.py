@@ -118,8 +118,9 @@ def _read_export(host: Host, source: Path, passphrase: str | None) -> signer_sta
     if os.path.isdir(source):
         return signer_state.collect(host, store.require(host), source)
     encrypted = signer_export.read_export(source)
-    host.console.end()
-    return signer_export.decrypt(encrypted, prompt.read_passphrase(passphrase, twice=False))
+    return signer_export.decrypt(
+        encrypted, prompt.read_passphrase(host.console, passphrase, twice=False)
+    )
 
 
 def _dry_run(found: Survey, order: Order) -> Report:
@@ -152,7 +153,9 @@ def _confirm(host: Host, order: Order, found: Survey, *, yes: bool) -> None:
             "run the command again with --yes",
         )
     doubted = join_names(member.display for member in _maybe_running(found))
-    if not prompt.agrees(f"Remove {doubted}, which may be running?" if doubted else "Continue?"):
+    if not prompt.agrees(
+        host.console, f"Remove {doubted}, which may be running?" if doubted else "Continue?"
+    ):
         raise Refused(
             "replace-not-confirmed",
             "the replacement was not confirmed, so nothing was changed",

@@ -86,7 +86,7 @@ def _agrees(host: Host, proposal: Proposal, *, asks: bool) -> bool:
     name = proposal.source.display
     heading = f"To copy the settings of {name} and apply {host.paths.spec}, keel will:"
     _say(host, f"{heading}\n{render.plan_list(proposal.plan)}", *_remarks(proposal))
-    return not asks or prompt.agrees(f"Copy the settings of {name}?")
+    return not asks or prompt.agrees(host.console, f"Copy the settings of {name}?")
 
 
 def _say(host: Host, *lines: str) -> None:

@@ -240,4 +240,4 @@ def _compose(call: parser.Invocation, stderr: TextIO) -> Host:
     from keel.entrypoints.composition_root import compose
 
     colour = render.wants_color(call.color, stderr, os.environ)
-    return compose(verbose=call.verbose, stderr=stderr, colour=colour)
+    return compose(verbose=call.verbose, stderr=stderr, colour=colour, ticks=True)

@@ -37,13 +37,21 @@ if TYPE_CHECKING:
 
 
 def compose(
-    *, verbose: bool, stderr: TextIO, colour: bool = False, paths: Paths | None = None
+    *,
+    verbose: bool,
+    stderr: TextIO,
+    colour: bool = False,
+    ticks: bool = False,
+    paths: Paths | None = None,
 ) -> Host:
+    """With `ticks`, a terminal shows how long a step takes. That suits only a command."""
     paths = paths or Paths()
     clock = SystemClock()
     files = DurableFiles()
     live = not verbose and os.environ.get("TERM") != "dumb"
     console = StderrConsole(clock, stderr, colour=colour, live=live)
+    if ticks:
+        console.start_ticking()
     proc = Programs(lambda line: console.write(f"{line}\n")) if verbose else Programs()
     units = Systemd(proc)
     machine = LinuxMachine(proc, clock)

@@ -1,5 +1,6 @@
 """Messages for the person who runs a command. A service's messages go to the journal."""
 
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 
@@ -11,4 +12,7 @@ class Console(Protocol):
         """Show progress. On a terminal the next message replaces this line."""
 
     def end(self) -> None:
-        """Erase the progress line."""
+        """Erase the progress line. The terminal is left alone until the next message."""
+
+    def asking(self) -> AbstractContextManager[None]:
+        """Leave the terminal alone while the operator answers a question."""

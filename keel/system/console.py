@@ -2,15 +2,26 @@
 
 On a terminal, messages are wrapped, and the progress line is redrawn in place. Without a terminal,
 that line is printed when it changes, and repeated every 15 s.
+
+A command on a terminal is never silent, whatever it waits for: a thread adds the seconds that the
+present step has taken. That thread writes nothing after `end`, nor during a question.
 """
 
-from contextlib import suppress
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import TextIO
 
 from keel import wrapping
 from keel.ports import Clock
 
 HEARTBEAT_SECONDS = 15.0
+QUIET_SECONDS = 3.0
+"""A step shows its duration once it has taken this long."""
+PLAIN_TICK_SECONDS = 8.0
+"""The time between two lines on a terminal that cannot redraw a line."""
+UNNAMED_STEP = "Working"
 
 _ERASE = "\r\x1b[K"
 _MORE = " ..."
@@ -28,30 +39,74 @@ class StderrConsole:
         self._stream = stream
         self._live = live and stream.isatty()
         self._colour = colour
+        self._lock = threading.RLock()
         self._shown: str | None = None
-        self._shown_at = 0.0
+        self._shown_at = self._step_began = clock.monotonic()
+        self._is_working = True
 
     def say(self, text: str) -> None:
-        if self._live:  # Without a terminal, the progress line stays, and needs no repetition.
-            self.end()
-        self._write_lines(text)
+        with self._lock:
+            if self._live:  # Without a terminal, the progress line stays, and needs no repetition.
+                self.end()
+            self._write_lines(text)
+            self._begin_step()
 
     def waiting(self, text: str) -> None:
-        now = self._clock.monotonic()
-        if self._live:
-            line = _shortened(text, wrapping.columns_of(self._stream) or wrapping.DEFAULT_COLUMNS)
-            self.write(f"{_ERASE}{_DIM}{line}{_PLAIN}" if self._colour else f"{_ERASE}{line}")
-        elif text != self._shown or now - self._shown_at >= HEARTBEAT_SECONDS:
-            self._write_lines(text)
-        else:
-            return
-        self._shown, self._shown_at = text, now
+        with self._lock:
+            if text != self._shown:
+                self._begin_step()
+            elif self._live or self._clock.monotonic() - self._shown_at < HEARTBEAT_SECONDS:
+                return
+            self._show(text)
 
     def end(self) -> None:
-        """Erase the progress line."""
-        if self._live and self._shown is not None:
-            self.write(_ERASE)
-        self._shown = None
+        with self._lock:
+            if self._live and self._shown is not None:
+                self.write(_ERASE)
+            self._shown = None
+            self._is_working = False
+
+    @contextmanager
+    def asking(self) -> Iterator[None]:
+        self.end()
+        yield
+        self._begin_step()
+
+    def start_ticking(self) -> None:
+        """Call `tick` every second from now on, if the stream is a terminal."""
+        if not self._stream.isatty():
+            return
+
+        def tick_forever() -> None:
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # for the main thread
+            while True:
+                self._clock.sleep(1.0)
+                self.tick()
+
+        threading.Thread(target=tick_forever, daemon=True).start()
+
+    def tick(self) -> None:
+        """Show how long the present step has taken."""
+        with self._lock:
+            now = self._clock.monotonic()
+            seconds = now - self._step_began
+            last_line = max(self._shown_at, self._step_began)
+            is_due = self._live or now - last_line >= PLAIN_TICK_SECONDS
+            if self._is_working and is_due and seconds >= QUIET_SECONDS:
+                self._show(self._shown or UNNAMED_STEP, f" ({seconds:.0f} s)")
+
+    def _begin_step(self) -> None:
+        self._step_began = self._clock.monotonic()
+        self._is_working = True
+
+    def _show(self, text: str, duration: str = "") -> None:
+        if self._live:
+            columns = wrapping.columns_of(self._stream) or wrapping.DEFAULT_COLUMNS
+            line = _shortened(text, columns - len(duration)) + duration
+            self.write(f"{_ERASE}{_DIM}{line}{_PLAIN}" if self._colour else f"{_ERASE}{line}")
+        else:
+            self._write_lines(text + duration)
+        self._shown, self._shown_at = text, self._clock.monotonic()
 
     def _write_lines(self, text: str) -> None:
         self.write(f"{wrapping.for_stream(text, self._stream)}\n")

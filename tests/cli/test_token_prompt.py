@@ -12,25 +12,26 @@ from keel.errors import Refused, UsageError
 from tests.cases import cases
 from tests.cli.token_prompt_kit import TOKEN, terminal
 from tests.cli.typed import piped, streams
+from tests.fakes.machine import RecordingConsole
 from tests.raises import raises
 
 
 def read_from(stdin):
     with streams(stdin):
-        return prompt.read_token("-")
+        return prompt.read_token(RecordingConsole(), "-")
 
 
 def test_a_file_may_be_wrapped_and_indented(tmp_path):
     path = tmp_path / "token"
     path.write_text(f"\n  {TOKEN[:60]}\n  {TOKEN[60:]}  \r\n")
-    assert prompt.read_token(str(path)) == read_from(piped(TOKEN.encode()))
+    assert prompt.read_token(RecordingConsole(), str(path)) == read_from(piped(TOKEN.encode()))
 
 
 def test_a_huge_or_binary_file_is_no_token(tmp_path):
     path = tmp_path / "disk.img"
     path.write_bytes(b"\xff\x00" * (1 << 20))
     with raises(Refused, "token-prefix"):
-        prompt.read_token(str(path))
+        prompt.read_token(RecordingConsole(), str(path))
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-8-sig"])
@@ -38,7 +39,7 @@ def test_a_file_may_be_saved_by_an_editor_on_windows(tmp_path, encoding):
     path = tmp_path / "token.txt"
     path.write_bytes(f"\u201c{TOKEN}\u201d\r\n".encode(encoding))
     plain = read_from(piped(TOKEN.encode()))
-    assert prompt.read_token(str(path)) == plain
+    assert prompt.read_token(RecordingConsole(), str(path)) == plain
     with path.open(encoding="utf-8", errors="replace") as stdin:  # like keel's stdin
         assert read_from(stdin) == plain
 
@@ -46,12 +47,12 @@ def test_a_file_may_be_saved_by_an_editor_on_windows(tmp_path, encoding):
 def test_a_file_may_have_a_name_that_looks_like_a_token(tmp_path):
     path = tmp_path / "keel1.txt"
     path.write_text(TOKEN)
-    assert prompt.read_token(str(path)).invite
+    assert prompt.read_token(RecordingConsole(), str(path)).invite
 
 
 def test_a_missing_file_is_a_usage_error(tmp_path):
     with pytest.raises(UsageError):
-        prompt.read_token(str(tmp_path / "nowhere"))
+        prompt.read_token(RecordingConsole(), str(tmp_path / "nowhere"))
 
 
 def test_a_token_is_read_from_stdin():
@@ -60,7 +61,7 @@ def test_a_token_is_read_from_stdin():
 
 def test_without_a_terminal_the_token_file_option_is_required():
     with streams(piped(TOKEN.encode())), pytest.raises(UsageError, match="--token-file"):
-        prompt.read_token(None)
+        prompt.read_token(RecordingConsole(), None)
 
 
 def pasted(text, *, seen=None):
@@ -78,7 +79,7 @@ def pasted(text, *, seen=None):
         hand = threading.Thread(target=paste)
         hand.start()
         try:
-            return prompt.read_token(None)
+            return prompt.read_token(RecordingConsole(), None)
         finally:
             hand.join()
             assert not select.select([there.stdin], [], [], 0)[0], "left for the shell"
@@ -124,7 +125,7 @@ def test_the_prompt_ends_with_an_error_if_no_token_is_entered(text, rule):
 def test_the_terminals_echo_is_restored_after_the_prompt():
     with terminal() as there:
         os.write(there.operator, f"{TOKEN}\n".encode())
-        prompt.read_token(None)
+        prompt.read_token(RecordingConsole(), None)
         there.shown()
         os.write(there.operator, b"ls\n")
         assert there.stdin.readline() == "ls\n"
@@ -133,7 +134,7 @@ def test_the_terminals_echo_is_restored_after_the_prompt():
 
 def test_a_token_in_the_place_of_its_file_is_not_echoed():
     with pytest.raises(UsageError, match="do not put a token on the command line") as caught:
-        prompt.read_token(TOKEN)
+        prompt.read_token(RecordingConsole(), TOKEN)
     assert TOKEN[6:] not in caught.value.summary()
 
 

@@ -17,6 +17,7 @@ from tests.cases import cases
 from tests.cli.manual_kit import VERBS
 from tests.cli.token_prompt_kit import TOKEN
 from tests.cli.typed import Typed, streams
+from tests.fakes.machine import RecordingConsole
 from tests.flow.arranged import given
 from tests.flow.growing import three_voters
 
@@ -84,7 +85,7 @@ def test_every_spelling_of_a_member_names_that_member(world, line):
 def test_a_name_that_confirms_is_read_like_any_other():
     assert options("leave", "--confirm", "Web-3\r")["confirm"] == "web-3"
     with streams(Typed("Web-3\u00a0\r\n")):
-        assert ask_name("web-3", None, yes=False) == "web-3"
+        assert ask_name(RecordingConsole(), "web-3", None, yes=False) == "web-3"
 
 
 @cases(

@@ -14,6 +14,7 @@ from keel.system.console import StderrConsole
 from tests.cases import cases
 from tests.cli.typed import Typed, streams
 from tests.fakes.clock import VirtualClock
+from tests.fakes.machine import RecordingConsole
 
 RED = "keel: \x1b[1;31merror:\x1b[0m"
 LAYOUTS = {
@@ -50,7 +51,7 @@ def test_a_question_is_wrapped_and_leaves_room_for_the_answer(monkeypatch):
     monkeypatch.setenv("COLUMNS", "31")
     screen = Typed()
     with streams(Typed("y\n"), screen):
-        assert prompt.agrees("Remove b and c now?")
+        assert prompt.agrees(RecordingConsole(), "Remove b and c now?")
     assert screen.getvalue() == "keel: Remove b and c now?\n      [y/N] "
 
 

@@ -473,6 +473,10 @@ class RecordingConsole:
     def end(self) -> None:
         """There is no progress line to end."""
 
+    @contextmanager
+    def asking(self) -> Iterator[None]:
+        yield
+
 
 class CountedLocks:
     """Real file locks. Taking a lock counts as an effect."""

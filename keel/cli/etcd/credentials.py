@@ -242,7 +242,7 @@ def _command_cell(node: store.Node, program: credential_commands.ListedProgram) 
 
 
 def _from_bundle(host: Host, name: str, bundle: Path, passphrase: str | None, to: Path) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, twice=False)
+    ask = partial(prompt.read_passphrase, host.console, passphrase, twice=False)
     leaf, root, time = offline.issue_offline(host, name, bundle, ask, to)
     exported = codec.time_text(time)
     expiry = codec.format_time(leaf.not_valid_after_utc)

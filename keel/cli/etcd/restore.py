@@ -135,7 +135,7 @@ def restore(
         host.console.say(f"The restore will:\n{render.plan_list(survey.plan())}")
         if yes or not (sys.stdin and sys.stdin.isatty()):
             return False
-        _ask(survey)
+        _ask(host, survey)
         return True
 
     with non_member.explaining(host, rule_names.SNAPSHOT_NOT_VOTER):
@@ -144,9 +144,9 @@ def restore(
         return _restored(host, restore_flow.restore(host, request, confirm), request)
 
 
-def _ask(survey: Survey) -> None:
+def _ask(host: Host, survey: Survey) -> None:
     deleted = count_of(survey.counts["deleted"])
-    if not prompt.agrees(f"the restore deletes {deleted}. Continue?"):
+    if not prompt.agrees(host.console, f"the restore deletes {deleted}. Continue?"):
         raise Refused(
             "restore-not-confirmed",
             "the restore was not confirmed, so no key was changed",

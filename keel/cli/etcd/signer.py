@@ -147,7 +147,7 @@ def _show(host: Host) -> Report:
 
 
 def _export(host: Host, file: Path, passphrase: str | None) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, twice=True)
+    ask = partial(prompt.read_passphrase, host.console, passphrase, twice=True)
     signer_export.export(host, store.require(host), file, ask)
     note = (
         "hint: move the export to a machine outside the mesh, and store the passphrase separately"
@@ -171,7 +171,7 @@ def _move(host: Host, name: str) -> Report:
 
 
 def _replace(host: Host, source: Path, passphrase: str | None) -> Report:
-    ask = partial(prompt.read_passphrase, passphrase, twice=False)
+    ask = partial(prompt.read_passphrase, host.console, passphrase, twice=False)
     node = store.require(host)
     ask_for_file = None if os.path.isdir(source) else ask
     if own_key.is_lost(host, node):

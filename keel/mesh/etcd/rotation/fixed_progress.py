@@ -1,5 +1,7 @@
 """Shows one fixed line of progress in place of the lines that a nested flow would show."""
 
+from contextlib import AbstractContextManager
+
 from keel.ports import Console, Host
 from keel.record_types import replace
 
@@ -17,6 +19,9 @@ class _FixedConsole:
 
     def end(self) -> None:
         self._console.end()
+
+    def asking(self) -> AbstractContextManager[None]:
+        return self._console.asking()
 
 
 def showing(host: Host, line: str) -> Host:
